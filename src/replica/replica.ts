@@ -1,22 +1,28 @@
 /**
- * The replica: a store that one thread fills from the feed, and from which other threads serve JSON-RPC. Start reading
- * here. The threads share only the store, a status in shared memory and messages, so each kind has its own function:
+ * The replica: a store that one thread fills from the feed, and from which other threads serve JSON-RPC.
+ * Start reading here. The threads share only the store, a status in shared memory, and messages.
  *
- * - The applier runs `runApplier` below, and is the only writer. One block: `sync/follow/follow-feed.ts` receives its
- *   records, `applier.ts` beside it runs fork choice, and `commit-writer.ts` commits the block. `moved` then notifies
- *   the RPC threads (`rpc/server/applier-client.ts`), which report it to gateways (`rpc/server/replica-link.ts`).
- * - An RPC thread runs `startRpcService` (`rpc/server/rpc-service.ts`). One request: it arrives over a gateway's link
- *   or HTTP, `rpc/batch/rpc-handler.ts` parses it, `batch-execution.ts` binds it to one block, and
- *   `rpc/call/run-call.ts` runs each call's handler from `rpc/methods/`.
+ * The applier thread runs `runApplier` below, and is the only writer. A block takes this path:
+ * 1. `sync/follow/follow-feed.ts` receives its records from the feed.
+ * 2. `sync/follow/applier.ts` passes them through fork choice.
+ * 3. `sync/follow/commit-writer.ts` commits the block.
+ * 4. `moved`, below, notifies the RPC threads (`rpc/server/applier-client.ts`).
+ * 5. `rpc/server/replica-link.ts` reports the new head to the gateways.
  *
- * `src/service/replica/replica.ts` starts these threads, and those for heavy calls, `state-sync/` and `backfill/`.
+ * Each RPC thread runs `startRpcService` (`rpc/server/rpc-service.ts`). A request takes this path:
+ * 1. It arrives over a gateway's link or HTTP, and `rpc/batch/rpc-handler.ts` parses it.
+ * 2. `rpc/batch/batch-execution.ts` binds it to one block.
+ * 3. `rpc/call/run-call.ts` runs each call's handler from `rpc/methods/`.
+ *
+ * `src/service/replica/replica.ts` starts these threads, and those for heavy calls, `state-sync/` and
+ * `backfill/`.
  */
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
 import { faultCode, hasFaultCode, messageOf } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { withView } from '#store/store.ts'
-import { createConditions } from '#base/telemetry/conditions.ts'
+import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
 import type { ForkTracker } from './sync/commit/fork-schedule.ts'
 import type { Applier, ApplierDeps } from './sync/follow/applier.ts'
 import { readChainPace } from './sync/follow/chain-watch.ts'
@@ -38,8 +44,24 @@ import {
 } from './sync/follow/start-applier.ts'
 import { REPLICA_CONDITIONS, type ReplicaCondition } from './sync/metrics.ts'
 
+/** The bounds of the backoff between two attempts to follow the feed. */
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 1_000
+
+/** The conditions that name what keeps the applier from following the feed. At most one is active at a time. */
+const OBSTACLES = ['feed/unreachable', 'snapshot/unreadable', 'replica/no-join-point'] as const
+type Obstacle = (typeof OBSTACLES)[number]
+
+/** The faults of the feed that are retried. */
+const FEED_CODES: readonly FaultCode[] = [
+  'feed/lost',
+  'net/unreachable',
+  'net/timeout',
+  // Faults of brokers and topics, which an operator can fix.
+  'feed/rejected',
+  'feed/topic-missing',
+  'feed/topic-settings',
+]
 
 /**
  * Keeps the store in sync with the feed until the signal is aborted. Reconnects with exponential backoff
@@ -53,26 +75,31 @@ export async function runApplier(
   signal: AbortSignal,
 ): Promise<void> {
   const { rpcThreads, sharedStatus, clock, store } = baseDeps
+  const { feedRetentionMinMs, isLocalStore = false } = options
+
   const moved: ApplierDeps['moved'] = (decided, moves) => rpcThreads.post({ kind: 'moved', decided, moves })
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: baseDeps.log,
     gauge: baseDeps.metrics.condition,
     changed(codes) {
       sharedStatus.setConditions(codes)
-      if (sharedStatus.isReady()) moved([], []) // so that gateways receive a status
+      // Notify the RPC threads although no head has moved, so that they send the new status to the gateways.
+      if (sharedStatus.isReady()) moved([], [])
     },
   })
   const deps: FollowContext = { ...baseDeps, conditions }
   const settings = followSettings(options, deps)
-  let current: RecordLog | undefined
+  conditions.set('replica/catching-up', true)
+
+  /** The connection to the feed, while there is one. */
+  let feed: RecordLog | undefined
+  /** Undefined until the store has been opened and caught up. It survives a reconnect, as does `forks`. */
   let applier: Applier | undefined
   let forks: ForkTracker | undefined
-  let pauseMs = RECONNECT_MS_MIN
+  /** When the store of an on-demand replica became unable to continue on the feed, if it has not started over yet. */
   let stuckSinceMs: number | undefined
-  const waitFor = (obstacle: ReplicaCondition | undefined, reason?: string): void => {
-    for (const code of OBSTACLES) conditions.set(code, code === obstacle, { reason })
-  }
-  conditions.set('replica/catching-up', true)
+
+  // Monitor the feed in the background, so that conditions are updated even while the applier is stuck.
   const health = createFeedHealth(options, {
     ...deps,
     head: () => (applier === undefined ? 0 : headNumber(store)),
@@ -82,33 +109,43 @@ export async function runApplier(
       return withView(store, (storeView) => readChainPace(storeView, { isDevNode }))
     },
     position: () => applier?.position(),
-    feed: () => current,
+    feed: () => feed,
   })
-  void health.watch(signal)
   const { onRecords } = health
-  const { feedRetentionMinMs, isLocalStore = false } = options
+  void health.watch(signal)
   if (feedRetentionMinMs !== undefined)
-    void watchRetentionMargin({ feedRetentionMinMs }, { ...deps, bounds: () => current?.bounds() }, signal)
-  rpcThreads.serve({ feedEnd: async () => (await current?.bounds())?.next })
+    void watchRetentionMargin({ feedRetentionMinMs }, { ...deps, bounds: () => feed?.bounds() }, signal)
 
+  rpcThreads.serve({ feedEnd: async () => (await feed?.bounds())?.next })
+
+  // Each iteration connects to the feed, and follows it until the connection fails or the store is reset.
+  let pauseMs = RECONNECT_MS_MIN
   while (!signal.aborted) {
     try {
-      current = await deps.openLog()
-      applier &&= await resumeApplier(applier, current, deps)
+      feed = await deps.openLog()
+
+      // Keep the applier of the last connection if it can continue. Otherwise open the store and catch up.
+      if (applier !== undefined) applier = await resumeApplier(applier, feed, deps)
       if (applier === undefined) {
-        const parts = { feed: current, moved, settings, onRecords, stuckSinceMs }
-        const started = await startApplier(options, { ...deps, ...parts }, signal)
+        const startDeps = { ...deps, feed, moved, settings, onRecords, stuckSinceMs }
+        const started = await startApplier(options, startDeps, signal)
         applier = started.applier
         forks = started.forks
         stuckSinceMs = undefined
       }
-      sharedStatus.setFeedEnd((await current.bounds()).next)
-      waitFor(undefined)
+
+      sharedStatus.setFeedEnd((await feed.bounds()).next)
+      reportObstacle(conditions, undefined)
       pauseMs = RECONNECT_MS_MIN
-      await followFeed(applier, current, { ...deps, forks, onRecords, isLocalStore }, signal)
-      if (applier.wasReset()) applier = undefined // start over, as after a process restart
+
+      await followFeed(applier, feed, { ...deps, forks, onRecords, isLocalStore }, signal)
+
+      // After a reset of the store, start with a new applier, as after a restart of the process.
+      if (applier.wasReset()) applier = undefined
     } catch (error) {
       if (signal.aborted) break
+
+      // Report a fault that another attempt may overcome as a condition, and exit on any other error.
       const code = faultCode(error)
       const reason = messageOf(error)
       const isDamaged = code === 'feed/damaged'
@@ -118,30 +155,36 @@ export async function runApplier(
         applier?.close()
         applier = undefined
         stuckSinceMs ??= clock.nowMs()
-      } else if (isDamaged) conditions.set('feed/damaged', true, { reason })
-      else if (isSnapshotUnreadable(error)) waitFor('snapshot/unreadable', reason)
-      else if (code === 'state-sync/no-source') waitFor('replica/no-join-point', reason)
-      else if (hasFaultCode(error, FEED_CODES)) waitFor('feed/unreachable', reason)
-      else throw markIfUnusable(error, options, deps)
+      } else if (isDamaged) {
+        conditions.set('feed/damaged', true, { reason })
+      } else {
+        const obstacle = obstacleOf(error)
+        if (obstacle === undefined) throw markIfUnusable(error, options, deps)
+        reportObstacle(conditions, obstacle, reason)
+      }
+
       await clock.sleep(isDamaged ? RECONNECT_MS_MAX : pauseMs, signal).catch(() => {}) // aborted: the loop ends
       pauseMs = Math.min(RECONNECT_MS_MAX, 2 * pauseMs)
     } finally {
-      await current?.close().catch(() => {}) // the connection is abandoned either way
-      current = undefined
+      await feed?.close().catch(() => {}) // the connection is abandoned either way
+      feed = undefined
     }
   }
 }
 
-/** What an applier may have to wait for, one at a time. */
-const OBSTACLES = ['feed/unreachable', 'snapshot/unreadable', 'replica/no-join-point'] as const
+/** Returns the obstacle that an error shows, or undefined if waiting would not help. */
+function obstacleOf(error: unknown): Obstacle | undefined {
+  if (isSnapshotUnreadable(error)) return 'snapshot/unreadable'
+  if (faultCode(error) === 'state-sync/no-source') return 'replica/no-join-point'
+  if (hasFaultCode(error, FEED_CODES)) return 'feed/unreachable'
+  return undefined
+}
 
-/** The faults of the feed that are retried. */
-const FEED_CODES: readonly FaultCode[] = [
-  'feed/lost',
-  'net/unreachable',
-  'net/timeout',
-  // Faults of brokers and topics, which an operator can fix.
-  'feed/rejected',
-  'feed/topic-missing',
-  'feed/topic-settings',
-]
+/** Activates the condition of one obstacle, or of none, and clears those of the others. */
+function reportObstacle(
+  conditions: Conditions<ReplicaCondition>,
+  obstacle: Obstacle | undefined,
+  reason?: string,
+): void {
+  for (const code of OBSTACLES) conditions.set(code, code === obstacle, { reason })
+}

@@ -1,14 +1,16 @@
 /**
- * Backfill: downloads the blocks of its window that a store lacks, newest first. This file coordinates it
- * in the applier thread. Workers fetch, verify and encode ranges of blocks (prepare-range.ts).
+ * Backfill: downloads the blocks that a store lacks in its block history window, newest first. This file
+ * coordinates the work in the applier thread. Workers fetch, verify and encode ranges of blocks
+ * (prepare-range.ts).
  *
  * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's node.
  * 2. Ranges are requested by number, so several can be in flight. They are stored in order, in short commits.
  * 3. The round is followed by a pause proportional to its duration, which keeps the duty cycle.
  *
- * A block is stored only if its hash is the parent hash of the store's oldest block. Backfill therefore needs no
- * state of its own: it resumes after a kill, and starts over when the store is reset. Only a failure for exactly
- * that hash is held against a source. Any other just ends the round.
+ * A block is stored only if its hash is the parent hash of the store's oldest block. Backfill therefore needs
+ * no state of its own: it resumes after a kill, and starts over when the store is reset. A source counts as
+ * failed only if it cannot provide the block with exactly that hash. A failure at an older block just ends
+ * the round.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { assertStored } from '#base/lib/assert.ts'
@@ -36,20 +38,21 @@ const RETRY_MS_MAX = 30_000
 const REFUSAL_MS = 600_000
 /** Consecutive failures of all sources after which backfill counts as stalled. */
 const STALLED_FAILURES = 3
-/** A few megabytes of rows on mainnet. */
+/** The number of blocks in one range. On mainnet, their rows take a few megabytes. */
 const RANGE_BLOCKS = 16
-/** The length of a round at full duty, where no pause follows it. */
+/** The number of ranges in a round at a duty cycle of 100 %, where no pause follows the round. */
 const FULL_DUTY_RANGES = 64
 /** A commit takes no further block after this long, because a new head may be waiting. */
 const COMMIT_MS = 4
-/** Log index entries merged per commit, which takes about as long. */
+/** Log index entries merged per commit. Merging this many takes about `COMMIT_MS`. */
 const MERGED_POSTINGS_MAX = 12_000
 
 const BACKFILL_CONDITIONS = ['backfill/pruned', 'backfill/stalled'] as const
 type BackfillCondition = (typeof BACKFILL_CONDITIONS)[number]
 
+/** The worker threads that fetch, verify and encode ranges of blocks. */
 export interface RangeWorkers {
-  /** The number of ranges in flight at full duty. */
+  /** The number of ranges in flight at a duty cycle of 100 %. */
   readonly rangesMax: number
   prepare(job: RangeJob): Promise<PreparedRange>
   /** Frees the workers' threads and connections until the next `prepare`. */
@@ -75,8 +78,9 @@ export interface BackfillDeps {
 }
 
 interface BackfillSettings {
+  /** The block history window, which backfill fills. */
   readonly window: Horizon
-  /** If true, backfill ends at the blocks that a reset has retained. */
+  /** If true, backfill only closes the gap that a reset has left, down to the blocks that the reset retained. */
   readonly fillsOnlyGaps?: boolean
   /** The duty cycle, in percent. */
   readonly loadPercent: number
@@ -91,41 +95,60 @@ export function runBackfill(
   return new Backfill(settings, deps, signal).run()
 }
 
-/** Turns a range into a job for the workers, which may cover only its newest blocks, or declines it. */
+/**
+ * Turns a range into a job for the workers, which may cover only the newest blocks of the range. Returns
+ * `pending` if the source will have the blocks later, and `absent` if they must come from another source.
+ */
 type Source = (range: BlockRange) => Promise<RangeJob | 'pending' | 'absent'>
 
+/** The outcome of a round. */
 type Round =
   | { readonly kind: 'stored'; readonly pauseMs: number }
   | { readonly kind: 'failed'; readonly failure: RangeFailure }
-  /** `pending` also stands for a store that cannot be written now. */
+  /**
+   * The source has declined, as in {@link Source}. A round is also `pending` if the store cannot be written
+   * now.
+   */
   | { readonly kind: 'pending' | 'absent' }
+
+/** Why a master's node cannot provide the block `number` or any older one. It is not asked again until `untilMs`. */
+interface Refusal {
+  readonly number: number
+  readonly failure: RangeFailure
+  readonly untilMs: number
+}
 
 class Backfill {
   readonly #deps: BackfillDeps
   readonly #signal: AbortSignal
+  readonly #window: Horizon
+  readonly #fillsOnlyGaps: boolean
   readonly #loadPercent: number
+
   readonly #progress: ReturnType<typeof createProgress>
   readonly #conditions: Conditions<BackfillCondition>
   readonly #backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
+
+  /** The lowest block number to fetch. It is raised when a block cannot be proven, so that backfill ends there. */
+  #oldestMin = 0
+  /** The number of consecutive attempts in which no source has provided a block. */
+  #failures = 0
+  /** While true, a round is a single block. It tests a source cheaply, and starts the first worker. */
+  #isProbing = true
+  /** The master whose node provided the last blocks. */
+  #preferred: string | undefined
+  /** The recent refusals, by the master's address. */
+  readonly #refusals = new Map<string, Refusal>()
+  /** The block for which an invalid response was last logged. */
+  #rejected: number | undefined
+
+  /** Returns the number of the block down to which the store is to be filled. */
   readonly #oldestWanted = (storeView: StoreView): number =>
     Math.max(
       this.#oldestMin,
       oldestWanted(this.#window, storeView, this.#deps.store),
       this.#fillsOnlyGaps ? (storeView.retainedTo() ?? storeView.chainFrom) : 0,
     )
-  readonly #window: Horizon
-  readonly #fillsOnlyGaps: boolean
-  /** Raised above a block that cannot be proven. */
-  #oldestMin = 0
-  #failures = 0
-  /** While true, a round is a single block. It tests a source cheaply, and starts the first worker. */
-  #isProbing = true
-  /** The master whose node provided the last blocks. */
-  #preferred: string | undefined
-  /** By master: why its node cannot provide the block `number` or any older one. */
-  readonly #refusals = new Map<string, { number: number; failure: RangeFailure; untilMs: number }>()
-  /** The block for which an invalid response was last logged. */
-  #rejected: number | undefined
 
   constructor(
     { window, loadPercent, fillsOnlyGaps = false }: BackfillSettings,
@@ -137,6 +160,7 @@ class Backfill {
     this.#window = window
     this.#fillsOnlyGaps = fillsOnlyGaps
     this.#loadPercent = loadPercent
+
     this.#progress = createProgress(deps)
     this.#conditions = createConditions(BACKFILL_CONDITIONS, {
       log: deps.log,
@@ -149,8 +173,11 @@ class Backfill {
     while (!this.#signal.aborted) {
       const missing = this.#showProgress()
       if (missing?.left === 0) this.#recover()
+
+      let pauseMs = IDLE_MS
       if (missing?.next === undefined) this.#release()
-      await this.#sleep(missing?.next === undefined ? IDLE_MS : await this.#step(missing.next, missing))
+      else pauseMs = await this.#step(missing.next, missing)
+      await this.#sleep(pauseMs)
     }
   }
 
@@ -162,6 +189,8 @@ class Backfill {
         code: 'backfill/disk-low',
         reason: 'free disk space is below --min-free-disk',
       })
+
+    // Try snapshots and other replicas first, to spare the nodes.
     if (members !== undefined) {
       const round = await this.#round(peerSource(members), next, missing)
       if (round.kind === 'failed') {
@@ -170,10 +199,11 @@ class Backfill {
       }
       if (round.kind !== 'absent') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
     }
-    for (const [master, { number, untilMs }] of this.#refusals)
-      if (next.number > number || clock.nowMs() >= untilMs) this.#refusals.delete(master)
+
+    // Then try each master's node, beginning with the one that provided the last blocks.
+    this.#expireRefusals(next)
     const failures: RangeFailure[] = []
-    const rank = (master: string): number => Number(master !== this.#preferred)
+    const rank = (master: string): number => (master === this.#preferred ? 0 : 1)
     for (const master of masters().toSorted((a, b) => rank(a) - rank(b))) {
       const refusal = this.#refusals.get(master)
       const round: Round = refusal
@@ -181,15 +211,24 @@ class Backfill {
         : await this.#round(clientSource(master, next, missing), next, missing)
       if (round.kind === 'stored') this.#preferred = master
       if (round.kind !== 'failed') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
+
       const { failure } = round
       if (failure.code === 'backfill/unprovable') return this.#endAbove(next, missing, failure)
-      if (!refusal && (failure.code === 'backfill/pruned' || failure.code === 'backfill/rules-mismatch'))
+
+      const isLasting = failure.code === 'backfill/pruned' || failure.code === 'backfill/rules-mismatch'
+      if (!refusal && isLasting)
         this.#refusals.set(master, { number: next.number, failure, untilMs: clock.nowMs() + REFUSAL_MS })
       failures.push({ ...failure, reason: `${master}: ${failure.reason}` })
     }
-    const reason = failures.map((failure) => failure.reason).join('; ') || 'no master is known'
-    const unpruned = failures.find(({ code }) => code !== 'backfill/pruned')
-    return this.#fail(next, { code: (unpruned ?? failures[0])?.code ?? 'backfill/unavailable', reason })
+
+    return this.#fail(next, combineFailures(failures))
+  }
+
+  /** Forgets the refusals that have timed out, or that concern only blocks below `next`. */
+  #expireRefusals(next: BlockRef): void {
+    const { clock } = this.#deps
+    for (const [master, { number, untilMs }] of this.#refusals)
+      if (next.number > number || clock.nowMs() >= untilMs) this.#refusals.delete(master)
   }
 
   /** Stores ranges from one source, beginning with the block `next`. */
@@ -199,44 +238,57 @@ class Backfill {
     const inFlightMax = Math.ceil((workers.rangesMax * this.#loadPercent) / 100)
     const ranges = this.#loadPercent < 100 ? inFlightMax : FULL_DUTY_RANGES
     const startMs = clock.nowMs()
+
     const inFlight: { readonly job: RangeJob; readonly prepared: Promise<PreparedRange> }[] = []
     let newest = next.number
     let unrequested = Math.min(gap, isProbe ? 1 : ranges * RANGE_BLOCKS)
     let stored = 0
     let accountedMs = startMs
     let end: Round = { kind: 'pending' }
+
     while (!this.#signal.aborted && hasFreeSpace()) {
+      // Request further ranges, until enough are in flight or the source declines.
       while (inFlight.length < inFlightMax && unrequested > 0) {
         const job = await source({ newest, count: Math.min(unrequested, RANGE_BLOCKS) })
-        if (typeof job === 'string') [end, unrequested] = [{ kind: job }, 0]
-        else {
+        if (typeof job === 'string') {
+          end = { kind: job }
+          unrequested = 0
+        } else {
           inFlight.push({ job, prepared: workers.prepare(job) })
           newest -= job.count
           unrequested -= job.count
         }
       }
+
+      // Wait for the newest range, because blocks are stored in order.
       const first = inFlight.shift()
       if (first === undefined) break
       const { job } = first
       const { blocks, failure } = await first.prepared
       if (this.#signal.aborted) break
+
+      // The source has failed only if it does not provide `next` itself.
       if (stored === 0 && blocks[0]?.block.hash !== next.hash)
-        end = { kind: 'failed', failure: (blocks.length === 0 && failure) || OTHER_BLOCK }
+        end = { kind: 'failed', failure: blocks.length === 0 ? (failure ?? OTHER_BLOCK) : OTHER_BLOCK }
       else end = { kind: 'pending' }
+
       const count = await this.#store(blocks, job)
       if (count > 0) {
         stored += count
         const nowMs = clock.nowMs()
-        const ms = isProbe ? undefined : ((nowMs - accountedMs) * 100) / this.#loadPercent
-        this.#progress.copied(count, ms, job.kind)
+        // Include the pause that the duty cycle will add. A probe is not typical, and so is not timed.
+        const msWithPause = isProbe ? undefined : ((nowMs - accountedMs) * 100) / this.#loadPercent
+        this.#progress.copied(count, msWithPause, job.kind)
         accountedMs = nowMs
         this.#recover()
         this.#showProgress()
       }
       if (count < job.count) break
     }
-    // Waiting for the discarded ranges keeps memory bounded.
+
+    // Wait for the discarded ranges too, so that the next round does not add to the memory that they take.
     await Promise.all(inFlight.map(({ prepared }) => prepared))
+
     if (stored > 0) {
       this.#isProbing = false
       return { kind: 'stored', pauseMs: isProbe ? 0 : pauseAfter(clock.nowMs() - startMs, this.#loadPercent) }
@@ -245,23 +297,31 @@ class Backfill {
     return end
   }
 
-  /** Commits blocks for as long as each is the parent of the store's oldest. Returns their number. */
+  /**
+   * Commits blocks for as long as each is the parent of the store's oldest block. Returns how many it has
+   * stored.
+   */
   async #store(blocks: readonly OlderRows[], { kind }: RangeJob): Promise<number> {
     const { store, commit, clock } = this.#deps
     let count = 0
+
     while (count < blocks.length && !this.#signal.aborted) {
-      // Other tasks may have extended or reset the store in the meantime.
+      // Look up the next missing block again, because other tasks may have extended or reset the store.
       const missing = findMissing(store, this.#oldestWanted)
       let hash = missing?.next?.hash
       let isChildWithoutRules = missing?.isOldestWithoutRules
       const takeNext = (): OlderRows | undefined => {
         const rows = blocks[count]
         if (rows === undefined || rows.block.hash !== hash) return undefined
-        // The request for this block was made before its child turned out to be without rules.
+        // A block whose child has no trusted rules must have none either. Discard a block that was requested from
+        // a node before that was known, so that it is fetched again.
         if (kind === 'client' && isChildWithoutRules && !rows.isWithoutRules) return undefined
-        ;[hash, isChildWithoutRules] = [rows.parent, rows.isWithoutRules]
+
+        hash = rows.parent
+        isChildWithoutRules = rows.isWithoutRules
         return rows
       }
+
       let rows = takeNext()
       const untilMs = clock.nowMs() + COMMIT_MS
       const write = (writer: StoreWriter): void => {
@@ -271,10 +331,12 @@ class Backfill {
           rows = isOldest && clock.nowMs() < untilMs ? takeNext() : undefined
         }
       }
+
       if (rows === undefined || !commit(write)) break
       await this.#sleep(0)
     }
-    // Left to compaction, the merging of the new index entries would be outside the duty cycle.
+
+    // Merge the new log index entries now, because compaction would do it outside backfill's duty cycle.
     const shouldMerge = (): boolean =>
       withView(store, (storeView) => storeView.nextMaintenanceTask() === 'joinPostings')
     while (count > 0 && !this.#signal.aborted && shouldMerge()) {
@@ -284,11 +346,14 @@ class Backfill {
     return count
   }
 
+  /** Logs that one source has failed, and makes the next round a probe. Warns only once about an invalid block. */
   #noteFailure(block: BlockRef, { code, reason }: RangeFailure): void {
     this.#isProbing = true
+
     const fields = { block: describeBlock(block), code, reason }
     if (code !== 'backfill/unproven' || this.#rejected === block.number)
       return this.#deps.log.debug('cannot backfill block', fields)
+
     this.#rejected = block.number
     this.#deps.log.warn('backfill rejected an invalid block; trying other sources', fields)
   }
@@ -296,6 +361,7 @@ class Backfill {
   /** Records that no source has provided the block. Returns the pause before the next attempt. */
   #fail(block: BlockRef, { code, reason }: RangeFailure): number {
     if (this.#signal.aborted) return 0
+
     const fields = { block: describeBlock(block), reason }
     if (code === 'backfill/pruned') {
       this.#conditions.withdraw('backfill/stalled')
@@ -305,15 +371,20 @@ class Backfill {
       this.#conditions.withdraw('backfill/pruned')
       this.#conditions.set('backfill/stalled', true, { ...fields, cause: code })
     }
+
     this.#showProgress()
+
+    // Give up the right to fetch from the node if the failure persists, because another replica may reach a master.
+    // If the cause is known to last, free the workers too.
     if (code === 'backfill/pruned' || code === 'backfill/rules-mismatch' || code === 'backfill/disk-low')
       this.#release()
-    // Another replica may reach a master.
     else if (this.#failures >= STALLED_FAILURES) this.#deps.members?.release()
+
     if (code === 'backfill/pruned') return RETRY_MS_MAX
     return this.#failures < STALLED_FAILURES ? IDLE_MS : this.#backoff.nextMs()
   }
 
+  /** Ends backfill above a block that cannot be proven. Returns the pause that must follow, which is 0. */
   #endAbove(block: BlockRef, { oldest }: Missing, { reason }: RangeFailure): number {
     this.#oldestMin = oldest
     this.#deps.log.warn('backfill cannot go past this block: the node serves older ones', {
@@ -323,18 +394,21 @@ class Backfill {
     return 0
   }
 
+  /** Resets the failure count and the backoff, and clears the conditions. */
   #recover(): void {
     this.#failures = 0
     this.#backoff.reset()
     for (const code of BACKFILL_CONDITIONS) this.#conditions.set(code, false)
   }
 
+  /** Frees the workers, and lets another replica fetch from the node. */
   #release(): void {
     this.#deps.members?.release()
     this.#deps.workers.release()
     this.#isProbing = true
   }
 
+  /** Reports the progress, and returns the missing blocks, or undefined while the store is not ready. */
   #showProgress(): Missing | undefined {
     const { sharedStatus, store } = this.#deps
     const missing = sharedStatus.isReady() ? findMissing(store, this.#oldestWanted) : undefined
@@ -352,6 +426,14 @@ const OTHER_BLOCK: RangeFailure = {
   reason: 'the source returned a different block',
 }
 
+/** Merges the failures of all masters. The result is `backfill/pruned` only if every node has pruned the block. */
+function combineFailures(failures: readonly RangeFailure[]): RangeFailure {
+  const reason = failures.map((failure) => failure.reason).join('; ') || 'no master is known'
+  const unpruned = failures.find(({ code }) => code !== 'backfill/pruned')
+  return { code: (unpruned ?? failures[0])?.code ?? 'backfill/unavailable', reason }
+}
+
+/** Creates the source that takes frames from snapshots and other replicas. */
 function peerSource(members: BlockSource): Source {
   return async (range) => {
     const response = await members.fetch(range)
@@ -361,6 +443,7 @@ function peerSource(members: BlockSource): Source {
   }
 }
 
+/** Creates the source that has the workers fetch blocks from a master's node. It never declines a range. */
 function clientSource(master: string, next: BlockRef, { isOldestWithoutRules }: Missing): Source {
   return async (range) => ({
     kind: 'client',
@@ -371,14 +454,18 @@ function clientSource(master: string, next: BlockRef, { isOldestWithoutRules }: 
   })
 }
 
+/** The blocks that a store still lacks. */
 interface Missing {
   /** Number of the oldest block that is stored in full. */
   readonly oldest: number
   readonly isOldestWithoutRules: boolean
+  /** The number of blocks that the store has from its start block down. */
   readonly copied: number
+  /** The number of blocks that remain to be backfilled. */
   readonly left: number
   /** The number of blocks to fetch down to the first one that a reset has retained. */
   readonly gap: number
+  /** The next block to fetch, which is the parent of `oldest`. Undefined if no block is left. */
   readonly next?: BlockRef
 }
 
@@ -390,12 +477,15 @@ function findMissing(
   return withView(store, (storeView) => {
     const { chainFrom: oldest, headersFrom: base, catchingUpTo } = storeView
     if (catchingUpTo !== undefined) return undefined
+
     const left = Math.max(0, oldest - targetOf(storeView))
     const isOldestWithoutRules = storeView.isWithoutRules(oldest)
-    // A retained block that is not on the chain is replaced.
+    // Fetch at least one block: if the retained block right below `oldest` is not its parent, it must be
+    // replaced.
     const gap = Math.min(left, Math.max(1, oldest - 1 - (storeView.retainedTo() ?? -1)))
     const counts = { oldest, isOldestWithoutRules, left, gap, copied: Math.max(0, base + 1 - oldest) }
     if (left === 0) return counts
+
     const hash = storeView.hashAt(oldest - 1)
     assertStored(hash !== undefined, 'a store has the headers of its start block and its oldest block')
     return { ...counts, next: { number: oldest - 1, hash } }

@@ -7,13 +7,17 @@ import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#base/
 import { orAborted } from '#base/lib/abort.ts'
 import type { Received } from './peer-blocks.ts'
 
-/** Backfill verifies a range long before this many later ones have been fetched. */
+/**
+ * How many fetched ranges are remembered for `reject`. Backfill verifies a range long before it is forgotten.
+ */
 const REMEMBERED_MAX = 256
 const PENDING: Fetched = { frames: [], isPending: true }
 
 type Fetched = Awaited<ReturnType<BlockSource['fetch']>>
 
+/** One origin of old blocks: the snapshots, or the other replicas. */
 export interface BlockReader {
+  /** Returns the frames, `pending` if they will become available, or undefined if the next reader is to be tried. */
   read(range: BlockRange): Promise<Received | 'pending' | undefined>
   release?(): void
 }
@@ -22,6 +26,7 @@ export interface BlockReader {
 export function createBlockSource(readers: readonly BlockReader[]): BlockSource {
   const recent: (BlockRange & Pick<Received, 'reject'>)[] = []
   let last: Promise<Fetched> = Promise.resolve(undefined)
+
   const fetch = async (range: BlockRange): Promise<Fetched> => {
     for (const reader of readers) {
       const received = await reader.read(range)
@@ -35,11 +40,21 @@ export function createBlockSource(readers: readonly BlockReader[]): BlockSource 
     }
     return undefined
   }
+
   return {
-    fetch: (range) => (last = last.then(() => fetch(range))),
-    reject: (number) =>
-      recent.find(({ newest, count }) => number <= newest && number > newest - count)?.reject(),
-    release: () => void last.then(() => readers.forEach((reader) => reader.release?.())),
+    fetch(range) {
+      last = last.then(() => fetch(range))
+      return last
+    },
+
+    reject(number) {
+      const range = recent.find(({ newest, count }) => number <= newest && number > newest - count)
+      range?.reject()
+    },
+
+    release() {
+      void last.then(() => readers.forEach((reader) => reader.release?.()))
+    },
   }
 }
 
@@ -50,7 +65,7 @@ export function serveBlockSource(source: BlockSource, mailbox: ChannelMailbox): 
     ...source,
     async fetch(range) {
       const fetched = await crashOnBug(source.fetch(range))
-      // A frame may be a view of a larger buffer.
+      // Copy each frame before its buffer is transferred, because it may be a view of a larger buffer.
       return fetched && { ...fetched, frames: fetched.frames.map((frame) => new Uint8Array(frame)) }
     },
   })
@@ -59,7 +74,7 @@ export function serveBlockSource(source: BlockSource, mailbox: ChannelMailbox): 
 /**
  * Returns the source that another thread serves. Responses arrive in the order of the requests.
  *
- * @param signal ends the wait for them, because the mailbox is then closed
+ * @param signal aborted when the mailbox is closed. Calls that are still waiting then return as pending
  */
 export function connectBlockSource(mailbox: ChannelMailbox, signal: AbortSignal): BlockSource {
   const channel = new Channel<NoMethods, BlockSource>(mailbox)

@@ -11,7 +11,7 @@ import type { DialDeps } from '#cluster/net/dial.ts'
 import { withKind } from '#ethereum/rpc/dialect/client-errors.ts'
 import type { CallClient } from './fetch-block.ts'
 
-/** Includes the wait for a turn at the master. */
+/** The deadline of a call, including the time that it spends in the master's queue. */
 const DEADLINE_MS = 30_000
 
 /** Creates a link client that connects on its first call, and again after losing the connection. */
@@ -23,8 +23,8 @@ export function createBulkClient(
   let opening: Promise<Link> | undefined
   const open = async (): Promise<Link> => {
     try {
-      const events = { onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} }
-      const link = await openLink({ ...master, peerRole: 'master' }, { ...deps, ...events }, signal)
+      const linkDeps = { ...deps, onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} }
+      const link = await openLink({ ...master, peerRole: 'master' }, linkDeps, signal)
       void link.ended.then(() => (opening = undefined))
       return link
     } catch (error) {
@@ -33,15 +33,20 @@ export function createBulkClient(
       throw new Fault('backfill/unavailable', `the master is unreachable: ${messageOf(error)}`)
     }
   }
+
   return async (method, params) => {
-    const link = await (opening ??= open())
+    opening ??= open()
+    const link = await opening
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, bulk: true }))
     const outcome = await link.request({ body, deadlineMs: DEADLINE_MS }, { signal })
     if (outcome.kind !== 'response')
       throw new Fault('backfill/unavailable', `the master did not respond to ${method} (${outcome.kind})`)
-    // The master has applied its --max-response-size.
+
+    // Parse without a size limit, because the master has already applied its --max-response-size.
     const response = await parseResponse(outcome.response, { responseBytesMax: Infinity })
     if (response) return response.error ? { error: withKind(response.error, response.errorKind) } : response
+
+    // The response is not the node's. Report the master's reason for not forwarding the call, if it gave one.
     const [item] = outcome.response.items
     const reason = item?.kind === 'retry' ? JSON.parse(item.json).error?.message : undefined
     throw new Fault('backfill/unavailable', reason ?? `the master did not forward ${method}`)

@@ -1,8 +1,9 @@
 /**
- * Fetches a block for backfill and verifies all of it: the body and receipts must match the header's roots, and
- * senders are recovered from the signatures. RLP is the cheapest form for the node and the replica. JSON serves
- * for everything else, and decides whether a block is missing. A block without known rules is stored as such,
- * with the node's JSON.
+ * Fetches a block for backfill and verifies all of it: the body and receipts must match the header's roots,
+ * and senders are recovered from the signatures. RLP is tried first, because it is the cheapest form for the
+ * node and the replica. JSON is the fallback, and only a JSON response can show that the node lacks a block.
+ * A block whose rules this release does not know is marked as without rules, and is stored with the node's
+ * JSON.
  */
 import {
   blockFromJson,
@@ -41,9 +42,9 @@ import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import { fetchOpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
 
-/** Yellow Paper §11.1. */
+/** The most ommers that a block can have (Yellow Paper §11.1). */
 const OMMERS_MAX = 2
-/** EIP-4844. */
+/** The type of a blob transaction (EIP-4844). */
 const BLOB_TYPE = 3
 
 /**
@@ -56,7 +57,7 @@ export type CallClient = (
   params: readonly unknown[],
 ) => Promise<{ readonly result?: unknown; readonly error?: RpcError }>
 
-/** A block is requested by its hash if that is known. */
+/** The block to fetch. It is requested by its hash if that is known, and otherwise by its number. */
 interface Wanted {
   readonly number: number
   readonly hash: BlockHash | undefined
@@ -65,7 +66,7 @@ interface Wanted {
 export interface FetchDeps {
   readonly callClient: CallClient
   readonly config: Pick<ChainConfig, 'rulesAt'>
-  /** Returns the node's blob gas price at a block, or undefined if it does not tell. */
+  /** Returns the node's blob gas price at a block, or undefined if the node does not report it. */
   readonly blobPriceAt: (number: number) => Promise<bigint | undefined>
   readonly clock: Clock
 }
@@ -85,17 +86,24 @@ export async function fetchRawBlock(
       deps.callClient(method, [hash ?? quantityText(number)]),
     ),
   )
+
   const frame = unlessFault(() => {
     const block = { ...blockFromRlp(decodeRlp(jsonBytes(rawBlock?.result, 'a raw block'))), senders: [] }
     const { header, transactions } = block
-    if (header.hash !== (hash ?? header.hash)) return undefined
-    // The JSON receipt of a system transaction may have fields that its RLP lacks.
+    if (hash !== undefined && header.hash !== hash) return undefined
+
+    // Fall back to JSON for a system transaction, whose JSON receipt may have fields that its RLP lacks, and for a
+    // node that reports transactions outside the block.
     if (transactions.some(isSystem) || hasUnprovenTransactions(header, deps)) return undefined
+
     const listed = transactions.length === 0 ? [] : jsonList(rawReceipts?.result, 'raw receipts')
     const receipts = listed.map((one) => decodeReceipt(jsonBytes(one, 'a raw receipt')))
     return findRootMismatch({ block, receipts }) === undefined ? withSenders({ block, receipts }) : undefined
   })
   if (frame === undefined || blobIndexIn(frame.block) < 0) return frame
+
+  // Raw receipts lack the blob gas price, so check separately that the node has the price that a replica
+  // computes.
   const reported = await deps.blobPriceAt(number)
   return reported !== undefined && reported === ownBlobPrice(frame.block.header, deps) ? frame : undefined
 }
@@ -120,7 +128,8 @@ export function blobPricesOf(
 /**
  * Fetches a block and its receipts as JSON, and verifies them.
  *
- * @param isChildWithoutRules if so, the block is too, because it is not known since when the rules have been wrong
+ * @param isChildWithoutRules true if the block's child has no trusted rules. The block is then marked as
+ * without rules too, because it is not known since when the rules have been wrong
  * @throws Fault backfill/pruned, backfill/unavailable, backfill/unproven, backfill/rules-mismatch, chain/*
  */
 export async function fetchJsonBlock(
@@ -131,13 +140,16 @@ export async function fetchJsonBlock(
     return await fetchInAnyLayout(wanted, isChildWithoutRules, deps)
   } catch (error) {
     if (faultCode(error) !== 'backfill/pruned' || wanted.hash === undefined) throw error
-    // A node that is still syncing will get the block.
+
+    // Check the node's head before reporting the block as pruned, because a node that is still syncing will
+    // get it.
     const { result: head } = await deps.callClient('eth_getBlockByNumber', ['latest', false])
     if (Number((head as { readonly number?: unknown } | undefined)?.number) >= wanted.number) throw error
     throw new Fault('backfill/unavailable', 'the node has not reached this block yet')
   }
 }
 
+/** Fetches a block as JSON. Decodes it by the known rules if possible, and otherwise as a block without rules. */
 async function fetchInAnyLayout(
   wanted: Wanted,
   isChildWithoutRules: boolean,
@@ -147,18 +159,23 @@ async function fetchInAnyLayout(
   const json = await need(deps, method, [wanted.hash ?? quantityText(wanted.number), true])
   const { hash: claimed, transactions } = jsonObject(json, 'block')
   const hash = wanted.hash ?? (jsonHash(claimed, 'hash') as BlockHash)
+
+  // Try the known rules first. Go on only if the failure may be due to rules that this release lacks.
   let cause: Fault | undefined
   try {
     const frame = isChildWithoutRules ? undefined : await fetchWithRules(hash, json, deps)
     if (frame !== undefined) return frame
   } catch (error) {
     if (!(error instanceof Fault)) throw error
+
     const isEmpty = Array.isArray(transactions) && transactions.length === 0
     if (error.detail['field'] === 'transactionsRoot' && isEmpty)
       throw pruned('it returns the block without its transactions')
     if (!isUnknownRule(error)) throw error
     cause = error
   }
+
+  // Prove the block without rules, reusing the JSON that has already been fetched.
   const call = async (name: string, params: readonly unknown[]): Promise<unknown> => {
     if (name === 'eth_getBlockByHash') return json
     const count = jsonList(transactions, 'transactions').length
@@ -168,7 +185,9 @@ async function fetchInAnyLayout(
   const fetched = await fetchOpaqueBlock(hash, { call, clock: deps.clock })
   if (fetched === undefined) throw pruned('it returns the block without its transactions')
   if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
-  // The JSON was wrong, not of an unknown layout.
+
+  // Report the original error if the JSON contradicts proven fields: it was then wrong, not of an unknown
+  // layout.
   if (cause !== undefined && cause.code !== 'chain/unknown-fork' && fetched.ignored.length > 0) throw cause
   return fetched.frame
 }
@@ -180,7 +199,10 @@ function isUnknownRule(error: Fault): boolean {
   return error.code === 'chain/unknown-transaction-type' || error.code === 'chain/header-mismatch'
 }
 
-/** Returns undefined if the header has unknown fields. */
+/**
+ * Decodes a block's JSON by the known rules, fetches its ommers and receipts, and verifies all of them.
+ * Returns undefined if the header has unknown fields.
+ */
 async function fetchWithRules(
   hash: BlockHash,
   json: unknown,
@@ -189,6 +211,7 @@ async function fetchWithRules(
   const header = checkedHeaderFromJson(json, hash)
   if (header.hasUnknownFields) return undefined
   if (hasUnprovenTransactions(header, deps)) throw unprovenTransactions()
+
   const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
   const ommers = await Promise.all(
     named.map((_, i) => need(deps, 'eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
@@ -196,13 +219,17 @@ async function fetchWithRules(
   const raw = needsRawBlock(json) ? await need(deps, 'debug_getRawBlock', [hash]) : undefined
   const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
   rejectIfDifferent(blockDifference(block))
+
   const count = block.transactions.length
   const receiptsJson = count === 0 ? [] : await needReceipts(deps, hash, count)
   const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
-  // reth stores only a status, so its receipts cannot match the receipts root of such a block.
+
+  // Before Byzantium, a receipt holds a state root. reth stores only a status instead, which cannot match the
+  // header's receipts root, so treat such receipts as pruned.
   const needsStateRoots = !isActive(deps.config.rulesAt(header.number, header.timestamp), 'byzantium')
   if (needsStateRoots && receipts.some(({ outcome }) => 'status' in outcome))
     throw pruned('it does not keep the state roots of receipts from before Byzantium')
+
   rejectIfDifferent(receiptsDifference(block, receipts))
   checkBlobPrice(block, receiptsJson, deps)
   return withSenders({ block, receipts })
@@ -217,7 +244,10 @@ async function need({ callClient }: FetchDeps, method: string, params: readonly 
   throw new Fault('backfill/unavailable', `the node rejected ${method}: ${error.message}`)
 }
 
-/** A node that prunes receipts may return an empty list, or only those of certain contracts. */
+/**
+ * Fetches a block's receipts. Fewer than `countMin` count as pruned, because a node that prunes receipts may
+ * return an empty list, or only those of certain contracts.
+ */
 async function needReceipts(deps: FetchDeps, hash: BlockHash, countMin: number): Promise<readonly unknown[]> {
   const receipts = jsonList(await need(deps, 'eth_getBlockReceipts', [hash]), 'receipts')
   if (receipts.length < countMin) throw pruned('eth_getBlockReceipts returns too few receipts')
@@ -232,6 +262,7 @@ function hasUnprovenTransactions({ number, timestamp }: Header, { config }: Fetc
   return config.rulesAt(number, timestamp).set.hasUnprovenTransactions === true
 }
 
+/** Creates the Fault for a block that cannot be proven in any form. `isFinal` rules out an attempt without rules. */
 function unprovenTransactions(): Fault {
   const message = 'node reports transactions that no header root commits to'
   return new Fault('chain/unknown-fork', message, { isFinal: true })
@@ -254,7 +285,7 @@ function decodeReceived(bytes: Uint8Array, compress: Compressor): BlockFrame {
   try {
     return decodeFrame(bytes, compress)
   } catch (cause) {
-    // The protobuf decoder throws plain errors.
+    // Wrap every error, because the protobuf decoder throws plain errors instead of Faults.
     throw new Fault(
       'backfill/unproven',
       `another replica returned an invalid block: ${messageOf(cause)}`,
@@ -279,6 +310,7 @@ function rejectIfDifferent(difference: Difference | undefined): void {
 function checkBlobPrice(block: Block, receipts: readonly unknown[], deps: FetchDeps): void {
   const index = blobIndexIn(block)
   if (index < 0) return
+
   const reported = jsonBigint(jsonObject(receipts[index], 'receipt')['blobGasPrice'], 'blobGasPrice')
   const own = ownBlobPrice(block.header, deps)
   if (own !== reported)
@@ -288,20 +320,25 @@ function checkBlobPrice(block: Block, receipts: readonly unknown[], deps: FetchD
     )
 }
 
+/** Returns the index of the block's first blob transaction, or -1 if it has none. */
 function blobIndexIn({ transactions }: Block): number {
   return transactions.findIndex(({ type }) => type === BLOB_TYPE)
 }
 
+/** Computes a block's blob gas price from the store's chain config. Returns undefined if its fork has no blobs. */
 function ownBlobPrice(header: Header, { config }: FetchDeps): bigint | undefined {
   const { blob } = config.rulesAt(header.number, header.timestamp)
   return blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
 }
 
-/** Replaces the claimed senders with recovered ones. */
+/**
+ * Replaces the claimed senders with recovered ones. A block without rules keeps a claim that cannot be
+ * recovered.
+ */
 function withSenders(frame: BlockFrame): BlockFrame {
   const { block, withoutRules } = frame
   const senders = block.transactions.map((transaction, i) => {
-    // Frontier rules accept every signature that a later fork does.
+    // Recover by Frontier rules, because they accept every signature that a later fork does.
     const sender = recoverSender(transaction, 'frontier') ?? (withoutRules && block.senders[i])
     if (sender === undefined)
       throw new Fault('backfill/unproven', `transaction ${i} has an invalid signature`)

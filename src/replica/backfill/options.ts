@@ -19,7 +19,10 @@ export const backfillOptions = {
 export type BackfillOptions = OptionValues<typeof backfillOptions>
 type Settings = BackfillOptions & { readonly serve: string }
 
-/** Returns true if a replica fetches the blocks of its window that it lacks. Only an explicit window asks for that. */
+/**
+ * Returns true if a replica fetches the blocks that its window lacks, which requires an explicit
+ * --block-history.
+ */
 export function wantsBackfill({ history, serve }: Settings): boolean {
   return history !== undefined && serve !== 'state'
 }
@@ -29,5 +32,8 @@ export function blockWindowOf(
   { history, serve }: Settings,
   store: Pick<Store, 'predatesRetention'>,
 ): Horizon {
-  return history ?? (serve === 'index' || store.predatesRetention() ? { kind: 'all' } : DEFAULT_WINDOW)
+  if (history !== undefined) return history
+
+  const keepsAll = serve === 'index' || store.predatesRetention()
+  return keepsAll ? { kind: 'all' } : DEFAULT_WINDOW
 }

@@ -1,5 +1,6 @@
 /**
- * Fetches old blocks from other replicas, and elects the one replica that fetches from the node those that none has.
+ * Fetches old blocks from other replicas. If no replica has a block, they elect one that fetches it from the
+ * node.
  *
  * The election is mutual exclusion by flags (Burns and Lynch, 1980). A replica that finds a block nowhere becomes a
  * candidate, and then polls all its peers. It wins if none of them has a claim, and withdraws if one is fetching or is a
@@ -16,18 +17,18 @@ import { Fault } from '#base/lib/fault.ts'
 import type { BlockRange, BlockResponse, StateRequester } from '#cluster/link/codec/state-sync.ts'
 import { hasBlock } from '#replica/state-sync/serve/backfill.ts'
 
-/** Age at which all peers are polled again. */
+/** All peers are polled again once the last poll is this old. */
 const POLL_MS = 10_000
 const POLL_TIMEOUT_MS = 5_000
 /** How long an election waits for a peer that does not answer. It may be restarting, with the blocks on its disk. */
 const GRACE_MS = 20_000
-/** Interval between attempts at a peer that is no longer waited for. */
+/** Interval between polls of a peer that has been failing for longer than `GRACE_MS`. */
 const RETRY_MS = 30_000
 /** How long this replica waits for peers that make no progress. */
 const STALL_MS = 90_000
 /** How long a peer is ignored after it has sent a wrong block, or withheld those that it claims to have. */
 const BAN_MS = 600_000
-/** After this long without a call, the connection is closed and a wait for peers starts anew. */
+/** After this long without a `read`, the connection is closed and the timer of `STALL_MS` is reset. */
 const IDLE_MS = 30_000
 
 export interface PeerBlocksDeps {
@@ -45,6 +46,7 @@ interface Peer {
   readonly address: string
   /** Its last response, unless a later request has failed. */
   status?: Omit<BlockResponse, 'frames'> | undefined
+  /** The times of the first and the latest request of its current series of failures. */
   failure?: { readonly sinceMs: number; readonly lastMs: number } | undefined
   bannedUntilMs: number
   /** The block that it failed to fetch in time. Its claim is ignored until it has that block. */
@@ -58,23 +60,29 @@ export interface Received {
   reject(): void
 }
 
-/** One replica's side of the protocol. Call `read` once at a time. */
+/** One replica's side of the protocol. Calls of `read` must not overlap. */
 export class PeerBlocks {
   readonly #deps: PeerBlocksDeps
+  /** A random number that breaks ties in the election. The lower rank wins. */
   readonly #rank: number
+
   #claim: BlockResponse['claim'] = 'none'
-  /** The block for which it last won. While no node provides that block, the election is repeated. */
+  /** The block for which this replica last won. It avoids a log line for each repeated election at that block. */
   #electedAt: number | undefined
+
   #peers: Peer[] = []
   /** The peer that was asked for blocks last. Only its connection stays open. */
   #current: Peer | undefined
+
   #polledMs = Number.NEGATIVE_INFINITY
+  /** When this replica began to wait for peers that have not delivered since. */
   #waitingSinceMs: number | undefined
+  /** Fires `IDLE_MS` after the last `read`. */
   #idle: Timer | undefined
 
   /**
-   * @param isAlone whether this replica has no way to learn of others. It cannot take part in an election, so it has
-   *   the lowest rank, and those that name it with `--state-from` follow it.
+   * @param isAlone whether this replica has no way to learn of others. It cannot take part in an election, so
+   * it has the lowest rank, and replicas that name it with `--state-from` copy its blocks.
    */
   constructor({ isAlone }: { readonly isAlone: boolean }, deps: PeerBlocksDeps) {
     this.#deps = deps
@@ -97,14 +105,18 @@ export class PeerBlocks {
     const listed = addresses()
     if (listed === undefined) return 'pending'
     this.#idle?.cancel()
+
+    // Update the list of peers, and poll them if one is new or their statuses are old.
     const known = new Map(this.#peers.map((peer) => [peer.address, peer]))
     this.#peers = listed.map(
       (address) => known.get(address) ?? { address, bannedUntilMs: Number.NEGATIVE_INFINITY },
     )
     if (clock.nowMs() - this.#polledMs >= POLL_MS || listed.some((address) => !known.has(address)))
       await this.#poll()
+
     const result = (await this.#follow(range)) ?? (await this.#elect(range))
     if (result !== 'pending') this.#waitingSinceMs = undefined
+
     if (!signal.aborted)
       this.#idle = clock.after(IDLE_MS, () => {
         this.#waitingSinceMs = undefined
@@ -118,19 +130,28 @@ export class PeerBlocks {
     this.#claim = 'none'
   }
 
-  /** Asks a peer that has the range, or else the one whose claim precedes this replica's. */
+  /**
+   * Requests the range from a peer that has it, or else from the leader. Returns undefined if no peer has the
+   * range or is going to fetch it.
+   */
   async #follow(range: BlockRange): Promise<Received | 'pending' | undefined> {
     const { random } = this.#deps
     for (let attempts = this.#peers.length; attempts > 0; attempts--) {
-      const holders = this.#trusted().filter(({ status }) => status && hasBlock(status, range.newest))
-      const peer = holders[Math.floor(random.unit() * holders.length)] ?? this.#leader()
+      // Prefer the peer that is already connected, and otherwise choose at random among those with the block.
+      const withBlock = this.#trusted().filter(({ status }) => status && hasBlock(status, range.newest))
+      const peer = withBlock[Math.floor(random.unit() * withBlock.length)] ?? this.#leader()
       if (peer === undefined) return undefined
-      const asked = this.#current && holders.includes(this.#current) ? this.#current : peer
-      // Two replicas may be fetching, if one has replaced the other during a stall.
+      const asked = this.#current && withBlock.includes(this.#current) ? this.#current : peer
+
+      // Withdraw a candidacy, and yield to a peer that is fetching. This replica may be fetching too, if one of
+      // the two has replaced the other during a stall.
       if (this.#claim === 'candidate' || asked.status?.claim === 'fetching') this.#claim = 'none'
+
       this.#use(asked)
       const frames = (await this.#ask(asked, range)).slice(0, range.count)
       if (frames.length > 0) return { frames, reject: () => this.#ban(asked, 'it sent an invalid block') }
+
+      // A peer that has the block but sends none is busy. Wait for such a peer or for the leader, and skip any other.
       const isBusy = asked.status !== undefined && hasBlock(asked.status, range.newest)
       if (!isBusy && this.#leader() !== asked) continue
       if (isBusy) this.#use(undefined)
@@ -139,22 +160,31 @@ export class PeerBlocks {
     return undefined
   }
 
+  /** Runs an election. Returns undefined if this replica has won, and so is to fetch the range from the node. */
   async #elect(range: BlockRange): Promise<Received | 'pending' | undefined> {
     const { clock, log } = this.#deps
     if (this.#claim === 'fetching') return undefined
+
+    // Set the claim before reading those of the peers, so that two candidates cannot miss each other.
     this.#claim = 'candidate'
     await this.#poll()
+
+    // Withdraw if a peer can provide the range, or if a peer has failed so recently that it may be restarting.
     const peers = this.#trusted()
     const isAwaited = ({ failure }: Peer): boolean =>
       failure !== undefined && clock.nowMs() - failure.sinceMs < GRACE_MS
-    const isAnswered = this.#leader() || peers.some(({ status }) => status && hasBlock(status, range.newest))
-    if (isAnswered || peers.some(isAwaited)) {
+    const hasProvider =
+      this.#leader() !== undefined || peers.some(({ status }) => status && hasBlock(status, range.newest))
+    if (hasProvider || peers.some(isAwaited)) {
       this.#claim = 'none'
       return (await this.#follow(range)) ?? 'pending'
     }
+
+    // Wait for the candidates of higher rank, which withdraw as soon as they see this one. The limit is shorter than
+    // `STALL_MS`, so that this replica stops waiting for them before they stop waiting for it.
     const rivals = peers.filter((peer) => claimOf(peer) === 'candidate')
-    // They withdraw as soon as they see this candidate. This wait must end before theirs for it does.
     if (rivals.length > 0) return this.#waitFor(rivals, range, GRACE_MS)
+
     this.#claim = 'fetching'
     if (peers.length > 0 && this.#electedAt !== range.newest)
       log.info('no other replica has older blocks: fetching them from the node', { from: range.newest })
@@ -162,10 +192,14 @@ export class PeerBlocks {
     return undefined
   }
 
-  /** Returns the peer that this replica must leave the node to. */
+  /**
+   * Returns the peer whose claim to fetch from the node takes precedence over this replica's, if there is
+   * one.
+   */
   #leader(): Peer | undefined {
     const byRank = this.#trusted().sort((a, b) => (a.status?.rank ?? 0) - (b.status?.rank ?? 0))
     const isLower = ({ status }: Peer): boolean => (status?.rank ?? 0) < this.#rank
+
     if (this.#claim === 'fetching')
       return byRank.find((peer) => claimOf(peer) === 'fetching' && isLower(peer))
     return (
@@ -179,6 +213,7 @@ export class PeerBlocks {
     const { clock, log } = this.#deps
     this.#waitingSinceMs ??= clock.nowMs()
     if (clock.nowMs() - this.#waitingSinceMs < limitMs) return 'pending'
+
     this.#waitingSinceMs = undefined
     for (const peer of peers)
       if (peer.status && hasBlock(peer.status, newest)) this.#ban(peer, 'it sends no blocks')
@@ -191,6 +226,7 @@ export class PeerBlocks {
     return 'pending'
   }
 
+  /** Ignores a peer for `BAN_MS`. */
   #ban(peer: Peer, reason: string): void {
     const { clock, log } = this.#deps
     if (clock.nowMs() >= peer.bannedUntilMs)
@@ -198,20 +234,23 @@ export class PeerBlocks {
     peer.bannedUntilMs = clock.nowMs() + BAN_MS
   }
 
+  /** Returns the peers that are not banned. */
   #trusted(): Peer[] {
     const nowMs = this.#deps.clock.nowMs()
-    // `--state-from` may name this replica too.
+    // Leave out this replica itself, which `--state-from` may name too. It is recognised by its rank.
     return this.#peers.filter(
       ({ bannedUntilMs, status }) => nowMs >= bannedUntilMs && status?.rank !== this.#rank,
     )
   }
 
+  /** Updates the peers' statuses with an empty request. A peer that has been failing for long is polled less often. */
   async #poll(): Promise<void> {
     const { clock } = this.#deps
     const isDue = ({ failure }: Peer): boolean =>
       failure === undefined ||
       failure.lastMs - failure.sinceMs < GRACE_MS ||
       clock.nowMs() - failure.lastMs >= RETRY_MS
+
     await Promise.all(
       this.#trusted()
         .filter(isDue)
@@ -227,8 +266,9 @@ export class PeerBlocks {
       const end = new AbortController()
       peer.connection = { end, request: dial(peer.address, anySignal(signal, end.signal)) }
     }
+
+    // Only a poll needs a timeout here, because the connection itself limits the time of a transfer.
     const timeout = Promise.withResolvers<undefined>()
-    // The connection itself limits the time of a transfer.
     const timer =
       range.count === 0 ? clock.after(POLL_TIMEOUT_MS, () => timeout.resolve(undefined)) : undefined
     const sent = peer.connection.request.then((request) => request('blocks', range))
@@ -236,24 +276,28 @@ export class PeerBlocks {
       if (!(error instanceof Fault) && !signal.aborted) throw error
     })
     timer?.cancel()
+
     if (!response || peer !== this.#current) disconnect(peer)
     if (!response) {
       peer.status = undefined
       peer.failure = { sinceMs: peer.failure?.sinceMs ?? clock.nowMs(), lastMs: clock.nowMs() }
       return []
     }
+
     const { frames, ...status } = response
     peer.status = status
     peer.failure = undefined
     return frames
   }
 
+  /** Makes `peer` the one whose connection stays open, and closes that of the previous one. */
   #use(peer: Peer | undefined): void {
     if (this.#current !== undefined && this.#current !== peer) disconnect(this.#current)
     this.#current = peer
   }
 }
 
+/** Returns a peer's claim, or `none` if the peer is unreachable or still lacks the block at which it stalled. */
 function claimOf({ status, stalledAt = Number.POSITIVE_INFINITY }: Peer): BlockResponse['claim'] {
   return status === undefined || status.from > stalledAt ? 'none' : status.claim
 }

@@ -25,11 +25,12 @@ import {
 const BLOCKS_IN_FLIGHT = 4
 /** A range ends early when its rows reach this size. */
 const RANGE_BYTES_MAX = 16 * 1024 * 1024
-/** After a block that a node provided only as JSON, this many are not requested as RLP first. */
+/** After a node has provided a block only as JSON, this many further blocks skip the attempt with RLP. */
 const JSON_ONLY_BLOCKS = 256
 /** A master may get a new address at each start, so only the most recently used addresses are remembered. */
 export const MASTERS_MAX = 64
 
+/** A range to prepare: either one to fetch from a master's node, or one whose frames another member has sent. */
 export type RangeJob =
   | ClientJob
   | (BlockRange & { readonly kind: 'replica'; readonly frames: readonly Uint8Array[] })
@@ -50,7 +51,7 @@ export interface PreparedRange {
 }
 
 export interface RangeFailure {
-  /** The code of a Fault. */
+  /** The code of a Fault, or `backfill/unprovable` if no source can ever prove the block. */
   readonly code: FaultCode | 'backfill/unprovable'
   readonly reason: string
 }
@@ -66,32 +67,38 @@ export interface PrepareDeps {
 export function createRangePreparer(deps: PrepareDeps): (job: RangeJob) => Promise<PreparedRange> {
   /** By master: how many more blocks are requested only as JSON. */
   const jsonOnly = new LRUCache<string, number>({ max: MASTERS_MAX })
+
+  /** Returns the function that fetches a job's blocks from the node. Index 0 is the newest block. */
   const fromClient = (job: ClientJob): ((index: number) => Promise<BlockFrame>) => {
     const callClient = deps.clientOf(job.master)
     const fetchDeps = { ...deps, callClient, blobPriceAt: blobPricesOf(job, callClient) }
+
     return async (index) => {
       const { master, isChildWithoutRules } = job
       const wanted = { number: job.newest - index, hash: index === 0 ? job.hash : undefined }
+
       const jsonOnlyBlocks = jsonOnly.get(master) ?? 0
       if (jsonOnlyBlocks > 0) jsonOnly.set(master, jsonOnlyBlocks - 1)
       const triesRaw = !isChildWithoutRules && jsonOnlyBlocks === 0
       const raw = triesRaw ? await fetchRawBlock(wanted, fetchDeps) : undefined
       if (raw !== undefined) return raw
+
       const frame = await fetchJsonBlock({ ...wanted, isChildWithoutRules }, fetchDeps)
       if (triesRaw) jsonOnly.set(master, JSON_ONLY_BLOCKS)
       return frame
     }
   }
-  return (job) =>
-    prepareAll(
-      job.count,
-      job.kind === 'client'
-        ? fromClient(job)
-        : async (index) => verifyReplicaBlock(job.frames[index] as Uint8Array, deps.compress),
-      deps.compress,
-    )
+
+  return (job) => {
+    if (job.kind === 'client') return prepareAll(job.count, fromClient(job), deps.compress)
+
+    const frameAt = async (index: number) =>
+      verifyReplicaBlock(job.frames[index] as Uint8Array, deps.compress)
+    return prepareAll(job.count, frameAt, deps.compress)
+  }
 }
 
+/** Converts `count` frames to rows, several at once. The result ends before the first block that fails. */
 async function prepareAll(
   count: number,
   frameAt: (index: number) => Promise<BlockFrame>,
@@ -102,6 +109,7 @@ async function prepareAll(
   let end = count
   let bytes = 0
   let failure: RangeFailure | undefined
+
   const prepareSome = async (): Promise<void> => {
     while (next < end && bytes < RANGE_BYTES_MAX) {
       const index = next++
@@ -111,10 +119,14 @@ async function prepareAll(
         bytes += rows.packed.length
       } catch (error) {
         if (!(error instanceof Fault)) throw error
-        if (index < end) [end, failure] = [index, { code: codeOf(error), reason: error.message }]
+        if (index < end) {
+          end = index
+          failure = { code: codeOf(error), reason: error.message }
+        }
       }
     }
   }
+
   await Promise.all(Array.from({ length: BLOCKS_IN_FLIGHT }, prepareSome))
   return { blocks: blocks.slice(0, end), failure }
 }

@@ -30,15 +30,18 @@ export function createProgress({
     left: meter.gauge('drover_replica_backfill_remaining_blocks', 'Blocks left to backfill.'),
     seconds: meter.gauge('drover_replica_backfill_remaining_seconds', 'Estimated backfill time remaining.'),
   }
+
   let count = 0
   let fromReplicas = 0
   let timedBlocks = 0
   let meanMs = 0
   let logged = { ms: Number.NEGATIVE_INFINITY, count }
+
   return {
     /**
      * Records backfilled blocks.
-     * @param ms the time that they took, including their pause, unless it is not typical
+     * @param ms the time that they took, including their pause, or undefined to leave them out of the
+     * estimate
      */
     copied(blocks: number, ms: number | undefined, source: 'replica' | 'client'): void {
       count += blocks
@@ -47,6 +50,8 @@ export function createProgress({
       timedBlocks = Math.min(timedBlocks + blocks, MEAN_BLOCKS)
       meanMs += (ms - blocks * meanMs) / timedBlocks
     },
+
+    /** Updates the shared status and the metrics, and logs the progress now and then. */
     show(
       { oldest, copied, left }: Readonly<Record<'oldest' | 'copied' | 'left', number>>,
       { isStopped }: { readonly isStopped: boolean },
@@ -56,9 +61,11 @@ export function createProgress({
         permille: left === 0 ? 1_000 : Math.floor((1_000 * copied) / (copied + left)),
         secondsLeft,
       })
+
       gauges.oldest.set(oldest)
       gauges.left.set(left)
       gauges.seconds.set(secondsLeft)
+
       const isDue = left === 0 || (secondsLeft > 0 && clock.nowMs() - logged.ms >= LOG_EVERY_MS)
       if (count === logged.count || !isDue) return
       logged = { ms: clock.nowMs(), count }

@@ -8,7 +8,8 @@ import { compareBytes, equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
 import { isEnd, NO_SLOT, type Range, fractionBelow, splitKey } from '#store/base-state/entries.ts'
 
 /**
- * After a restart, the stored estimate is used until this process has synced this fraction of the key space.
+ * The fraction of the key space that this process must sync before it extrapolates from its own measurements.
+ * After a restart, the stored estimate is used until then.
  */
 const OWN_SHARE_MIN = 0.01
 /** Exponent that favours recent ranges in the time per leaf: the last third has four fifths of the weight. */
@@ -17,12 +18,19 @@ const RECENCY = 3
 export class EtaEstimator {
   /** Sampled slot counts, by address hash. */
   readonly #sizes = new Map<Hex, { readonly account: Uint8Array; readonly slots: number }>()
+  /**
+   * What this process has synced: the time taken, the fraction of the key space, all leaves, the slots of the sampled
+   * contracts (`known`), and the slots of the largest other contract.
+   */
   readonly #done = { ms: 0, share: 0, leaves: 0, known: 0, largest: 0 }
+  /** Weighted sums of time and leaves, whose ratio is the recent time per leaf. */
   readonly #pace = { ranges: 0, ms: 0, leaves: 0 }
   /** The estimate of the previous process. */
   #storedSeconds: number | undefined
+  /** The contract being synced: whether it was sampled, where in its slot space counting began, and the count. */
   #contract = { account: NO_SLOT, isKnown: false, fromShare: 0, slots: 0 }
 
+  /** Records the estimate that the previous process has stored. Only the first call has an effect. */
   resume(storedSeconds: number): void {
     this.#storedSeconds ??= storedSeconds
   }
@@ -39,16 +47,22 @@ export class EtaEstimator {
     done.share += fractionBelow(to) - fractionBelow(from)
     done.leaves += entries.length
     for (const { account, slot } of entries) if (slot.length > 0) this.#count(account, slot)
+
     const pace = this.#pace
-    const weight = (++pace.ranges) ** RECENCY
+    pace.ranges++
+    const weight = pace.ranges ** RECENCY
     pace.ms += weight * ms
     pace.leaves += weight * entries.length
+
     if (isEnd(to)) return 0
     const stored = (this.#storedSeconds ?? 0) - done.ms / 1_000
     if (stored > 0 && done.share < OWN_SHARE_MIN) return Math.ceil(stored)
     if (done.share === 0 || done.leaves === 0) return 0
+
+    // Extrapolate the evenly spread leaves to the rest of the key space, and add the contracts counted separately.
     const spread = ((done.leaves - done.known - done.largest) * (1 - fractionBelow(to))) / done.share
-    return Math.max(1, Math.round(((spread + this.#slotsFrom(to)) * pace.ms) / pace.leaves / 1_000))
+    const leavesLeft = spread + this.#slotsFrom(to)
+    return Math.max(1, Math.round((leavesLeft * pace.ms) / pace.leaves / 1_000))
   }
 
   /**
@@ -60,6 +74,7 @@ export class EtaEstimator {
     return share < OWN_SHARE_MIN ? 0 : (leaves - known - largest) / share
   }
 
+  /** Counts a synced slot towards its contract. */
   #count(account: Uint8Array, slot: Uint8Array): void {
     if (account !== this.#contract.account && !equalBytes(account, this.#contract.account))
       this.#contract = {
@@ -68,14 +83,18 @@ export class EtaEstimator {
         fromShare: fractionBelow(slot),
         slots: 0,
       }
+
     this.#contract.slots++
     if (this.#contract.isKnown) this.#done.known++
     else this.#done.largest = Math.max(this.#done.largest, this.#contract.slots)
   }
 
+  /** Estimates the slots from `key` on that belong to the sampled contracts or to the one being synced. */
   #slotsFrom(key: Uint8Array): number {
     let left = 0
     for (const { account, slots } of this.#sizes.values()) if (compareBytes(account, key) >= 0) left += slots
+
+    // Extrapolate the rest of the current contract from the part of its slot space that has been counted.
     const { slot } = splitKey(key)
     const { fromShare, slots } = this.#contract
     const share = fractionBelow(slot)

@@ -18,7 +18,8 @@ const STALL_GRACE_MS = 15_000
 const POLL_INTERVAL_MS = 1_000
 /**
  * Faults which show that a source has no state to offer until an operator acts, and the pause before the next
- * attempt. Asking a member is cheap, whereas a node counts the connections to its P2P port.
+ * attempt. The pause is short for a member, which is cheap to ask, and long for a node, which limits the
+ * connections to its P2P port.
  */
 const UNUSABLE_RETRY_MS: Readonly<Partial<Record<FaultCode, number>>> = {
   'peer/no-snap': 60_000,
@@ -31,7 +32,10 @@ const UNUSABLE_RETRY_MS: Readonly<Partial<Record<FaultCode, number>>> = {
   'reth-db/damaged': 60_000,
   'reth-db/mismatch': 60_000,
 }
-/** Faults that are a source's own doing. Others are normal while members start and stop. */
+/**
+ * The faults that are logged as warnings, because the source is at fault. Others are normal while members
+ * restart.
+ */
 const WARNED = /^(peer|chain|store|state-import|reth-db)\/|^state-sync\/(no-code|malformed)$/
 
 /** Why state sync makes no progress. `no-source` means that waiting will not help. */
@@ -40,6 +44,7 @@ export interface SyncProblem {
   readonly reason: string
 }
 
+/** The backoff of a source that has failed or had nothing new. */
 interface SourceRecord {
   readonly retryAtMs: number
   /** Present after a failure. */
@@ -56,6 +61,7 @@ interface FailoverDeps {
   readonly log: Logger
 }
 
+/** Chooses the source to try next, and reports when none works. */
 export class Failover {
   readonly #deps: FailoverDeps
   readonly #records = new Map<string, SourceRecord>()
@@ -71,6 +77,7 @@ export class Failover {
     const sources = this.#deps.sources()
     for (const known of this.#records.keys())
       if (!sources.some(({ name }) => name === known)) this.#records.delete(known)
+
     const nowMs = this.#deps.clock.nowMs()
     return sources.find(({ name }) => (this.#records.get(name)?.retryAtMs ?? nowMs) <= nowMs)
   }
@@ -107,16 +114,21 @@ export class Failover {
     const { sources, clock, onProblem } = this.#deps
     this.#failingSinceMs ??= clock.nowMs()
     if (source !== undefined) this.#backOff(source.name, fault)
+
     const faults = sources().map(({ name }) => ({ name, last: this.#records.get(name)?.fault }))
-    const reasons = faults.flatMap(({ name, last }) => (last ? `${name}: ${last.message}` : []))
+    const reasons = faults.filter(({ last }) => last).map(({ name, last }) => `${name}: ${last?.message}`)
     const reason = source === undefined ? fault.message : reasons.join('; ')
-    // It stays set when a source is out of reach for a moment, so that the report does not flap.
-    this.#hasNoSource ||=
+
+    // Keep reporting `no-source` even if a source is unreachable for a moment, so that the report does not flap.
+    const areAllUnusable =
       faults.length > 0 && faults.every(({ last }) => last && last.code in UNUSABLE_RETRY_MS)
+    if (areAllUnusable) this.#hasNoSource = true
+
     if (this.#hasNoSource) onProblem({ kind: 'no-source', reason })
     else if (clock.nowMs() - this.#failingSinceMs >= STALL_GRACE_MS) onProblem({ kind: 'stalled', reason })
   }
 
+  /** Schedules the next attempt at a source, and logs its fault. A repeated fault is logged only for debugging. */
   #backOff(source: string, fault: Fault): void {
     const { clock, log } = this.#deps
     const { code, message: reason } = fault
@@ -124,7 +136,9 @@ export class Failover {
     const backoffMs = backoff.nextMs()
     const pauseMs = UNUSABLE_RETRY_MS[code] ?? backoffMs
     this.#records.set(source, { retryAtMs: clock.nowMs() + pauseMs, backoff, fault })
-    const level = last?.code === code ? 'debug' : WARNED.test(code) ? 'warn' : 'info'
+
+    const newFaultLevel = WARNED.test(code) ? 'warn' : 'info'
+    const level = last?.code === code ? 'debug' : newFaultLevel
     log[level]('skipping state sync source', { source, code, reason })
   }
 }

@@ -24,6 +24,7 @@ import { notReady, requireApplied, withSyncedState } from './store-reads.ts'
 const OVERLAY_ROWS_MAX = 16_384
 const CURSOR_KEY = utf8('overlay-cursor')
 
+/** How far the overlay has been filled. */
 interface OverlayCursor {
   /** The start block of the store whose rows are in the overlay. */
   readonly first: number | undefined
@@ -38,6 +39,7 @@ interface Deps {
   readonly copy: KeyValue
 }
 
+/** Creates the source that syncs from the replica to which `sendRequest` is connected. */
 export function memberSource(name: string, sendRequest: StateRequester, deps: Deps): Source {
   return {
     name,
@@ -45,9 +47,12 @@ export function memberSource(name: string, sendRequest: StateRequester, deps: De
     async *ranges(from, preparing) {
       const { since, readAt, ...packed } = await sendRequest('range', { from })
       if (equalBytes(packed.to, from)) return
+
       const range = decodeRange(packed, from)
       const own = withSyncedState(deps.store, (_, mark) => mark.since)
       if (since.number >= own.number) return yield { ...range, readAt }
+
+      // The range is older than this store's changes, so advance it with the other store's rows.
       await fillOverlay(since, sendRequest, { ...deps, preparing })
       const merged = reading(deps.copy, (tx) => applyOverlay(tx, range, OVERLAY_ROWS_MAX))
       yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
@@ -56,7 +61,7 @@ export function memberSource(name: string, sendRequest: StateRequester, deps: De
       try {
         return (await sendRequest('slotCount', { account })).slots
       } catch (error) {
-        // The other replica is still syncing.
+        // Give no estimate if the other replica is still syncing.
         if (faultCode(error) === 'net/request-rejected' || faultCode(error) === 'state-sync/not-ready')
           return undefined
         throw error
@@ -71,9 +76,12 @@ async function fillOverlay(
   sendRequest: StateRequester,
   { store, copy, preparing }: Deps & { readonly preparing: () => void },
 ): Promise<void> {
-  const cursor = reading(copy, readCursor)
-  // An overlay that was built for a block after `since` lacks keys.
-  let { next: from, first: startedWith } = cursor && cursor.madeFor <= since.number ? cursor : NEW_OVERLAY
+  // Resume the stored overlay, unless it was built for a block after `since` and therefore lacks keys.
+  const stored = reading(copy, readCursor)
+  const cursor = stored && stored.madeFor <= since.number ? stored : NEW_OVERLAY
+  let from = cursor.next
+  let startedWith = cursor.first
+
   while (from.length > 0) {
     const { first, readAt, rows, next } = await sendRequest('rows', { from })
     if (first > since.number) throw notReady('source replica has reset its store')
@@ -81,11 +89,15 @@ async function fillOverlay(
     if (next.length > SLOT_KEY_BYTES)
       throw new Fault('state-sync/malformed', 'response contains a key that is too long')
     preparing()
-    // A marker of cleared storage needs all slots written since, which a store that started later may lack.
+
+    // Start over if the other store's start block has changed. The overlay's markers of cleared storage need all
+    // slots written since, which a store that started later may lack.
     if (startedWith !== undefined && startedWith !== first) {
-      ;({ next: from, first: startedWith } = NEW_OVERLAY)
+      from = NEW_OVERLAY.next
+      startedWith = NEW_OVERLAY.first
       continue
     }
+
     if (startedWith === undefined) {
       copy.write((tx) => tx.remove('meta', CURSOR_KEY))
       clearOverlay(copy)
@@ -100,9 +112,11 @@ async function fillOverlay(
   }
 }
 
+/** Reads the overlay's cursor, if it has one. `madeFor` is the block since which the overlay has all changes. */
 function readCursor(tx: ReadTx): (OverlayCursor & { readonly madeFor: number }) | undefined {
   const row = tx.get('meta', CURSOR_KEY)?.slice()
   if (row === undefined) return undefined
+
   const [madeFor, first, next] = rlpList(decodeRlp(row), 'the local layer cursor')
   return {
     madeFor: rlpNumber(madeFor, 'its block'),

@@ -60,7 +60,8 @@ export function isOnDemandReplica(
     readonly isTemporary?: boolean
   },
 ): boolean {
-  // On a feed from genesis, a directory that outlives the process may hold the full state of an earlier run.
+  // With a feed from genesis, a replica is on-demand only in a temporary directory, because any other may
+  // hold the full state of an earlier run.
   const keepsGenesisState = options.genesisPath !== undefined && !options.isTemporary
   return options.stateMode === 'on-demand' && !keepsGenesisState && options.serve !== 'index'
 }

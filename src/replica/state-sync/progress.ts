@@ -12,7 +12,7 @@ import { EtaEstimator } from './eta.ts'
 import type { Source, SourceCandidate } from './source.ts'
 
 const LOG_EVERY_MS = 30_000
-/** Busy contracts whose size is queried for the progress estimate; others count as average. */
+/** The most contracts whose size is queried for the progress estimate. All others count as average. */
 const CONTRACTS_MAX = 1_024
 const CONTRACTS_PER_BLOCK = 4
 
@@ -41,54 +41,70 @@ export function createProgress({
     'drover_replica_state_sync_leaves_total',
     'Synced state leaves: accounts and storage slots.',
   )
+
   /** Measures this process only, and excludes periods in which no source responded. */
   const estimate = new EtaEstimator()
   let lastMs = clock.nowMs()
   let loggedMs = lastMs
   let isInterrupted = true
+
   const isTimeToLog = (): boolean => {
     if (lastMs - loggedMs < LOG_EVERY_MS) return false
     loggedMs = lastMs
     return true
   }
+
+  /** Shows the progress that a sync marker records. */
   const show = ({ next, secondsLeft }: Pick<StateSyncMarker, 'next' | 'secondsLeft'>): void => {
     ratio.set(fractionBelow(next))
     left.set(secondsLeft)
     estimate.resume(secondsLeft)
   }
+
   return {
     show,
+
+    /** Shows the download of a snapshot's chunks, for a store that is based on a snapshot. */
     showChunks({ permille, secondsLeft } = { permille: 0, secondsLeft: 0 }): void {
       ratio.set(permille / 1_000)
       left.set(secondsLeft)
     },
+
     sampleSizes: createSizeSampler(store, estimate),
     totalLeaves: (): number => estimate.totalLeaves(),
+
+    /** Restarts the measurement of time if a failure has interrupted it. */
     resume(): void {
       if (isInterrupted) lastMs = clock.nowMs()
       isInterrupted = false
     },
+
     interrupted(): void {
       isInterrupted = true
     },
+
     /** Excludes one-time preparation from the estimate, because it does not predict the remaining time. */
     preparing({ isLocal }: Pick<SourceCandidate, 'isLocal'>): void {
       lastMs = clock.nowMs()
       if (!isLocal && isTimeToLog())
         log.info("fetching state changes since the source replica's sync, before the state itself")
     },
+
     /** Returns the seconds that remain after this range, or 0 if they are not known yet. */
     estimate(range: Range): number {
       const ms = clock.nowMs() - lastMs
       lastMs += ms
       return estimate.update(range, ms)
     },
+
+    /** Records a range that has been stored. */
     added(
       { to, entries }: Range,
       { source, secondsLeft }: { readonly source: string; readonly secondsLeft: number },
     ): void {
       leaves.add(entries.length)
       show({ next: to, secondsLeft })
+
       if (isEnd(to)) return log.info('state sync complete', { source })
       if (!isTimeToLog()) return
       log.info('syncing state', { source, percent: Math.floor(1_000 * fractionBelow(to)) / 10, secondsLeft })
@@ -110,16 +126,20 @@ type SizeSampler = (source: Source, next: Uint8Array) => Promise<void>
 function createSizeSampler(store: Pick<Store, 'view'>, estimate: EtaEstimator): SizeSampler {
   const seen = new Set<Hex>()
   let lastNumber = 0
+
+  /** Lists the contracts whose storage the head block changes, most changes first. Lists each block only once. */
   const busiest = (storeView: StoreView): Uint8Array[] => {
     const { number } = storeView.heads.head
     if (number === lastNumber || number <= storeView.historyFrom || storeView.catchingUpTo !== undefined)
       return []
+
     lastNumber = number
     const slots = storeView.changedBy(number).keys.filter(([tag]) => tag === Tag.slot)
     return [...Map.groupBy(slots, (tagged) => toHex(accountIn(tagged)))]
       .sort(([, a], [, b]) => b.length - a.length)
       .map(([account]) => fromHex(account))
   }
+
   return async (source, next) => {
     if (seen.size >= CONTRACTS_MAX) return
     const ahead = withView(store, busiest).filter(

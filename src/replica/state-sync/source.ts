@@ -30,8 +30,9 @@ export interface Source {
   /** Fetches bytecode by hash. The result may be a subset, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
   /**
-   * Pauses for the duty cycle. A source that has this method does not pause by itself, and its requests are pipelined:
-   * it is asked for the next range along with the last one's bytecode, so that both sides work, and rest, at the same time.
+   * Pauses for the duty cycle. A source that has this method does not pause by itself, and its requests are
+   * pipelined: the next range is requested together with the bytecode of the last one, so that the node and
+   * the replica are busy at the same time.
    */
   readonly pause?: () => Promise<void>
 }
@@ -42,14 +43,18 @@ export interface SourceCandidate {
   readonly name: string
   /** True if it reads from this machine's disk. */
   readonly isLocal?: boolean
-  /** Set once the distance to it is known. */
+  /** The round trip time to the source, once it has been measured. */
   readonly roundTrip?: RoundTripView | undefined
   /** Opens the source. Aborting the signal closes it. */
   open(signal: AbortSignal): Promise<Source>
 }
 
-/** geth keeps 128 states. Mainnet's finalized block is 64 to 95 below the head. */
+/**
+ * The depth up to which the finalized block is used. geth keeps the state of 128 blocks, and mainnet's
+ * finalized block is 64 to 95 below the head.
+ */
 const FINAL_DEPTH_MAX = 96
+/** The depth of the block that is used instead when the finalized block is older. */
 const DEPTH_WITHOUT_FINALITY = 64
 
 /**
@@ -67,6 +72,7 @@ export function blockToRead(storeView: StoreView): Header {
   )
   while (storeView.isInGap(number)) number++
   if (number > storeView.heads.head.number) throw notReady('a gap in the feed is being healed')
+
   const header = storeView.header(number)
   assertStored(header !== undefined, 'a store has the headers of all blocks whose state it can read')
   return header

@@ -31,6 +31,7 @@ import { dialSnap } from '#ethereum/devp2p/peer.ts'
 import { blockToRead, ownChain, type Source, type SourceCandidate } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
 
+/** How this replica identifies itself to other members. */
 interface Caller {
   readonly id: string
   readonly secret: string | undefined
@@ -55,7 +56,7 @@ export interface DiscoveredPeers {
         readonly servers: readonly string[]
         readonly slot: readonly string[]
         readonly full: readonly string[]
-        /** Whether a replica with `--state sync` leaves the download from a node to another replica. */
+        /** Whether this replica, with `--state sync`, leaves the download from a node to another replica. */
         readonly isFollowing?: boolean
       }
     | undefined
@@ -85,12 +86,14 @@ export interface SourceDeps extends CallDeps {
 
 /**
  * Returns a function that lists the sources in the order in which to try them. Replicas come before nodes, to
- * spare the nodes. Of the replicas with `--state sync`, one uses the nodes and the others follow it (cluster/gossip/tasks/state-election.ts).
+ * spare the nodes. Of the replicas with `--state sync`, one is elected to use the nodes, and the others copy
+ * from it (cluster/gossip/tasks/state-election.ts).
  */
 export function createSources(options: SourceOptions, deps: SourceDeps): () => SourceCandidate[] {
   const { stateFrom, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
     callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
+
   const member = (address: string): SourceCandidate => ({
     name: `replica ${address}`,
     async open(signal) {
@@ -99,28 +102,36 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
       return memberSource(address, (name, request) => pause().then(() => sendRequest(name, request)), deps)
     },
   })
+
   const imported = importSource(deps.dump, deps)
   const peers = createNodeSources(options, deps)
   const isElected = (): boolean => !deps.found?.().state?.isFollowing
+
   return () => {
     const { state } = deps.found?.() ?? {}
     const dump = deps.dump.exists() ? [imported] : []
     const { attempts } = withView(deps.store, (storeView) => storeView.repairMarker())
-    const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
-    // A follower looks for the database too, because the election prefers a replica that can read it.
-    const mayRead = syncsFromNode(options) || attempts > 0
-    const database = mayRead ? deps.reth?.candidate(() => attempts > 0 || isElected()) : undefined
+    const isRepairing = attempts > 0
+
+    // Look for reth's database even if another replica is elected, because the election prefers one that can read it.
+    const mayRead = syncsFromNode(options) || isRepairing
+    const database = mayRead ? deps.reth?.candidate(() => isRepairing || isElected()) : undefined
     const nodes = (): SourceCandidate[] => {
       if (database === undefined) return peers()
       return database.isUsable ? [database, ...peers()] : [...peers(), database]
     }
-    // A wrong copy probably came from the first replica. The next one comes with a node's proofs, or from another.
-    // Nodes are used whatever `--state` says, because all replicas may have discarded the same wrong copy.
-    if (attempts > 0) {
+
+    // After a wrong copy, try nodes first, whatever `--state` is, because all replicas may have discarded the same
+    // wrong copy. Also rotate the replicas, because that copy probably came from the first one.
+    if (isRepairing) {
+      const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
       const first = attempts % Math.max(1, replicas.length)
       const all = [...dump, ...nodes(), ...replicas.slice(first), ...replicas.slice(0, first)]
       return orNone(all, 'no master or replica has been discovered')
     }
+
+    // Begin with the sources that the operator has provided. The elected replica then tries the nodes, and any other
+    // the replica that has admitted it.
     const sources = [...dump, ...stateFrom.map(member)]
     if (syncsFromNode(options) && isElected())
       return [
@@ -138,6 +149,7 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
   const { stateSyncEnodes, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
     callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
+
   const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
     const chain = withView(deps.store, ownChain)
     const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
@@ -147,9 +159,14 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
       pause: createThrottle(syncDutyCyclePercent, deps.clock, signal, PIPELINE_DEPTH),
     }
   }
+
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   let roundTrips = new Map<string, RoundTripView | undefined>()
-  /** Runs beside a download, which moves to a nearer master if there is one (failover.ts). */
+
+  /**
+   * Measures the round trip to each master. It runs beside a download, which then moves to a nearer one
+   * (failover.ts).
+   */
   const measureMasters = async (signal: AbortSignal): Promise<void> => {
     const { id: name, secret } = options
     const measure = async (address: string) =>
@@ -157,11 +174,13 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
     const measured = await Promise.all(masters().map(measure))
     if (!signal.aborted) roundTrips = new Map(measured)
   }
+
   const clientOfMaster = (address: string): SourceCandidate => ({
     name: `the node of master ${address}`,
     roundTrip: roundTrips.get(address),
     async open(signal) {
       if (masters().length > 1 && masters().some((one) => !roundTrips.has(one))) void measureMasters(signal)
+      // Ask the master for its node's P2P address.
       const master = await call(address, signal)
       const { enode } = await master('enode', {})
       if (enode === '')
@@ -175,6 +194,7 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
       })
     },
   })
+
   const namedPeers = stateSyncEnodes.map(parseEnode).map(
     (peer): SourceCandidate => ({
       name: `peer ${toHex(peer.id, 0, 4).slice(2)}@${peer.host}:${peer.port}`,
@@ -189,10 +209,11 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
         }),
     }),
   )
-  return () =>
-    namedPeers.length > 0
-      ? namedPeers
-      : [...nearestFirst(masters().map(clientOfMaster), ({ roundTrip }) => roundTrip)]
+
+  return () => {
+    if (namedPeers.length > 0) return namedPeers
+    return [...nearestFirst(masters().map(clientOfMaster), ({ roundTrip }) => roundTrip)]
+  }
 }
 
 /** Returns the candidates or, if gossip has found none, one that fails with the reason. */
@@ -213,21 +234,24 @@ export function createJoinPointFetcher(
 ): FetchJoinPoint {
   const request = async (sendRequest: StateRequester): Promise<JoinPoint> => {
     if (!options.isOnDemand) return decodeJoinPoint((await sendRequest('joinPoint', {})).point)
+
+    // An on-demand replica starts at the other replica's head.
     const { point, ...ofHead } = await sendRequest('headPoint', {})
     const decoded = decodeJoinPoint(point)
     return { ...decoded, joined: { ...decoded.joined, ...ofHead } }
   }
+
   return (from, signal) => {
     const done = new AbortController()
     const addresses = new Set([...options.stateFrom, ...(deps.found?.().joinFrom ?? [])])
     const own = deps.stateSyncThread ? [deps.stateSyncThread] : []
+
     return firstSuccess([...addresses, ...own], async (source) => {
       const isPeer = typeof source === 'string'
-      const point = await request(
-        isPeer
-          ? await callMember({ ...options, address: source }, deps, anySignal(signal, done.signal))
-          : createStateRequester(source),
-      )
+      const sendRequest = isPeer
+        ? await callMember({ ...options, address: source }, deps, anySignal(signal, done.signal))
+        : createStateRequester(source)
+      const point = await request(sendRequest)
       if (point.joined.position >= from) return point
       throw notReady(`the join point of ${isPeer ? source : 'this replica'} is before feed position ${from}`)
     }).finally(() => done.abort())

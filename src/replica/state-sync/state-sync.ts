@@ -29,7 +29,7 @@ const CONDITIONS = [
   'snapshot/unreadable',
 ] as const
 const POLL_INTERVAL_MS = 250
-/** Gossip offers a source at most this often. */
+/** How often to check whether a source has appeared. Gossip offers one at most this often. */
 const SOURCE_INTERVAL_MS = 1_000
 
 export interface StateSyncDeps
@@ -64,33 +64,41 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     gauge: deps.condition,
     changed: sharedStatus.setStateSyncConditions,
   })
+
+  // The syncer and the chunk fetcher share `state-sync/stalled`, which is active while either has a reason.
   const reasons: Record<string, string | undefined> = {}
-  const stallReporter = (task: string) => (reason: string | undefined) => {
+  const reportStall = (task: 'syncer' | 'chunks', reason: string | undefined): void => {
     reasons[task] = reason
     conditions.set('state-sync/stalled', Object.values(reasons).some(Boolean), { reason })
   }
   const onProblem: StateSyncerDeps['onProblem'] = (problem) => {
-    stallReporter('syncer')(problem?.kind === 'stalled' ? problem.reason : undefined)
+    reportStall('syncer', problem?.kind === 'stalled' ? problem.reason : undefined)
     conditions.set('state-sync/no-source', problem?.kind === 'no-source', { reason: problem?.reason })
   }
   const onChunksStalled = (reason: string | undefined, outage?: string): void => {
-    stallReporter('chunks')(reason)
+    reportStall('chunks', reason)
     conditions.set('snapshot/unreadable', outage !== undefined, { reason: outage })
   }
+
   let opened: Store | undefined
   scope.spawn('state sync', async (signal) => {
     while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
-    const store = (opened = deps.openStore())
+    const store = deps.openStore()
+    opened = store
     if (!store.hasPartialState()) return log.info('feed starts at genesis: state sync is not needed')
-    // If no member of the cluster syncs the state, having no source is not a failure.
-    const isIdle = (): boolean =>
-      deps.found?.().state?.slot.length === 0 && !syncsFromNode(options) && !deps.dump.exists()
+
     const onMismatch = (reason: string): void => conditions.set('state-sync/wrong-root', true, { reason })
     const files = deps.rethFiles
     const reth = files && new RethSource(options.syncDutyCyclePercent, { ...deps, store, files, onMismatch })
     const sources = createSources(options, { ...deps, store, reth })
+
+    // Do not start the syncer before a source or a snapshot exists, unless an earlier run has begun to sync. If no
+    // member of the cluster syncs the state, having no source is not a failure.
+    const isIdle = (): boolean =>
+      deps.found?.().state?.slot.length === 0 && !syncsFromNode(options) && !deps.dump.exists()
     while (!sharedStatus.baseProgress() && isIdle() && reading(deps.copy, readSyncMarker) === undefined)
       await waitForTick(clock, SOURCE_INTERVAL_MS, signal)
+
     await runStateSyncer(
       JOIN_POINT_INTERVAL,
       {
@@ -108,6 +116,8 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
       signal,
     )
   })
+
+  // Serve other members from the start, but reject requests that need the store until the task has opened it.
   const view: Store['view'] = () => {
     if (opened === undefined) throw notReady('replica is catching up')
     return opened.view()

@@ -32,7 +32,7 @@ export function withSyncedState<T>(
 }
 
 /**
- * Keeps state that is known to be wrong from other members.
+ * Checks that the store's state is not known to be wrong, before it is served to another member.
  * @throws Fault state-sync/not-ready
  */
 export function requireTrusted(storeView: StoreView): void {

@@ -36,14 +36,15 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 
 const POLL_INTERVAL_MS = 250
-/** How often the join point is looked after once the state is complete. */
+/** How often the syncer checks for work, such as a new join point, while it has no state to download. */
 const COMPLETE_POLL_INTERVAL_MS = 1_000
+/** The longest time between two checks of a complete copy, even if `version` stays the same. */
 const UNCHANGED_MS_MAX = 10_000
 
 export interface StateSyncerDeps {
-  /** Changes with each block and each condition of the replica. */
+  /** Returns a value that changes with each block and each condition of the replica. */
   readonly version?: () => string
-  /** Must have caught up with its feed. It reads the synced state from `copy`. */
+  /** The store, which must have caught up with its feed. It reads the synced state from `copy`. */
   readonly store: Pick<Store, 'view'>
   /** The database of the synced state. */
   readonly copy: KeyValue
@@ -51,6 +52,7 @@ export interface StateSyncerDeps {
   readonly sources: () => readonly SourceCandidate[]
   /** Download progress of a snapshot's chunks. A store that is based on a snapshot needs no state sync. */
   readonly fetched?: SharedStatus['baseProgress']
+  /** Reserves disk space for the rest of the copy. */
   readonly space: SpaceClaim
   /** True if the state is of no use without its trie, so that both must fit. */
   readonly needsTrie?: boolean
@@ -73,42 +75,57 @@ export async function runStateSyncer(
   const progress = createProgress(deps)
   const updateJoinPoint = createJoinPointUpdater(joinPointInterval, deps)
   const failover = new Failover(deps)
+
+  /** Returns true if the store is based on a snapshot, or lacks state but has no source to try. */
   const isIdle = (): boolean =>
     withView(deps.store, (storeView) => {
       const isComplete = isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY)
       return storeView.baseMarker() !== undefined || (deps.sources().length === 0 && !isComplete)
     })
+
+  /** Reports a snapshot's download and maintains its join point, while there is nothing to sync. */
+  const maintainWhileIdle = (): void => {
+    progress.showChunks(deps.fetched?.())
+    failover.succeeded()
+    try {
+      if (deps.fetched?.() !== undefined) updateJoinPoint()
+    } catch (error) {
+      if (faultCode(error) !== 'store/disk-low') throw error // the applier reports a full disk
+    }
+  }
+
+  /** Frees what only the download needed, and maintains the join point. */
+  const maintainCompleteCopy = (): void => {
+    clearOverlay(deps.copy) // all its rows have been merged
+    discardStagedState(deps.copy)
+    updateJoinPoint()
+    deps.onComplete?.()
+    failover.succeeded()
+  }
+
   for (;;) {
     while (isIdle()) {
-      progress.showChunks(deps.fetched?.())
-      failover.succeeded()
-      try {
-        if (deps.fetched?.() !== undefined) updateJoinPoint()
-      } catch (error) {
-        if (faultCode(error) !== 'store/disk-low') throw error // the applier reports that
-      }
+      maintainWhileIdle()
       await waitForTick(clock, COMPLETE_POLL_INTERVAL_MS, signal)
     }
+
+    // Make one attempt: download from the best source until it fails, or maintain the copy if it is complete.
     const version = deps.version?.()
     const attempt = new AbortController()
-    let pauseMs = POLL_INTERVAL_MS
+    let isComplete = false
     let candidate: SourceCandidate | undefined
     try {
       const mark = validCursor(deps)
       progress.show(mark)
       if (isEnd(mark.next)) {
-        clearOverlay(deps.copy) // all its rows have been merged
-        discardStagedState(deps.copy)
-        updateJoinPoint()
-        deps.onComplete?.()
-        failover.succeeded()
-        pauseMs = COMPLETE_POLL_INTERVAL_MS
+        maintainCompleteCopy()
+        isComplete = true
       } else {
         deps.space.check(bytesFrom(mark.next, progress, deps))
         candidate = failover.next()
       }
+
       if (candidate !== undefined) {
-        pauseMs = 0
         const source = await candidate.open(anySignal(signal, attempt.signal))
         await syncFrom(source, mark, { ...deps, progress, failover, candidate })
       }
@@ -119,13 +136,17 @@ export async function runStateSyncer(
     } finally {
       attempt.abort()
     }
-    await (pauseMs === COMPLETE_POLL_INTERVAL_MS
-      ? waitForChange(version, deps, signal)
-      : clock.sleep(pauseMs, signal))
+
+    // After trying a source, go on to the next at once, because each source has its own backoff.
+    if (isComplete) await waitForChange(version, deps, signal)
+    else await clock.sleep(candidate === undefined ? POLL_INTERVAL_MS : 0, signal)
   }
 }
 
-/** Waits until a complete copy needs another check. Damage to its files changes no version, so the wait is bounded. */
+/**
+ * Waits until `version` changes, so that a complete copy needs another check. The wait is bounded, because
+ * damage to the copy's files does not change the version.
+ */
 async function waitForChange(
   before: string | undefined,
   { clock, version }: StateSyncerDeps,
@@ -154,6 +175,9 @@ function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
     }
   })
   if (valid !== undefined) return valid
+
+  // Start over and log why, unless the store may still catch up with the block at which the old state was
+  // read.
   const old = reading(copy, readSyncMarker)
   if (old === undefined) log.info('starting state sync')
   else if (old.copyNumber < copyNumberMin) log.warn('synced state was wrong: restarting state sync')
@@ -184,12 +208,13 @@ async function syncFrom(
 ): Promise<void> {
   const { store, copy, progress, failover, candidate } = deps
   const preparing = (): void => {
-    // A source that stages the state fills the disk before its first range.
+    // Claim the disk space now for a local source, which may stage the whole state before its first range.
     if (candidate.isLocal) deps.space.hold(bytesFrom(mark.next, progress, deps))
     deps.space.check(0)
     failover.succeeded(candidate)
     progress.preparing(candidate)
   }
+
   progress.resume()
   for (let { next } = mark; !isEnd(next) && !failover.hasBetterThan(candidate); ) {
     const from = next
@@ -197,21 +222,26 @@ async function syncFrom(
     const ranges = source.ranges(from, preparing)[Symbol.asyncIterator]()
     for (let step = await ranges.next(); !step.done; ) {
       const { readAt, ...range } = step.value
-      // Another source has taken over, and needs the pages of the staged state.
+
+      // Discard any staged state once another source has taken over, so that its pages can be reused.
       if (!source.isStaged) discardStagedState(copy)
-      // Not before the first range: a replica that waits for another on the same volume must leave it the space.
+      // Claim the disk space only now that a range has arrived. A replica that is waiting for another one on the same
+      // volume must leave the space to that one.
       deps.space.hold(bytesFrom(range.to, progress, deps))
       await source.pause?.()
-      // In this order, because a node serves a peer's requests one after another.
+
+      // Request the bytecode before the next range, because a node serves a peer's requests one after another.
       const codes = fetchCodes(range, source, copy)
       const ahead = source.pause && ranges.next()
-      ahead?.catch(() => {}) // after another failure, closing the source ends it
+      ahead?.catch(() => {}) // it is never awaited if another step fails first
       await codes
+
       requireApplied(store, readAt)
       const secondsLeft = progress.estimate(range)
       addRange(copy, range, { readAt, secondsLeft })
       progress.added(range, { source: source.name, secondsLeft })
       failover.succeeded(candidate)
+
       next = range.to
       step = await (ahead ?? ranges.next())
     }
@@ -231,6 +261,7 @@ function bytesFrom(
   return isEnd(next) ? 0 : missingBytes + (needsTrie ? trieBytes : 0)
 }
 
+/** Fetches and stores the bytecode of a range's accounts that the copy does not have yet. */
 async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): Promise<void> {
   const wanted = new Map<Hex, Uint8Array>()
   reading(copy, (tx) => {
@@ -239,11 +270,16 @@ async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): P
       if (hash !== undefined && !hasCode(tx, hash)) wanted.set(toHex(hash), hash)
     }
   })
+
+  // A pipelined source gets several requests at once, and keeps one slot of its pipeline for the next range.
+  const requestsMax = source.pause ? PIPELINE_DEPTH - 1 : 1
   while (wanted.size > 0) {
-    const hashes = [...wanted.values()].slice(0, (source.pause ? PIPELINE_DEPTH - 1 : 1) * CODES_MAX)
+    const hashes = [...wanted.values()].slice(0, requestsMax * CODES_MAX)
     const requests = []
     while (hashes.length > 0) requests.push(source.codes(hashes.splice(0, CODES_MAX)))
     const received = (await Promise.all(requests)).flat()
+
+    // Accept only code with a wanted hash, and remove that hash from the list.
     const codes = received.filter((code) => wanted.delete(toHex(keccak256(code))))
     if (codes.length === 0)
       throw new Fault(

@@ -20,10 +20,14 @@ const HEADERS_AT_ONCE = 4_096
  */
 export function findDumpBlock(store: Pick<Store, 'view'>, { root, accounts, slots }: StateRoot): Header {
   const { oldest, head, settled } = withView(store, usableBlocks)
+
+  // Search from the head down, in short read transactions, until a finalized block matches.
   let found: Header | undefined
-  for (let at = head; at >= oldest && (found === undefined || found.number > settled); )
+  let at = head
+  while (at >= oldest && (found === undefined || found.number > settled))
     withView(store, (storeView) => {
-      for (const end = Math.max(oldest, at - HEADERS_AT_ONCE); at >= end; at--) {
+      const end = Math.max(oldest, at - HEADERS_AT_ONCE)
+      for (; at >= end; at--) {
         const header = storeView.header(at)
         if (header !== undefined && equalBytes(header.stateRoot, root)) found = header
       }
@@ -39,7 +43,11 @@ export function findDumpBlock(store: Pick<Store, 'view'>, { root, accounts, slot
   )
 }
 
-/** A replica needs the dump's header and every later change, and cannot mix the dump with newer synced state. */
+/**
+ * Returns the range of blocks at which a dump can be used, and the newest block that is unlikely to be
+ * reorged out. A replica needs the dump's header and every later change, and cannot mix the dump with newer
+ * synced state.
+ */
 function usableBlocks(storeView: StoreView) {
   const oldest = Math.max(
     (storeView.stateSyncMarker()?.since ?? storeView.first()).number,

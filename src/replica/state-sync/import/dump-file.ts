@@ -7,15 +7,23 @@ import { Fault, messageOf } from '#base/lib/fault.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 
 const PIECE_BYTES = 1 << 20
-/** Far more than the row of the largest contract. */
+/**
+ * The size up to which a piece grows if no row ends in it. It is far more than the row of the largest
+ * contract.
+ */
 const PIECE_BYTES_MAX = 64 << 20
+
 const OPEN = 0x5b
 const CLOSE = 0x5d
 const COMMA = 0x2c
 const QUOTE = 0x22
 const NEWLINE = 0x0a
 const SPACE = 0x20
-/** `JSON.parse` would round these. */
+
+/**
+ * Matches a nonce with so many digits that `JSON.parse` would round it. It is replaced with a hexadecimal
+ * string.
+ */
 const LARGE_NONCE = /("nonce"\s*:\s*)(\d{16,20})\b/g
 
 export interface DumpFile {
@@ -36,12 +44,15 @@ export async function readRows(
   offset: number,
   pieceBytes = PIECE_BYTES,
 ): Promise<{ readonly rows: readonly unknown[]; readonly next: number }> {
+  // Double the length of the piece until it contains a whole row.
   for (let length = pieceBytes; length <= PIECE_BYTES_MAX; length *= 2) {
     const bytes = await file.read(offset, length)
     const isLast = bytes.length < length
     const from = offset === 0 ? firstRowAt(bytes) : 0
     if (from === undefined && isLast) throw malformed(file, 'it contains no JSON array of rows')
     if (from === undefined) continue
+
+    // Cut the piece before its last row, which may be incomplete, and parse the rest as an array of its own.
     const cut = isLast ? { comma: bytes.length, row: file.size - offset } : lastRowAt(bytes, from)
     if (cut === undefined) continue
     const text = `[${decodeUtf8Lossy(bytes.subarray(from, cut.comma))}${isLast ? '' : ']'}`
@@ -65,7 +76,10 @@ export function malformed({ name }: Pick<DumpFile, 'name'>, reason: string): Fau
   )
 }
 
-/** Finds the inside of the array, which starts a line. reth prints its log lines before it. */
+/**
+ * Returns the position after the `[` that opens the array of rows, or undefined if it is not in `bytes`. That
+ * bracket starts a line, and may be preceded by reth's log lines.
+ */
 function firstRowAt(bytes: Uint8Array): number | undefined {
   for (let at = bytes.indexOf(OPEN); at >= 0; at = bytes.indexOf(OPEN, at + 1)) {
     const inside = bytes[skipSpace(bytes, at, 1)]
@@ -74,7 +88,10 @@ function firstRowAt(bytes: Uint8Array): number | undefined {
   return undefined
 }
 
-/** Finds the last `,["` after `from`. Only a row is an array that follows a comma and starts with a string. */
+/**
+ * Finds the start of the last row after `from`, and the comma before it. It looks for `,["`, because only a
+ * row is an array that follows a comma and starts with a string.
+ */
 function lastRowAt(bytes: Uint8Array, from: number): { comma: number; row: number } | undefined {
   for (let row = bytes.lastIndexOf(OPEN); row > from; row = bytes.lastIndexOf(OPEN, row - 1)) {
     const comma = skipSpace(bytes, row, -1)

@@ -28,6 +28,8 @@ export class TableReader<T> {
   readonly #files: readonly DumpFile[]
   readonly #decode: Decode<T>
   readonly #pieceBytes: number | undefined
+
+  /** Where the next piece starts, in bytes from the start of the table's first file. */
   #next: number
   /** Where the piece in memory starts, in bytes from the start of the table's first file. */
   position: number
@@ -42,7 +44,8 @@ export class TableReader<T> {
     this.#files = files
     this.#decode = decode
     this.#pieceBytes = pieceBytes
-    this.#next = this.position = position
+    this.#next = position
+    this.position = position
   }
 
   /**
@@ -61,6 +64,7 @@ export class TableReader<T> {
       }
       start += file.size
     }
+
     this.position = this.#next
     return undefined
   }
@@ -73,6 +77,7 @@ export class TableReader<T> {
   }
 }
 
+/** Decodes a row of HashedAccounts. Returns undefined if it is malformed. */
 export function decodeAccountRow(account: Uint8Array, value: unknown): Entry | undefined {
   const { nonce: count, balance: wei, bytecode_hash: hash } = fieldsIn(value)
   const nonce = integerIn(Number.isSafeInteger(count) ? `0x${(count as number).toString(16)}` : count, 8)
@@ -82,7 +87,7 @@ export function decodeAccountRow(account: Uint8Array, value: unknown): Entry | u
   return { account, slot: NO_SLOT, value: encodeAccount(nonce, balance, codeHash) }
 }
 
-/** The value of the result is empty if the slot is zero. */
+/** Decodes a row of HashedStorages. Returns undefined if it is malformed. A zero slot gets an empty value. */
 export function decodeSlotRow(account: Uint8Array, value: unknown): Entry | undefined {
   const fields = fieldsIn(value)
   const slot = hashIn(fields['key'])
@@ -90,7 +95,10 @@ export function decodeSlotRow(account: Uint8Array, value: unknown): Entry | unde
   return slot && word && { account, slot, value: encodeSlot(word) }
 }
 
-/** @throws Fault state-import/mismatch if the code does not have the hash in its key */
+/**
+ * Decodes a row of Bytecodes. Returns undefined if it is malformed.
+ * @throws Fault state-import/mismatch if the code does not have the hash in its key
+ */
 export function decodeCodeRow(hash: Uint8Array, value: unknown): Uint8Array | undefined {
   const code = bytesIn(value) ?? revmBytecodeIn(fieldsIn(value))
   if (code === undefined || equalBytes(keccak256(code), hash)) return code
@@ -104,6 +112,7 @@ export function decodeCodeRow(hash: Uint8Array, value: unknown): Uint8Array | un
 function revmBytecodeIn({ LegacyAnalyzed: legacy, Eip7702: delegation }: Fields): Uint8Array | undefined {
   const address = bytesIn(fieldsIn(delegation)['delegated_address'])
   if (address !== undefined) return concatBytes(DELEGATION, address)
+
   const { bytecode, original_len: length } = fieldsIn(legacy)
   const padded = bytesIn(bytecode)
   const isInside = padded && typeof length === 'number' && length >= 0 && length <= padded.length
@@ -123,10 +132,12 @@ function hashIn(value: unknown): Uint8Array | undefined {
   return bytes?.length === HASH_BYTES ? bytes : undefined
 }
 
-/** Decodes a hexadecimal integer into exactly `length` bytes. */
+/**
+ * Decodes a hexadecimal integer into exactly `length` bytes. Returns undefined if it is malformed or too
+ * large.
+ */
 function integerIn(value: unknown, length: number): Uint8Array | undefined {
   if (typeof value !== 'string' || !value.startsWith('0x') || value.length === 2) return undefined
-  return value.length > 2 + 2 * length
-    ? undefined
-    : tryFromHex(`0x${value.slice(2).padStart(2 * length, '0')}`)
+  if (value.length > 2 + 2 * length) return undefined
+  return tryFromHex(`0x${value.slice(2).padStart(2 * length, '0')}`)
 }

@@ -17,7 +17,7 @@ import { withSyncedState } from '#replica/state-sync/store-reads.ts'
 /** Packs in one range (1 MB). */
 const PACKS_MAX = 512
 
-/** The place where `drover state import` leaves a verified dump for the replica. */
+/** The database in which `drover state import` leaves a verified dump for the replica. */
 export interface VerifiedDump {
   exists(): boolean
   /** Opens it until the signal is aborted. @throws Fault store/* */
@@ -34,6 +34,21 @@ export function markVerified(staging: KeyValue, block: BlockRef): void {
   })
 }
 
+/**
+ * Returns true if a dump of `block` can still be used: the store has every change since that block, and the block is
+ * canonical or above the head. A dump without a block has not been verified.
+ *
+ * @throws Fault state-sync/not-ready
+ */
+function isUsableAt(block: BlockRef | undefined, store: Pick<Store, 'view'>): boolean {
+  return withSyncedState(store, ({ hashAt, prunedBelow }, { since }) => {
+    if (block === undefined || block.number < since.number) return false
+
+    const canonical = hashAt(block.number)
+    return canonical === undefined ? block.number >= prunedBelow : canonical === block.hash
+  })
+}
+
 /** Creates the source for a verified dump. Opening it removes a dump that the store can never use. */
 export function importSource(
   dump: VerifiedDump,
@@ -46,13 +61,7 @@ export function importSource(
     async open(signal) {
       const staged = dump.open(signal)
       const readAt = reading(staged, readSyncMarker)?.readAt
-      const isUsable = withSyncedState(
-        store,
-        ({ hashAt, prunedBelow }, { since }) =>
-          readAt &&
-          readAt.number >= since.number &&
-          (hashAt(readAt.number) ?? (readAt.number >= prunedBelow && readAt.hash)) === readAt.hash,
-      )
+      const isUsable = isUsableAt(readAt, store)
       if (readAt === undefined || !isUsable) {
         dump.remove()
         throw new Fault(
@@ -60,6 +69,7 @@ export function importSource(
           `discarded the dump: its block${readAt ? ` ${describeBlock(readAt)}` : ''} is no longer on this replica's chain. Import a new one`,
         )
       }
+
       return {
         name,
         async *ranges(from) {

@@ -37,10 +37,11 @@ import {
 
 /** Accounts and slots in one transaction. */
 const RANGE_ENTRIES = 16_384
+/** Packs that are read at once while the state root is computed. */
 const PACKS_AT_ONCE = 256
 const POSITIONS_KEY = utf8('dump positions')
 const ROOT_KEY = utf8('dump root')
-/** Stands in the sync marker until the dump's block is known. It is on no chain. */
+/** The placeholder in the sync marker until the dump's block is known. It is on no chain. */
 const NO_BLOCK = { number: 0, hash: toHex(FIRST_KEY) as BlockHash }
 
 export interface StagingDeps {
@@ -66,6 +67,8 @@ export async function stageDump(dump: Dump, deps: StagingDeps): Promise<StateRoo
   const { staging } = deps
   const marker = reading(staging, readSyncMarker) ?? resetSyncedState(staging, NO_BLOCK)
   if (!isEnd(marker.next)) await copyTables(dump, marker, deps)
+
+  // Reuse the root if an earlier run has computed it.
   const known = reading(staging, (tx) => tx.get('meta', ROOT_KEY)?.slice())
   if (known !== undefined) {
     const [root, accounts, slots] = rlpList(decodeRlp(known), 'the root of a dump')
@@ -76,17 +79,20 @@ export async function stageDump(dump: Dump, deps: StagingDeps): Promise<StateRoo
       slots: rlpNumber(slots, 'slots'),
     }
   }
+
   const result = computeStateRoot(stagedEntries(deps), (hash) => reading(staging, (tx) => hasCode(tx, hash)))
   if (result.kind === 'differs')
     throw new Fault(
       'state-import/mismatch',
       `the dump is incomplete: it lacks ${result.what} (${result.expected}). Write all three tables again from one copy of the database, with a --len that exceeds their number of rows`,
     )
+
   const { root, accounts, slots } = result
   staging.write((tx) => tx.put('meta', ROOT_KEY, encodeRlp([root, rlpOf(accounts), rlpOf(slots)])))
   return result
 }
 
+/** Copies the three tables into the staging database, from the positions that an interrupted run has recorded. */
 async function copyTables(
   dump: Dump,
   { next }: StateSyncMarker,
@@ -105,6 +111,7 @@ async function copyTables(
     Bytecodes: new TableReader(dump.Bytecodes, decodeCodeRow, start('Bytecodes')),
   }
   const { HashedAccounts: accounts, HashedStorages: slots, Bytecodes: codes } = readers
+
   const size = DUMP_TABLES.flatMap((table) => dump[table]).reduce((sum, file) => sum + file.size, 0)
   const commit = (write: () => void): void => {
     onProgress('reading', (accounts.position + slots.position + codes.position) / Math.max(1, size))
@@ -115,6 +122,7 @@ async function copyTables(
 
   while ((await codes.refill()) !== undefined) commit(() => addCodes(staging, codes.rows))
 
+  // Merge accounts and slots in key order, and append them in ranges.
   const resumeAt = splitKey(next)
   let from = next
   let entries: Entry[] = []
@@ -123,24 +131,29 @@ async function copyTables(
     from = to
     entries = []
   }
+
   for (let last: Entry | undefined; ; ) {
     const account = accounts.rows.at(-1) ?? (await accounts.refill())
     const slot = slots.rows.at(-1) ?? (await slots.refill())
     const isSlotFirst = slot !== undefined && (account === undefined || compareEntries(slot, account) < 0)
     const entry = (isSlotFirst ? slots : accounts).rows.pop()
     if (entry === undefined) return append(END_KEY)
+
     if (last !== undefined && compareEntries(last, entry) >= 0)
       throw malformed(
         { name: isSlotFirst ? 'HashedStorages' : 'HashedAccounts' },
         `its keys are not in ascending order at ${toHex(keyOf(entry))}`,
       )
     last = entry
+
+    // Skip zero slots, and the entries that an interrupted run has already appended.
     if (entry.value.length === 0 || compareEntries(entry, resumeAt) < 0) continue
     if (entries.length >= (steps?.rangeEntries ?? RANGE_ENTRIES)) append(keyOf(entry))
     entries.push(entry)
   }
 }
 
+/** Yields all staged entries in key order, and reports the progress of verification. */
 function* stagedEntries({ staging, onProgress }: StagingDeps): Generator<Entry> {
   for (let from = FIRST_KEY; !isEnd(from); ) {
     onProgress('verifying', fractionBelow(from))

@@ -4,7 +4,9 @@ import { Fault } from '#base/lib/fault.ts'
 import { type MdbxFile, readCommit } from './mdbx.ts'
 import { hasBlock, readCheckpoint } from './tables.ts'
 
-/** A probe reads a few pages, so a commit rarely overlaps even one attempt. */
+/**
+ * The attempts to probe a file. A probe reads only a few pages, so a commit of reth rarely overlaps even one.
+ */
 const ATTEMPTS_MAX = 8
 
 export interface RethFiles {
@@ -16,8 +18,9 @@ export interface RethFiles {
   open(path: string): MdbxFile & Disposable
 }
 
+/** A database that can be used, or a file that cannot, with the reason. */
 export type FoundDatabase =
-  /** `number` is the block that it is at. */
+  /** `number` is the newest block in the database. */
   | { readonly path: string; readonly number: number; readonly fault?: undefined }
   | { readonly path: string; readonly fault: Fault }
 
@@ -42,10 +45,12 @@ export function findDatabase(files: RethFiles, chain: KnownChain): FoundDatabase
       if (files.isNamed || error.code !== 'reth-db/other-chain') failed ??= { path, fault: error }
     }
   }
+
   usable.sort((a, b) => Number(b.isCanonical) - Number(a.isCanonical) || b.number - a.number)
   return usable[0] ?? failed
 }
 
+/** Checks a database's genesis, and returns its newest block and whether that block is canonical. */
 function probe(file: MdbxFile, chain: KnownChain): { number: number; isCanonical: boolean } {
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const read = readCommit(file, (commit) => {
@@ -54,12 +59,14 @@ function probe(file: MdbxFile, chain: KnownChain): { number: number; isCanonical
           'reth-db/other-chain',
           "the database has another genesis block: set --reth-datadir to the --datadir of this chain's node",
         )
+
       const { number } = readCheckpoint(commit)
       const hash = chain.hashAt(number)
       return { number, isCanonical: hash !== undefined && hasBlock(commit, { hash }) }
     })
     if (read !== undefined) return read.value
   }
+
   throw new Fault(
     'reth-db/not-readable',
     'the database changes during every read: wait until reth has synced',

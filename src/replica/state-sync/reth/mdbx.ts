@@ -13,6 +13,7 @@ import { Fault } from '#base/lib/fault.ts'
 /** The magic number and data format 3, in little-endian order like all integers of the file. */
 const MAGIC = fromHex('0x03114cefbd9d6559')
 const PAGE_BYTES = { min: 256, max: 65_536 }
+
 /** Offsets in the header of a page, in a meta page, in a node and in the record of a tree. */
 const PAGE = { flags: 10, lower: 12, number: 16, end: 20 }
 const META = { magic: 20, idBefore: 28, pageBytes: 64, main: 108, idAfter: 196, end: 204 }
@@ -21,13 +22,19 @@ const TREE = { root: 8, end: 48 }
 const PageFlag = { branch: 1, leaf: 2, large: 4, nested: 0x40 }
 const NodeFlag = { large: 1, tree: 2, duplicates: 4 }
 const NO_PAGE = 0xffff_ffff
-/** The limit of MDBX itself. */
+
+/** The maximum depth of a tree, which is the limit of MDBX itself. */
 const DEPTH_MAX = 32
-/** Many times what a range of the state or a batch of bytecode takes. */
+/**
+ * The most pages that one read may visit: many times what a range of the state or a batch of bytecode takes.
+ */
 const PAGES_MAX = 8_192
-/** A direct read has no read-ahead, and costs about as much CPU time for this many pages as for a few. */
+/**
+ * The most adjacent pages that are read at once. A direct read has no read-ahead, and costs about as much CPU
+ * time for this many pages as for a few.
+ */
 const ADJACENT_PAGES_MAX = 32
-/** Far more than the largest contract. */
+/** The maximum size of a value, which is far more than the largest contract. */
 const VALUE_BYTES_MAX = 1 << 22
 const NOTHING: Uint8Array = new Uint8Array(0)
 
@@ -40,7 +47,7 @@ export interface MdbxFile {
 }
 
 /**
- * Runs `read` on the newest commit. It should take much less time than passes between two commits.
+ * Runs `read` on the newest commit. `read` should take much less time than passes between two commits.
  *
  * @returns undefined if the writer has committed meanwhile
  * @throws Fault reth-db/format, reth-db/damaged, reth-db/not-readable, and the Faults of `read`
@@ -65,7 +72,9 @@ export class Commit {
   readonly #file: MdbxFile
   readonly #pageBytes: number
   readonly #mainRoot: number
+  /** The pages that have been read, by number. */
   readonly #pages = new Map<number, Uint8Array>()
+  /** The root page of each table that has been looked up. */
   readonly #roots = new Map<string, number>()
   #pagesVisited = 0
 
@@ -112,6 +121,7 @@ export class Commit {
     return pages.subarray(PAGE.end)
   }
 
+  /** Returns the number of a table's root page, which the main tree stores under the table's name. */
   #rootOf(table: string): number {
     const known = this.#roots.get(table)
     if (known !== undefined) return known
@@ -144,9 +154,13 @@ interface Level {
 export class Cursor {
   /** The key of the current row. */
   key = NOTHING
+
   readonly #commit: Commit
+  /** The pages from the root down to the current leaf. */
   readonly #path: Level[] = []
   readonly #from: Uint8Array
+
+  /** The page of the current row, and the offset of its node in that page. The offset is 0 before the first row. */
   #page = NOTHING
   #node = 0
 
@@ -199,6 +213,7 @@ export class Cursor {
       const root = this.#has(NodeFlag.tree) ? this.#commit.page(rootIn(value)) : value
       return new Cursor(this.#commit, root, from)
     }
+
     let left = compareBytes(value, from) >= 0 ? 1 : 0
     return { key: value, next: () => left-- > 0 }
   }
@@ -211,22 +226,26 @@ export class Cursor {
   #descend(top: Uint8Array, from: Uint8Array): void {
     for (let page = top; ; ) {
       const level = levelOf(page, from)
-      if (this.#path.push(level) > DEPTH_MAX) throw damaged('a tree has a cycle')
+      this.#path.push(level)
+      if (this.#path.length > DEPTH_MAX) throw damaged('a tree has a cycle')
       if (level.isLeaf) return
       page = this.#nextChild(level)
     }
   }
 
+  /** Reads the next child of a branch, together with the later children that follow it directly in the file. */
   #nextChild(level: Level): Uint8Array {
     const index = level.index++
     const childAt = (at: number): number => u32At(level.page, nodeAt(level.page, at))
     const adjacent = (): number => {
       let count = 1
-      // A cursor that has not moved may be a lookup, which needs no further page.
+      // Do not read ahead before the first row, because the cursor may serve a lookup, which needs no further
+      // page.
       const countMax = this.#node === 0 ? 1 : Math.min(ADJACENT_PAGES_MAX, level.count - index)
       while (count < countMax && childAt(index + count) === childAt(index) + count) count++
       return count
     }
+
     const child = this.#commit.page(childAt(index), adjacent)
     if (child === undefined) throw damaged('a branch has no child')
     return child
@@ -251,7 +270,7 @@ export function unknownFormat(reason: string): Fault {
 
 /** Returns the newest of the three meta pages, apart from any that is half written. */
 function newestMeta(file: MdbxFile): Uint8Array {
-  // The writer keeps these pages in the page cache, and a direct read would flush them.
+  // Read through the page cache, where the writer keeps these pages, because a direct read would flush them.
   const metaAt = (offset: number): Uint8Array => file.read(offset, META.end, 'cached')
   const isMeta = (meta: Uint8Array): boolean =>
     meta.length === META.end && equalBytes(within(meta, META.magic, MAGIC.length), MAGIC)
@@ -263,6 +282,7 @@ function newestMeta(file: MdbxFile): Uint8Array {
   if (pageBytes < PAGE_BYTES.min || pageBytes > PAGE_BYTES.max || !isPowerOfTwo)
     throw unknownFormat(`its pages have ${pageBytes} bytes`)
 
+  // A meta page has its transaction ID at both ends, and the two differ while the page is being written.
   const idAt = (meta: Uint8Array, at: number): number => u32At(meta, at) + 2 ** 32 * u32At(meta, at + 4)
   const [newest] = [first, metaAt(pageBytes), metaAt(2 * pageBytes)]
     .filter((meta) => isMeta(meta) && u32At(meta, META.pageBytes) === pageBytes)
@@ -281,7 +301,7 @@ function levelOf(page: Uint8Array, from: Uint8Array): Level {
     throw damaged('a tree has a page of another kind')
   if (from.length === 0) return { page, isLeaf, count, index: 0 }
 
-  // The first node of a branch has no key.
+  // Binary search. It skips the first node of a branch, which has no key.
   let low = isLeaf ? 0 : 1
   for (let high = count; low < high; ) {
     const middle = (low + high) >> 1
@@ -292,16 +312,19 @@ function levelOf(page: Uint8Array, from: Uint8Array): Level {
   return { page, isLeaf, count, index: isLeaf ? low : low - 1 }
 }
 
+/** Returns the page, after checking that its header has the expected number. */
 function numbered(page: Uint8Array, number: number): Uint8Array {
   if (u32At(page, PAGE.number) !== number) throw damaged(`page ${number} has another number`)
   return page
 }
 
+/** Returns the number of the root page from the record of a tree. */
 function rootIn(tree: Uint8Array): number {
   if (tree.length !== TREE.end) throw damaged(`the record of a tree has ${tree.length} bytes`)
   return u32At(tree, TREE.root)
 }
 
+/** Returns the offset of a page's node with this index. */
 function nodeAt(page: Uint8Array, index: number): number {
   return PAGE.end + u16At(page, PAGE.end + 2 * index)
 }

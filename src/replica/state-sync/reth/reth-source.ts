@@ -31,7 +31,10 @@ import { readCode } from './tables.ts'
 const NAME = "reth's database"
 const SEARCH_INTERVAL_MS = 10_000
 const WAIT_INTERVAL_MS = 250
-/** reth keeps its newest blocks in memory, which on mainnet are those of two minutes. */
+/**
+ * How long to wait for reth to write its database. It keeps its newest blocks in memory, on mainnet for two
+ * minutes.
+ */
 const WAIT_MS_MAX = 180_000
 /** Complete copies with a wrong root before the source gives up. Each may take hours. */
 const COPIES_MAX = 2
@@ -50,20 +53,27 @@ export interface RethSourceDeps extends StagingDeps {
   readonly log: Logger
 }
 
-/** A candidate that is not usable fails at once, with the reason, unless the cause has gone. */
+/**
+ * The database as a candidate source. If it is not usable, opening it normally fails at once, with the
+ * reason.
+ */
 export interface RethCandidate extends SourceCandidate {
   readonly isUsable: boolean
 }
 
+/** Finds reth's database, and offers it to the syncer as a source. */
 export class RethSource {
   readonly #dutyCyclePercent: number
   readonly #deps: RethSourceDeps
+
   #found: FoundDatabase | undefined
   #searchedMs = Number.NEGATIVE_INFINITY
-  /** Set from a failure of the file until the next success. */
+  /** True from a failure to read the database until the next successful step. */
   #hasFailed = false
+  /** Since when staging has been waiting for reth or the feed, or undefined if it is making progress. */
   #waitingSinceMs: number | undefined
   #wrongCopies = 0
+
   /** The first progress of the current run, from which the remaining time is extrapolated. */
   #start: { readonly share: number; readonly atMs: number } | undefined
   #loggedMs = Number.NEGATIVE_INFINITY
@@ -83,6 +93,7 @@ export class RethSource {
     const found = this.#search()
     this.#report()
     if (found === undefined) return undefined
+
     return {
       name: `${NAME} ${found.path}`,
       isLocal: true,
@@ -102,16 +113,20 @@ export class RethSource {
   #open(path: string, isWanted: () => boolean, signal: AbortSignal): Source {
     const { copy, clock, sharedStatus } = this.#deps
     const throttle = createThrottle(this.#dutyCyclePercent, clock, signal)
-    // Even without a duty cycle, this thread must serve other members between two steps.
+
+    // Yield even at a duty cycle of 100 %, because this thread must serve other members between two steps.
     const pause = (): Promise<void> => (this.#dutyCyclePercent < 100 ? throttle() : clock.sleep(0, signal))
+
     const stage = (preparing: () => void) =>
       this.#watched(() => this.#stage(path, { isWanted, preparing, pause, signal })).finally(() =>
         sharedStatus.setStagedFrom(undefined),
       )
     const report = () => this.#report()
+
     let readAt: BlockRef | undefined
     let loaded = 0
     this.#start = undefined
+
     return {
       name: NAME,
       isStaged: true,
@@ -120,8 +135,11 @@ export class RethSource {
         if (readAt === undefined) return
         report()
         await pause()
-        // Not before a range is stored: from then on, a reorg of `readAt` discards the staged state with the marker.
-        if (++loaded % RANGES_PER_RELEASE === 0) releaseStagedBelow(copy, from)
+
+        // Free the staged packs that have been loaded. That is safe only once a range has been stored: from then on,
+        // a reorg of `readAt` discards the staged state together with the sync marker.
+        loaded++
+        if (loaded % RANGES_PER_RELEASE === 0) releaseStagedBelow(copy, from)
         yield { ...readStagedRange(copy, from), readAt }
       },
       slotCount: async () => undefined,
@@ -129,14 +147,17 @@ export class RethSource {
     }
   }
 
-  /** Returns the block whose state is staged and verified, or undefined if another replica has taken over. */
+  /**
+   * Stages the state step by step. Returns the block at which it is verified, or undefined if another replica
+   * has taken over.
+   */
   async #stage(
     path: string,
     run: { isWanted(): boolean; preparing(): void; pause(): Promise<void>; readonly signal: AbortSignal },
   ): Promise<BlockRef | undefined> {
     const { files, clock } = this.#deps
     for (; run.isWanted(); await run.pause()) {
-      // Opened for each step, so that a file which the operator has replaced is not held open.
+      // Open the file for each step, so that one which the operator has replaced is not held open.
       using file = files.open(path)
       const step = stageState(file, this.#deps)
       if (step.kind === 'mismatch') throw this.#discard(step.block)
@@ -147,12 +168,14 @@ export class RethSource {
         if (clock.nowMs() - this.#waitingSinceMs >= WAIT_MS_MAX)
           throw new Fault('reth-db/behind', step.reason)
         this.#logRarely("waiting for reth's database", { path, reason: step.reason })
-        // Wait only a share of the interval, because the duty cycle takes this for work and adds the rest.
+        // Sleep only a share of the interval, because the throttle counts the sleep as work and pauses for
+        // the rest.
         await clock.sleep((WAIT_INTERVAL_MS * this.#dutyCyclePercent) / 100, run.signal)
       } else {
         this.#waitingSinceMs = undefined
         this.#hasFailed = false
       }
+
       run.preparing()
       if (step.kind === 'verified') return step.block
       if (step.kind === 'moved')
@@ -161,19 +184,24 @@ export class RethSource {
     return undefined
   }
 
-  /** Keeps the check's block in the state history while its rows are copied, which may outlast any window. */
+  /**
+   * Pins the block at which the staged state is checked, while the store's rows at that block are being
+   * copied. That may take longer than any state history window.
+   */
   #pinHistory(): void {
     const { copy, sharedStatus } = this.#deps
     const { check } = reading(copy, readStagedMarker)
     sharedStatus.setStagedFrom(check?.phase === 'overlay' ? check.block.number : undefined)
   }
 
+  /** Reads bytecode from the database, retrying while reth's commits overlap the read, and checks its hashes. */
   async #codes(path: string, hashes: readonly Uint8Array[], signal: AbortSignal): Promise<Uint8Array[]> {
     const { files, store, clock } = this.#deps
     const readAll = () => {
       using file = files.open(path)
       return readCommit(file, (commit) => hashes.map((hash) => readCode(commit, hash)))?.value
     }
+
     const untilMs = clock.nowMs() + WAIT_MS_MAX
     let codes = readAll()
     while (codes === undefined) {
@@ -184,7 +212,8 @@ export class RethSource {
     await clock.sleep(0, signal)
 
     return hashes.map((hash, i) => {
-      // The verified block may be newer than the database.
+      // Fall back to the store for code that was deployed after the database's block, because the verified
+      // block may be newer.
       const code =
         codes[i] ?? withView(store, (view) => view.stateAt(view.heads.head.number).code(hash)?.slice())
       if (code !== undefined && equalBytes(keccak256(code), hash)) return code
@@ -192,7 +221,10 @@ export class RethSource {
     })
   }
 
-  /** Runs `read`, and gives up this replica's claim in the election if the database fails it. */
+  /**
+   * Runs `read`. If it fails because of the database, marks that as unusable, so that another replica is
+   * elected.
+   */
   async #watched<T>(read: () => Promise<T>): Promise<T> {
     try {
       return await read()
@@ -202,8 +234,10 @@ export class RethSource {
     }
   }
 
+  /** Discards a copy with the wrong state root. Returns the Fault that makes the syncer try again. */
   #discard(block: BlockRef): Fault {
-    const reason = `copy ${++this.#wrongCopies} of at most ${COPIES_MAX} does not have the state root of block ${describeBlock(block)}`
+    this.#wrongCopies++
+    const reason = `copy ${this.#wrongCopies} of at most ${COPIES_MAX} does not have the state root of block ${describeBlock(block)}`
     discardStagedState(this.#deps.copy)
     this.#deps.onMismatch(reason)
     return notReady(reason)
@@ -214,21 +248,23 @@ export class RethSource {
     return isReadable && !this.#hasFailed && this.#wrongCopies < COPIES_MAX
   }
 
+  /** Returns the database, or undefined if there is none or none is needed. Searches again while it does not work. */
   #search(): FoundDatabase | undefined {
     const { files, store, clock } = this.#deps
     return withView(store, (storeView) => {
       const isComplete = isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY)
-      if (isComplete || storeView.baseMarker() !== undefined) return (this.#found = undefined)
+      if (isComplete || storeView.baseMarker() !== undefined) {
+        this.#found = undefined
+        return undefined
+      }
 
       const isWorking = this.#isUsable() && this.#waitingSinceMs === undefined
       if (isWorking || clock.nowMs() - this.#searchedMs < SEARCH_INTERVAL_MS) return this.#found
 
       this.#searchedMs = clock.nowMs()
       const { genesisHash } = storeView.identity()
-      return (this.#found = findDatabase(files, {
-        genesisHash,
-        hashAt: (number) => storeView.hashAt(number),
-      }))
+      this.#found = findDatabase(files, { genesisHash, hashAt: (number) => storeView.hashAt(number) })
+      return this.#found
     })
   }
 
@@ -242,12 +278,14 @@ export class RethSource {
 
     const share = reading(copy, shareDone)
     if (this.#start === undefined || share <= this.#start.share) this.#start = { share, atMs: clock.nowMs() }
+
     const done = share - this.#start.share
     const seconds = (clock.nowMs() - this.#start.atMs) / 1_000
     const progress = {
       permille: Math.min(999, Math.floor(1_000 * share)),
       secondsLeft: done > 0 ? Math.ceil((seconds * (1 - share)) / done) : 0,
     }
+
     sharedStatus.setRethProgress(progress)
     return progress
   }

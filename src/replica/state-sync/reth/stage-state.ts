@@ -25,14 +25,19 @@ import { withSyncedState } from '#replica/state-sync/store-reads.ts'
 import { type Commit, type MdbxFile, readCommit } from './mdbx.ts'
 import { hasBlock, readCheckpoint, readStateRange } from './tables.ts'
 
-/** A range ends at either limit. The time keeps this thread responsive, and the read between two of reth's commits. */
+/**
+ * A range ends at either limit. The time limit keeps this thread responsive, and lets a read fit between two
+ * of reth's commits.
+ */
 const RANGE_ENTRIES_MAX = 8_192
 const RANGE_MS_MAX = 100
 const ENTRIES_PER_CLOCK_READ = 128
 /** The store's rows that are copied in one step. */
 const ROWS_MAX = 8_192
 
+/** The outcome of one step. */
 export type StagingStep =
+  /** The step has made progress, and another one is needed. */
   | { readonly kind: 'moved' }
   /** Nothing can be done until the node or the feed has moved on. */
   | { readonly kind: 'waiting'; readonly reason: string }
@@ -59,6 +64,7 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
   const isDropped = (block: BlockRef): boolean =>
     withSyncedState(store, (storeView) => !hasApplied(storeView, block))
 
+  // Copy ranges until the key space is covered, and then begin the check. A range that a reorg has dropped is removed.
   if (check === undefined) {
     if (readAt !== undefined && isDropped(readAt)) unstageRange(copy)
     else if (readAt !== undefined && isEnd(next)) beginCheck(readAt, deps)
@@ -66,6 +72,7 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
     return MOVED
   }
 
+  // Continue the check against the state root of `block`, unless a reorg has dropped that block.
   const { block } = check
   if (isDropped(block)) {
     cancelCheck(copy)
@@ -74,8 +81,9 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
   if (check.phase === 'verified') return { kind: 'verified', block }
   if (check.phase === 'hashing') return hashStagedRange(copy, check) ? MOVED : { kind: 'mismatch', block }
 
-  // The rows undo the changes of the blocks above the check's, so the blocks of the ranges must still be canonical.
-  // The source pins the check's block, but a restart can release it for long enough that it is pruned.
+  // Copy the store's rows at the check's block into the overlay. They undo the changes of later blocks, so
+  // the blocks of the ranges must still be canonical. The check's block must not be pruned either: the source
+  // pins it, but a restart releases the pin for a while.
   const rows = withSyncedState(store, (storeView) => {
     const isCanonical = [block, readAt ?? block].every((one) => hasApplied(storeView, one))
     if (!isCanonical || block.number < storeView.historyFrom) return undefined
@@ -88,8 +96,9 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
 }
 
 /**
- * Starts the check at a block that is unlikely to be reorged out, even if the ranges are newer: the store has the
- * previous value of every key that has changed since. Only storage that was cleared cannot be restored.
+ * Starts the check at a block that is unlikely to be reorged out, even if the ranges are newer: the store has
+ * the previous value of every key that has changed since. Cleared storage cannot be restored, so if a block
+ * in between may have cleared any, the check uses the block of the last range.
  */
 function beginCheck(readAt: BlockRef, { store, copy }: StagingDeps): void {
   const header = withSyncedState(store, (storeView) => {
@@ -120,18 +129,19 @@ export function blockOfCommit(commit: Commit, storeView: StoreView, since: Block
   return { number, hash }
 }
 
+/** Reads the next range from the newest commit of reth's database, and stages it. */
 function copyRange(
   file: MdbxFile,
   { next, readAt }: { readonly next: Uint8Array; readonly readAt: BlockRef | undefined },
   { store, copy, clock, rangeEntriesMax = RANGE_ENTRIES_MAX }: StagingDeps,
 ): StagingStep {
   const read = readCommit(file, (commit) => {
-    // One view checks both blocks, so that they are on the same chain.
-    const block = withSyncedState(store, (storeView, { since }) =>
-      readAt === undefined || hasApplied(storeView, readAt)
-        ? blockOfCommit(commit, storeView, since)
-        : 'a reorg has dropped the block of the last range',
-    )
+    // Check the last range's block and the commit's block in one view, so that they are on the same chain.
+    const block = withSyncedState(store, (storeView, { since }) => {
+      if (readAt !== undefined && !hasApplied(storeView, readAt))
+        return 'a reorg has dropped the block of the last range'
+      return blockOfCommit(commit, storeView, since)
+    })
     if (typeof block === 'string') return block
 
     const untilMs = clock.nowMs() + RANGE_MS_MAX

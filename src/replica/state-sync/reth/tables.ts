@@ -1,6 +1,7 @@
 /**
- * Decodes the tables of reth's database that hold the hashed state, and those that say at which block it is. They are
- * the same in reth 1 and 2, with either storage layout. Every function throws the Faults of mdbx.ts.
+ * Decodes the tables of reth's database that hold the hashed state, and those that record the block of that
+ * state. They are the same in reth 1 and 2, with either storage layout. Every function throws the Faults of
+ * mdbx.ts.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
@@ -34,7 +35,7 @@ export interface Checkpoint {
    * block in between has changed can have any older value.
    */
   readonly written: number
-  /** True during a staged sync, in which the state is that of no block. */
+  /** True during a staged sync, in which the state does not correspond to any block. */
   readonly isSyncing: boolean
 }
 
@@ -43,14 +44,18 @@ export function readCheckpoint(commit: Commit): Checkpoint {
   const stage = (name: string) => {
     const row = commit.get('StageCheckpoints', utf8(name))
     if (row === undefined) throw unknownFormat(`it has no checkpoint of the stage ${name}`)
+
+    // The low four bits of the first byte are the length of the block number that follows.
     const end = 1 + ((row[0] ?? 0) & 15)
     if (end > row.length) throw unknownFormat(`the checkpoint of the stage ${name} is too short`)
     return { number: integerOf(row.subarray(1, end)), details: row.subarray(end) }
   }
+
   const { number, details } = stage('Finish')
   const isSyncing = STATE_STAGES.some((name) => stage(name).number !== number)
   if (details.length === 0) return { number, written: number, isSyncing }
 
+  // With partial persistence, the details have four bytes of header, and then the last block that is fully written.
   const [length, variant, hasBlock, blockBytes = 0] = details
   const written = integerOf(details.subarray(4))
   const hasKnownLength = length === details.length - 1 && length === 3 + blockBytes
@@ -67,7 +72,8 @@ export function hasBlock(commit: Commit, { hash }: Pick<BlockRef, 'hash'>): bool
 /**
  * Reads the accounts and slots from the key `from` on, in the order of state sync.
  *
- * @param isFull ends the range, given its number of entries so far. It is not asked before the first
+ * @param isFull returns true to end the range, given its number of entries so far. It is not called before
+ * the first entry
  */
 export function readStateRange(
   commit: Commit,
@@ -86,6 +92,7 @@ export function readStateRange(
       throw unknownFormat(`the key of an account has ${account.length} bytes`)
     if (entries.length > 0 && isFull(entries.length)) return { from, to: account, entries }
 
+    // Leave out the account's own entry if the range starts inside its storage, because the last range had it.
     const isBegun = start.slot.length > 0 && equalBytes(account, start.account)
     if (!isBegun) entries.push({ account, slot: NO_SLOT, value: decodeAccount(accounts.value()) })
 
@@ -110,6 +117,7 @@ export function readCode(commit: Commit, hash: Uint8Array): Uint8Array | undefin
   const row = commit.get('Bytecodes', hash)
   if (row === undefined) return undefined
 
+  // The row is `length 4 ‖ code ‖ variant 1`. Analyzed code is padded, and its true length follows in 8 bytes.
   const end = 4 + integerOf(row.subarray(0, 4))
   const length = row[end] === ANALYZED_CODE ? integerOf(row.subarray(end + 1, end + 9)) : end - 4
   if (end > row.length || 4 + length > end) throw unknownFormat('a bytecode is longer than its row')
@@ -122,6 +130,7 @@ function decodeAccount(row: Uint8Array): Uint8Array {
   const nonceBytes = bits & 15
   const balanceBytes = (bits >> 4) & 63
   const codeHashes = bits >> 10
+
   const balanceAt = 2 + nonceBytes
   const codeAt = balanceAt + balanceBytes
   if (

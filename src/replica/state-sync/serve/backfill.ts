@@ -1,7 +1,7 @@
 /**
  * Serves ranges of stored blocks to replicas that backfill, whether this replica has them from the feed or from its own
- * backfill. All callers share one duty cycle. Every response also tells which blocks the store has, and whether this
- * replica is the one that fetches from the node (replica/backfill/peer-blocks.ts).
+ * backfill. All callers share one duty cycle. Every response also reports which blocks the store has, and
+ * whether this replica is the one that fetches from the node (replica/backfill/peer-blocks.ts).
  */
 import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -9,15 +9,15 @@ import type { BlockRange, BlockResponse } from '#cluster/link/codec/state-sync.t
 import { pauseAfter } from '#store/progress/throttle.ts'
 import { withView, type Store } from '#store/store.ts'
 
-/** A response ends with the block that reaches one of these. */
+/** A response ends with the block that reaches either of these limits. */
 const RESPONSE_BYTES_MAX = 4 << 20
 const WORK_MS_MAX = 50
-/** Callers that may wait for their turn. Any other gets no frames, and tries another replica. */
+/** The most requests that may be queued. Any further caller gets no frames, and tries another replica. */
 const WAITING_MAX = 4
 
 export interface BlockServerDeps {
   readonly store: Pick<Store, 'view'>
-  /** Returns this replica's part in the election. */
+  /** Returns this replica's rank and claim in the election. */
   readonly election: () => Pick<BlockResponse, 'rank' | 'claim'>
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
 }
@@ -27,15 +27,21 @@ export function createBlockServer(
   dutyCyclePercent: number,
   { store, election, clock }: BlockServerDeps,
 ): (range: BlockRange) => Promise<BlockResponse> {
-  let turn: Promise<unknown> = Promise.resolve()
+  /** Settles when the last queued request has been served. */
+  let queueTail: Promise<unknown> = Promise.resolve()
   let waiting = 0
+  /** When the duty cycle allows the next read. */
   let resumeMs = Number.NEGATIVE_INFINITY
+
   const respond = ({ newest, count }: BlockRange): BlockResponse => {
-    // Read the claim first: a replica gives it up only after it has stored what it fetched.
+    // Read the claim before the store, so that a response without the claim covers all blocks fetched under it.
     const own = election()
     return withView(store, (view) => {
+      // A store that cannot serve blocks reports the empty range from 1 to 0.
       const hasBlocks = view.holds !== 'state' && view.catchingUpTo === undefined
-      const [from, to] = hasBlocks ? [view.chainFrom, view.heads.head.number] : [1, 0]
+      const from = hasBlocks ? view.chainFrom : 1
+      const to = hasBlocks ? view.heads.head.number : 0
+
       const frames: Uint8Array[] = []
       const untilMs = clock.nowMs() + WORK_MS_MAX
       for (let bytes = 0; hasBlocks && frames.length < count && bytes < RESPONSE_BYTES_MAX; ) {
@@ -48,19 +54,23 @@ export function createBlockServer(
       return { ...own, from, to, frames }
     })
   }
-  const respondInTurn = async (range: BlockRange): Promise<BlockResponse> => {
+
+  const respondThrottled = async (range: BlockRange): Promise<BlockResponse> => {
     if (resumeMs > clock.nowMs()) await clock.sleep(resumeMs - clock.nowMs())
     const startMs = clock.nowMs()
     const response = respond(range)
     resumeMs = clock.nowMs() + pauseAfter(clock.nowMs() - startMs, dutyCyclePercent)
     return response
   }
+
   return async (range) => {
+    // Respond at once, without frames, to a poll, to a request for a missing block, and while the queue is full.
     const status = respond({ ...range, count: 0 })
     if (range.count === 0 || !hasBlock(status, range.newest) || waiting >= WAITING_MAX) return status
+
     waiting++
-    const response = turn.then(() => respondInTurn(range)).finally(() => waiting--)
-    turn = response.catch(() => {}) // its caller gets the error
+    const response = queueTail.then(() => respondThrottled(range)).finally(() => waiting--)
+    queueTail = response.catch(() => {}) // its caller gets the error
     return response
   }
 }

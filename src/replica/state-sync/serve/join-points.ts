@@ -16,8 +16,12 @@ import type { StoreView } from '#store/store-view.ts'
 import { type Store, withView } from '#store/store.ts'
 import { notReady } from '#replica/state-sync/store-reads.ts'
 
-/** The pause after a join point doubles, so that it is short while a cluster is being set up and replicas join. */
+/**
+ * The pause after each new join point. It starts short, while a cluster is being set up and replicas join,
+ * and doubles.
+ */
 export const JOIN_POINT_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
+/** The key under which the offered join point is stored. */
 const OFFERED = utf8('join point')
 
 /**
@@ -35,15 +39,20 @@ export function createJoinPointUpdater(
   let candidate: JoinPoint | undefined
   const backoff = new Backoff(interval)
   let dueMs = clock.nowMs()
+
   return () =>
     withView(store, (storeView) => {
       if (clock.nowMs() < dueMs || storeView.catchingUpTo !== undefined) return
+
+      // Take a new candidate if there is none, or if a reorg has removed its block.
       const mark = storeView.stateSyncMarker()
       const point = candidate
       if (point === undefined || !hasStayed(point.header, storeView)) {
         candidate = storeView.joinPoint()
         return
       }
+
+      // Offer the candidate once its block is finalized.
       if (point.header.number > storeView.heads.finalized.number) return
       copy.write((tx) => {
         replaceParts(tx, 'side', OFFERED, encodeJoinPoint(point))
@@ -73,6 +82,7 @@ export function headPoint(storeView: StoreView): {
 } {
   const point = storeView.catchingUpTo === undefined && storeView.joinPoint()
   if (!point) throw notReady('replica has no join point at its head')
+
   const isWithoutRules = storeView.isWithoutRules(point.header.number)
   return { point: encodeJoinPoint(point), verified: storeView.heads.verified, isWithoutRules }
 }

@@ -23,27 +23,36 @@ import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 /** How far a master may execute ahead of this replica while using its state. */
 const AHEAD_BLOCKS_MAX = 128
 
+/** Creates the handler of `prestate` requests. It returns no rows if this replica cannot help, even later. */
 export function createPrestateHandler(store: Pick<Store, 'view'>): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()
   let recentRepairedAt = 0
+
   return ({ rlp, senders, chainConfig }) =>
     withView(store, (storeView) => {
       const mark = storeView.stateSyncMarker()
       const { repairedAt } = storeView
-      // No state root checks such a frame, and the master may be the first of a new generation.
+
+      // Refuse while masters differ about a block, because this store's state may then be wrong. No state root checks
+      // a frame that is built on a prestate, and the master may be the first of a new generation.
       if (hasMismatch(storeView)) return { rows: [] }
       requireTrusted(storeView)
       if (storeView.catchingUpTo !== undefined || !(mark ?? storeView.baseMarker()))
         throw notReady('replica has no synced state for its chain')
       if (storeView.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
+
+      // Discard the cached changes after a repair, because they were computed from state that may have been wrong.
       if (recentRepairedAt !== repairedAt) recent.clear()
       recentRepairedAt = repairedAt
+
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
         throw new Fault('state-sync/malformed', 'request must have one sender for each transaction')
+
       const { header } = block
       const rules = parseConfig(chainConfig).rulesAt(header.number, header.timestamp)
       const { rows, delta } = recordPrestate(block, rules, stateBefore(header, storeView, recent))
+
       recent.set(header.hash, { block: { header }, delta })
       for (const hash of [...recent.keys()].slice(0, -AHEAD_BLOCKS_MAX)) recent.delete(hash)
       return { rows }
@@ -67,6 +76,7 @@ export function stateBefore(
     between.unshift(parent)
     oldest = parent.block.header
   }
+
   if (oldest.number <= storeView.historyFrom)
     throw notReady(`block ${header.number} is older than the replica's state history`)
   if (storeView.isInGap(oldest.number - 1)) throw notReady(`block ${header.number} is in a gap of the feed`)

@@ -36,28 +36,38 @@ export function createStateServer(
     rejoinProgress,
     extraHandlers,
   }: {
+    /** Returns true while this replica's own state sync has no usable source. */
     readonly hasNoSource?: () => boolean
     readonly rejoinProgress?: () => RejoinProgress
+    /** The handlers of further requests, such as those for blocks and snapshots. */
     readonly extraHandlers?: StateHandlers | undefined
   },
 ): Exchange {
   return createStateResponder({
     ...extraHandlers,
+
     range: ({ from }) =>
       withSyncedState(store, (storeView) =>
         reading(copy, (tx) => {
           if (!isKey(from)) throw malformed()
           requireTrusted(storeView)
-          // The syncer may have written since the view read its cursor.
+
+          // Read the marker again in this transaction, because the syncer may have written since the view
+          // read it.
           const mark = readSyncMarker(tx)
           if (mark === undefined || !isValidFor(mark, storeView))
             throw notReady('synced state changed during the request')
+
           if (compareBytes(from, mark.next) < 0)
             return { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
+
+          // This replica has not synced that far. Respond with an empty range, unless it will never get
+          // there.
           if (hasNoSource?.()) throw new Fault('state-sync/no-source', 'it has no source of state itself')
           return { ...mark, packs: NOTHING, to: from }
         }),
       ),
+
     rows: ({ from }) =>
       withSyncedState(store, (storeView, mark) => {
         if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
@@ -65,36 +75,45 @@ export function createStateServer(
         // Only after a complete sync does this replica have the code of every account at the rows' block.
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
         if (hasMismatch(storeView)) throw notReady('masters differ about a block, so its state may be wrong')
+
         const at = blockToRead(storeView)
         const { rows, next = NOTHING } = storeView.localRows(at.number, { from, rowsMax: ROWS_MAX })
         return { first: storeView.first().number, readAt: refOf(at), rows, next }
       }),
+
     codes: ({ hashes }) =>
       withView(store, (storeView) => {
         if (hashes.some(({ length }) => length !== HASH_BYTES)) throw malformed()
         const state = storeView.stateAt(storeView.heads.head.number)
         return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
       }),
+
     trieNodes: (request) =>
       withView(store, (storeView) => {
         if (request.wanted.some(({ key }) => !isKey(key) || isEnd(key))) throw malformed()
+
         const trie = storeView.trieStatus()
-        // A build that has not begun waits for state, which cannot be synced during a gap.
+        // Report that there is no trie, unless it is verified or its build is under way. A build that has not
+        // begun is waiting for state, which cannot be synced during a gap.
         if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
           return { root: NOTHING, nodes: [], head: 0 }
+
         const found = readTrieNodes(storeView, request)
         if ('reason' in found) throw notReady(found.reason)
-        // The master would take this for the feed's state, but a store that had it would have rejoined by now.
+        // Refuse if this store has not rejoined a truncated feed whose head is at the same block. The master
+        // would take the nodes for the feed's state, but a store with that state would have rejoined by now.
         if (request.block.number === found.head && rejoinProgress?.().feedHead === found.head)
           throw notReady('replica has not rejoined the feed, which has lost records')
         return found
       }),
+
     slotCount: ({ account }) =>
       withSyncedState(store, (_, mark) => {
         if (account.length !== HASH_BYTES) throw malformed()
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
         return { slots: reading(copy, (tx) => estimateSlotCount(tx, mark, account)) }
       }),
+
     prestate: createPrestateHandler(store),
     joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
     headPoint: () => withView(store, headPoint),

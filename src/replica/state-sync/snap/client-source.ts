@@ -35,6 +35,7 @@ import type { SnapRequester } from '#ethereum/devp2p/peer.ts'
 /** Contracts whose storage is requested in one snap/1 request. */
 const CONTRACTS_MAX = 512
 
+/** Creates the source. `blockToRead` returns the header of the block at which the next page is read. */
 export function clientSource(name: string, sendRequest: SnapRequester, blockToRead: () => Header): Source {
   return {
     name,
@@ -43,6 +44,7 @@ export function clientSource(name: string, sendRequest: SnapRequester, blockToRe
       try {
         for await (const range of rangesOfPage(sendRequest, at, from)) yield { ...range, readAt: refOf(at) }
       } catch (error) {
+        // If the node has pruned the state and a newer block is available, just end. The next call continues there.
         if (faultCode(error) !== 'state-sync/state-unavailable' || blockToRead().hash === at.hash) throw error
       }
     },
@@ -60,12 +62,15 @@ async function* rangesOfPage(
   const page = await fetchAccounts(sendRequest, at, splitKey(first).account)
   const end = page.hasMore ? nextHash((page.items.at(-1) as Account).hash) : END_KEY
   let accounts = page.items
+
   for (let from = first; from !== end; ) {
+    // `begun` is the account inside whose storage this range starts, if any.
     const { account, slot } = splitKey(from)
     const begun = accounts.slice(0, 1).find(({ hash }) => slot.length > 0 && equalBytes(hash, account))
     const contracts = accounts.filter(hasStorage).slice(0, CONTRACTS_MAX)
     const origin = contracts[0] === begun ? slot : FIRST_KEY
     const storages = contracts.length === 0 ? [] : await fetchSlots(sendRequest, at, { contracts, origin })
+
     const { entries, done, to = end } = interleave(accounts, storages, begun)
     yield { from, to, entries }
     accounts = accounts.slice(done)
@@ -75,7 +80,10 @@ async function* rangesOfPage(
 
 /**
  * Lists accounts with their slots, up to the first slot that is not in `storages`.
+ *
  * @param begun an account whose own entry is already synced
+ * @returns the entries, the number of accounts that are complete, and the key at which to continue if any are
+ * not
  */
 function interleave(
   accounts: readonly Account[],
@@ -87,9 +95,11 @@ function interleave(
   for (const [done, account] of accounts.entries()) {
     const storage = hasStorage(account) ? storages[next++] : NO_SLOTS
     if (storage === undefined) return { entries, done, to: account.hash }
+
     if (account !== begun) entries.push({ account: account.hash, slot: NO_SLOT, value: rowOf(account) })
     for (const entry of storage.items) entries.push(entry)
     if (!storage.hasMore) continue
+
     const slot = nextHash((entries.at(-1) as Entry).slot)
     return { entries, done, to: keyOf({ account: account.hash, slot }) }
   }

@@ -18,8 +18,9 @@ import type { SnapRequester } from '#ethereum/devp2p/peer.ts'
 /** Size of the accounts, slots or code requested in one snap/1 request. */
 const RESPONSE_BYTES = 256 << 10
 
+/** `RESPONSE_BYTES` as the field of a request. */
 export const PAGE_BYTES: Uint8Array = rlpOf(RESPONSE_BYTES)
-/** About a hundred slots, enough to estimate a size within 10 %. */
+/** The size of a sample: about a hundred slots, enough to estimate a contract's size within 10 %. */
 const SAMPLE_BYTES = rlpOf(4_096)
 const LAST_HASH = new Uint8Array(32).fill(0xff)
 const NO_STORAGE = fromHex(EMPTY_TRIE_ROOT)
@@ -31,7 +32,7 @@ export interface Account extends AccountLeaf {
 
 export interface Page<T> {
   readonly items: readonly T[]
-  /** The trie has more leaves after the last item. */
+  /** True if the trie has more leaves after the last item. */
   readonly hasMore: boolean
 }
 
@@ -52,6 +53,7 @@ export async function fetchAccounts(
   const items = rlpList(accounts, 'accounts').map(readAccount)
   const proof = rlpStrings(nodes, 'a proof')
   if (items.length === 0 && proof.length === 0) throw stateUnavailable(at)
+
   const leaves = items.map(({ hash, nonce, balance, storageRoot, codeHash }) => ({
     key: hash,
     value: encodeRlp([nonce, balance, storageRoot, codeHash]),
@@ -88,8 +90,10 @@ export async function fetchSlots(
   const lists = rlpList(slots, 'slots')
   const proof = rlpStrings(nodes, 'a proof')
   if (lists.length === 0 && proof.length === 0) throw stateUnavailable(at)
+
+  // Verify at least one page, because a proof without a list claims that the first contract has no slot at or after
+  // the origin. The proof belongs to the last page.
   const builder = new RootBuilder()
-  // A proof without a list claims that the first contract has no slot at or after the origin.
   return contracts.slice(0, Math.max(1, lists.length)).map(({ hash: account, storageRoot }, i, responded) => {
     const leaves = rlpPairs(lists[i] ?? [], 'a slot')
     const claim = {
@@ -119,8 +123,10 @@ export async function estimateSlotCount(
   at: Header,
   account: Uint8Array,
 ): Promise<number | undefined> {
+  // Start in the lower half of the hash space, so that enough slots follow.
   const origin = fromHex(at.hash)
   origin[0] = (origin[0] as number) >> 1
+
   const [slots, nodes] = await sendRequest('slots', [
     at.stateRoot,
     [account],
@@ -129,6 +135,7 @@ export async function estimateSlotCount(
     SAMPLE_BYTES,
   ])
   if (rlpStrings(nodes, 'a proof').length === 0) return undefined
+
   const leaves = rlpPairs(rlpList(slots, 'slots')[0] ?? [], 'a slot')
   const share = fractionBelow(leaves.at(-1)?.key ?? origin) - fractionBelow(origin)
   return share > 0 ? (leaves.length - 1) / share : 0

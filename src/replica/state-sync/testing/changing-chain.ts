@@ -19,12 +19,13 @@ import type { ServedState } from '#ethereum/devp2p/testing/snap-node.ts'
 const SLOT_CAPACITIES = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]
 const CODES = [0, 0, 1, 23, 24, 2_500].map((length) => new Uint8Array(length).fill(7))
 const ADDRESSES = SLOT_CAPACITIES.map((_, i) => makeAddress(i + 1))
+/** Every account and slot that the chain can use, and one slot of each account that always stays empty. */
 export const KEYS = SLOT_CAPACITIES.map((capacity, i) => ({
   address: ADDRESSES[i] as Uint8Array,
   slots: Array.from({ length: capacity + 1 }, (_, slot) => bigintTo(BigInt(slot), 32)),
 }))
 
-/** A balance of 0 means that the account does not exist. */
+/** The state of one account. A balance of 0 means that the account does not exist. */
 interface Account {
   readonly balance: bigint
   readonly code: Uint8Array
@@ -43,7 +44,10 @@ export function codeOf(hash: string): Uint8Array | undefined {
   return CODES.find((code) => toHex(keccak256(code)) === hash)
 }
 
-/** @param clearChance the chance that a block deletes a given contract, which a later one may create again */
+/**
+ * Creates the first block of a chain, and the function that builds a child of any block.
+ * @param clearChance the chance that a block deletes a given contract, which a later one may create again
+ */
 export function createChangingChain(prng: Prng, clearChance = 0) {
   const word = (): bigint => bigintFrom(prng.bytes(prng.pick([0, 0, 1, 20, 32])))
   const changed = (account: Account, chance: number): Account => ({
@@ -56,12 +60,14 @@ export function createChangingChain(prng: Prng, clearChance = 0) {
     code: new Uint8Array(0),
     slots: Array(capacity).fill(0n),
   })
+
   const evolved = (account: Account): Account => {
     const capacity = account.slots.length
     if (clearChance === 0 || capacity === 0) return changed(account, 0.02)
     if (account.balance === 0n) return prng.chance(0.5) ? account : { ...changed(account, 0.3), balance: 1n }
     return prng.chance(clearChance) ? empty(capacity) : changed(account, 0.02)
   }
+
   const first = withTries(SLOT_CAPACITIES.map((capacity) => changed(empty(capacity), 1)))
   const builder = createChainBuilder({ stateRoot: first.served.accounts.root })
   return {
@@ -75,6 +81,7 @@ export function createChangingChain(prng: Prng, clearChance = 0) {
         stateRoot: state.served.accounts.root,
         extra: toHex(prng.bytes(4)),
       })
+
       const before = valuesBefore(frame.delta, viewOf(parent))
       const sent = frame.block.header.number % 3 === 0 ? withoutPreimages(frame) : frame
       return { ...state, header: frame.block.header, frame: { ...sent, before } }
@@ -82,6 +89,7 @@ export function createChangingChain(prng: Prng, clearChance = 0) {
   }
 }
 
+/** Returns the state after a block, which tests compare with a replica's. */
 export function viewOf({ accounts }: TestBlock): Pick<StateView, 'account' | 'slot'> {
   const find = (address: Uint8Array) =>
     accounts[ADDRESSES.findIndex((one) => equalBytes(one, address))] as Account
@@ -100,6 +108,7 @@ export function viewOf({ accounts }: TestBlock): Pick<StateView, 'account' | 'sl
   }
 }
 
+/** Lists the changes between two states, in the form that the chain builder takes. */
 function changesOf(before: readonly Account[], after: readonly Account[]) {
   const pairs = ADDRESSES.map((address, i) => ({
     address,
@@ -110,6 +119,7 @@ function changesOf(before: readonly Account[], after: readonly Account[]) {
   const codes = accounts.filter(
     ({ was, code, balance }) => balance > 0n && code.length > 0 && (was.code !== code || was.balance === 0n),
   )
+
   return {
     accounts: accounts.map(({ address, balance, code }) => ({
       address,
@@ -129,6 +139,7 @@ function changesOf(before: readonly Account[], after: readonly Account[]) {
   }
 }
 
+/** Builds the tries of a state, as a snap/1 node serves them. */
 function withTries(accounts: readonly Account[]): Pick<TestBlock, 'accounts' | 'served'> {
   const leaves = accounts.flatMap(({ balance, code, slots }, i) => {
     if (balance === 0n) return []
@@ -140,6 +151,7 @@ function withTries(accounts: readonly Account[]): Pick<TestBlock, 'accounts' | '
     const value = encodeRlp([rlpOf(1), rlpOf(balance), storage.root, keccak256(code)])
     return { key: keccak256(ADDRESSES[i] as Uint8Array), value, storage }
   })
+
   const storages = new Map(leaves.map(({ key, storage }) => [toHex(key), storage]))
   return { accounts, served: { accounts: serveTrie(leaves), storages } }
 }

@@ -8,30 +8,36 @@ type Row = [key: string, value: unknown]
 export type DumpRows = Record<DumpTable, Row[]>
 export type DumpTexts = Record<DumpTable, string>
 
+/** Returns the rows of the three tables for the state after a block, sorted by key. */
 export function rowsOf({ accounts }: TestBlock): DumpRows {
   const rows: DumpRows = { HashedAccounts: [], HashedStorages: [], Bytecodes: [] }
   const hashOf = (bytes: Uint8Array): string => toHex(keccak256(bytes))
+
   for (const [i, { address, slots: keys }] of KEYS.entries()) {
     const { balance, code, slots } = accounts[i] as TestBlock['accounts'][number]
     if (balance === 0n) continue
+
     const account = hashOf(address)
     const codeHash = code.length === 0 ? null : hashOf(code)
     rows.HashedAccounts.push([
       account,
       { nonce: 1, balance: `0x${balance.toString(16)}`, bytecode_hash: codeHash },
     ])
+
     for (const [at, value] of slots.entries())
       if (value > 0n)
         rows.HashedStorages.push([
           account,
           { key: hashOf(keys[at] as Uint8Array), value: `0x${value.toString(16)}` },
         ])
+
     if (codeHash !== null && !rows.Bytecodes.some(([hash]) => hash === codeHash))
       rows.Bytecodes.push([
         codeHash,
         { LegacyAnalyzed: { bytecode: `${toHex(code)}00`, original_len: code.length } },
       ])
   }
+
   return byTable((table) => rows[table].toSorted((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1)))
 }
 

@@ -12,13 +12,10 @@ import { fileOf } from './reth-database.ts'
 
 /** Reads the checkpoint and the state in ranges of `entriesMax`. `root` is undefined if a code is missing or wrong. */
 export function readDatabase(image: Uint8Array, entriesMax: number) {
+  const file = fileOf(() => image)
   const read = <T>(reader: (commit: Commit) => T): T =>
-    (
-      readCommit(
-        fileOf(() => image),
-        reader,
-      ) ?? assert.fail('nothing writes the file')
-    ).value
+    (readCommit(file, reader) ?? assert.fail('nothing writes the file')).value
+
   const entries: Entry[] = []
   for (let from = FIRST_KEY; !isEnd(from); ) {
     const range = read((commit) => readStateRange(commit, from, (count) => count >= entriesMax))
@@ -37,6 +34,7 @@ export function readDatabase(image: Uint8Array, entriesMax: number) {
   return { ...read(readCheckpoint), ...found, codes: codes.size }
 }
 
+/** Damages `file` in place, or returns a damaged version of it. `page` returns a random page of the file. */
 type Damage = (file: Uint8Array, page: () => Uint8Array, prng: Prng) => Uint8Array | void
 
 const DAMAGES: Readonly<Record<string, Damage>> = {
@@ -46,7 +44,9 @@ const DAMAGES: Readonly<Record<string, Damage>> = {
     bytes[at] = (bytes[at] as number) ^ (1 << prng.between(0, 7))
   },
   'a wrong header or offset': (_, page, prng) => page().set(prng.bytes(2), prng.between(8, 40)),
-  'a zeroed page': (_, page) => void page().fill(0),
+  'a zeroed page': (_, page) => {
+    page().fill(0)
+  },
   'a page of noise': (_, page, prng) => {
     const bytes = page()
     bytes.set(prng.bytes(bytes.length - 20), 20)
@@ -90,6 +90,7 @@ export function fuzzDatabase(
     }
     const [name, damage] = prng.pick(Object.entries(DAMAGES))
     const copies = Array.from({ length: prng.between(1, 4) }, () => damage(file, page, prng))
+
     try {
       const read = readDatabase(copies[0] ?? file, prng.pick([7, 100, 10_000]))
       outcomes.add(read.root === root ? 'same root' : 'other root')

@@ -7,8 +7,13 @@ import { KEYS, type TestBlock } from './changing-chain.ts'
 export const PAGE_BYTES = 512
 const HEADER_BYTES = 20
 const META_PAGES = 3
-/** A longer value gets pages of its own, and more duplicates a tree of their own. */
+/**
+ * The longest value that is stored in its node. A longer one gets pages of its own, and longer duplicates a
+ * tree.
+ */
 const INLINE_BYTES_MAX = 200
+const PageFlag = { branch: 1, leaf: 2, large: 4, nested: 0x40 }
+const NodeFlag = { large: 1, tree: 2, duplicates: 4 }
 const NOTHING = new Uint8Array(0)
 
 interface Node {
@@ -49,10 +54,12 @@ export function writeDatabase({
   const accounts = (state ?? (chain[number] as TestBlock)).accounts
     .map((account, i) => ({ ...account, key: keccak256(KEYS[i]?.address as Uint8Array) }))
     .filter(({ balance }) => balance > 0n)
+
   const checkpoint = (block: number) => concatBytes(Uint8Array.of(integer(block).length), integer(block))
   const partly = (block: Uint8Array) =>
     concatBytes(Uint8Array.of(3 + block.length, 7, 1, block.length), block)
   const codes = new Map(chain.flatMap((block) => block.accounts.map(({ code }) => [code.length, code])))
+
   const tables: Record<string, Node[]> = {
     StageCheckpoints: [
       {
@@ -83,21 +90,25 @@ export function writeDatabase({
       return { key: keccak256(code), ...file.value(row) }
     }),
   }
+
   const named = Object.entries(tables).map(([name, rows]) => ({
     key: utf8(name),
     data: file.tree(rows),
-    flags: 2,
+    flags: NodeFlag.tree,
   }))
   return file.finish(file.tree(named), commitId)
 }
 
+/** The pages of a file that is being written. */
 class Pages {
   readonly #pages: Uint8Array[] = Array.from({ length: META_PAGES }, () => new Uint8Array(PAGE_BYTES))
 
   /** Writes a tree, and returns its record. */
   tree(rows: readonly Node[]): Uint8Array {
+    // Pack the rows into leaves, and then each level into branches, until one page remains.
     let nodes = rows.toSorted((a, b) => compareBytes(a.key, b.key))
-    for (let flags = 2; nodes.length > 1 || (flags === 2 && nodes.length > 0); flags = 1) {
+    let flags = PageFlag.leaf
+    while (nodes.length > 1 || (flags === PageFlag.leaf && nodes.length > 0)) {
       const groups: Node[][] = []
       for (const node of nodes) {
         const last = groups.at(-1)
@@ -108,25 +119,33 @@ class Pages {
         key: group[0]?.key ?? NOTHING,
         size: this.#add(pageOf(group, flags)),
       }))
+      flags = PageFlag.branch
     }
+
     return concatBytes(new Uint8Array(8), littleEndian(nodes[0]?.size ?? 0xffff_ffff, 4), new Uint8Array(36))
   }
 
+  /** Stores the values of one key: a single one in its node, a few in a nested page, and more in a nested tree. */
   duplicates(values: readonly Uint8Array[]): Omit<Node, 'key'> {
     if (values.length === 1) return { data: values[0] as Uint8Array }
+
     const rows = values.map((key) => ({ key }))
-    const nested = pageOf(rows, 0x42)
-    return nested.length <= INLINE_BYTES_MAX
-      ? { data: nested, flags: 4 }
-      : { data: this.tree(rows), flags: 6 }
+    const nested = pageOf(rows, PageFlag.leaf | PageFlag.nested)
+    if (nested.length <= INLINE_BYTES_MAX) return { data: nested, flags: NodeFlag.duplicates }
+    return { data: this.tree(rows), flags: NodeFlag.duplicates | NodeFlag.tree }
   }
 
+  /** Stores a value in its node, or on pages of its own if it is long. */
   value(data: Uint8Array): Omit<Node, 'key'> {
     if (data.length <= INLINE_BYTES_MAX) return { data }
-    return { data: littleEndian(this.#add(concatBytes(pageOf([], 4), data)), 4), size: data.length, flags: 1 }
+
+    const page = this.#add(concatBytes(pageOf([], PageFlag.large), data))
+    return { data: littleEndian(page, 4), size: data.length, flags: NodeFlag.large }
   }
 
-  /** Writes the meta pages. Those of the two earlier commits have no tables. */
+  /**
+   * Writes the meta pages, and returns the file. The meta pages of the two earlier commits have no tables.
+   */
   finish(main: Uint8Array, commitId: number): Uint8Array {
     for (let age = 0; age < META_PAGES; age++) {
       const id = commitId + META_PAGES - age
@@ -136,11 +155,13 @@ class Pages {
       meta.set(age === 0 ? main : this.tree([]), 108)
       for (const at of [28, 196]) meta.set(littleEndian(id, 8), at)
     }
+
     const file = new Uint8Array(this.#pages.length * PAGE_BYTES)
     for (const [i, page] of this.#pages.entries()) file.set(page, i * PAGE_BYTES)
     return file
   }
 
+  /** Appends one or more pages, and returns the number of the first. */
   #add(bytes: Uint8Array): number {
     const number = this.#pages.length
     bytes.set(littleEndian(number, 4), 16)
@@ -150,9 +171,10 @@ class Pages {
   }
 }
 
+/** Encodes a page: its header, the offsets of its nodes, and the nodes. */
 function pageOf(nodes: readonly Node[], pageFlags: number): Uint8Array {
   const encoded = nodes.map(({ key, data = NOTHING, size = data.length, flags = 0 }, i) => {
-    const stored = pageFlags === 1 && i === 0 ? NOTHING : key
+    const stored = pageFlags === PageFlag.branch && i === 0 ? NOTHING : key
     return concatBytes(
       littleEndian(size, 4),
       littleEndian(flags, 2),
@@ -161,8 +183,14 @@ function pageOf(nodes: readonly Node[], pageFlags: number): Uint8Array {
       data,
     )
   })
-  let end = 2 * nodes.length
-  const offsets = encoded.map(({ length }) => littleEndian((end += length) - length, 2))
+
+  const offsets: Uint8Array[] = []
+  let offset = 2 * nodes.length
+  for (const { length } of encoded) {
+    offsets.push(littleEndian(offset, 2))
+    offset += length
+  }
+
   const header = new Uint8Array(HEADER_BYTES)
   header.set(concatBytes(littleEndian(pageFlags, 2), littleEndian(2 * nodes.length, 2)), 10)
   return concatBytes(header, ...offsets, ...encoded)

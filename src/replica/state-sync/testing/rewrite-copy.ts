@@ -9,6 +9,7 @@ export function rewriteCopy(copy: KeyValue, change: (entries: readonly Entry[]) 
   const marker = reading(copy, readSyncMarker)
   assert(marker !== undefined, 'there must be synced state to alter')
   const { entries } = readRange(copy, { from: FIRST_KEY, packsMax: marker.packs })
+
   copy.clear('storage')
   copy.clear('hashes')
   copy.write((tx) => putSyncMarker(tx, { ...marker, next: FIRST_KEY, packs: 0 }))

@@ -42,6 +42,7 @@ import { runTrieBuilder, type TrieBuilderDeps } from '#replica/state-sync/trie/t
 export const BLOCK_MS = 1_000
 const BLOCKS_MAX = 600
 
+/** The chain, its node, and the replicas that follow it. */
 export class World {
   readonly clock = createVirtualClock()
   readonly replicas = new Set<Replica>()
@@ -51,6 +52,7 @@ export class World {
   readonly chain: TestBlock[]
   readonly node: SnapNode
   readonly #finality: number
+
   hasFreeSpace = true
   mismatch: FeedState['mismatch']
   /** Counts requests for a state that the node had already pruned. */
@@ -61,6 +63,7 @@ export class World {
     this.builder = createChangingChain(this.prng.child('chain'), clearChance)
     this.chain = [this.builder.first]
     this.#finality = finality
+
     this.node = {
       genesisHash: this.builder.identity.genesisHash,
       capabilities: ['eth/69', 'snap/1'],
@@ -94,6 +97,7 @@ export class World {
     for (const replica of this.replicas) replica.follow()
   }
 
+  /** Adds blocks, one per `BLOCK_MS`, and checks the replicas' state after each. */
   async blocks(count: number): Promise<void> {
     for (let i = 0; i < count; i++) {
       this.reorg(0)
@@ -106,6 +110,7 @@ export class World {
     for (const replica of this.replicas) replica.compare()
   }
 
+  /** Adds blocks until every replica has the whole state, and then verifies their copies. */
   async untilSynced(injectFault = (): void => {}): Promise<void> {
     while (![...this.replicas].every((replica) => replica.isWhole())) {
       assert.ok(this.chain.length < BLOCKS_MAX, 'the copy ends')
@@ -116,6 +121,7 @@ export class World {
   }
 }
 
+/** A store that follows the world's chain, with its syncer, state server and trie builder. */
 export class Replica {
   readonly warnings: string[] = []
   readonly copy: KeyValue
@@ -124,6 +130,7 @@ export class Replica {
   readonly #world: World
   #running = new AbortController()
   #building = new AbortController()
+
   conditions: readonly string[] = []
   problem: SyncProblem | undefined
   /** Sources to try before the one that `start` chooses. */
@@ -131,10 +138,13 @@ export class Replica {
   needsTrie = false
   dutyCyclePercent = 100
   importTrie: TrieBuilderDeps['importTrie']
+
   readonly skipped: string[] = []
   readonly #log = {
     ...silent,
-    error: (message: string) => void this.warnings.push(message),
+    error: (message: string) => {
+      this.warnings.push(message)
+    },
     warn: (message: string, fields?: Fields) => {
       this.warnings.push(message)
       if (fields?.['source']) this.skipped.push(`${fields['source']}: ${fields['code']}`)
@@ -153,6 +163,7 @@ export class Replica {
     this.copy = copy
     const chunks = (id: string) => world.snapshots.get(id) ?? assert.fail()
     this.store = openStore(kv, { compress: stored, copy, chunks })
+
     const { header } = world.chain[first] as TestBlock
     this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
     this.request = createStateRequester(
@@ -166,8 +177,15 @@ export class Replica {
   /** Kills the running syncer and starts a new one that syncs from the node or from `server`. */
   start(server?: Replica): this {
     this.#running.abort()
-    const { signal } = (this.#running = new AbortController())
+    this.#running = new AbortController()
+    const { signal } = this.#running
+
     const { store, copy } = this
+    // Check the state after each cleared table too, because a kill can come between any two transactions.
+    const clear: KeyValue['clear'] = (table) => {
+      copy.clear(table)
+      this.#world.compareAll()
+    }
     const deps = {
       store,
       clock: this.#world.clock,
@@ -176,13 +194,13 @@ export class Replica {
         ...(typeof this.preferred === 'function' ? this.preferred() : this.preferred),
         server ? this.#member(server) : this.peer('the node', this.#world.node),
       ],
-      // A kill can come between any two transactions, so reads must be correct there too.
-      copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
+      copy: { ...copy, clear },
       log: this.#log,
       onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
       space: this.#world.space,
       needsTrie: this.needsTrie,
     }
+
     void runStateSyncer({ minMs: BLOCK_MS, maxMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
       if (!signal.aborted) throw error
     })
@@ -197,7 +215,9 @@ export class Replica {
   /** Kills the running trie builder and starts a new one. */
   buildTrie(): this {
     this.#building.abort()
-    const { signal } = (this.#building = new AbortController())
+    this.#building = new AbortController()
+    const { signal } = this.#building
+
     const { store } = this
     if (store.trieStatus().kind === 'none') store.rebuildTrie()
     const deps: TrieBuilderDeps = {
@@ -212,6 +232,7 @@ export class Replica {
       log: this.#log,
       meter: createMeterRegistry(),
     }
+
     void runTrieBuilder({ syncDutyCyclePercent: 10, mayFindState: true }, deps, signal).catch(
       (error: unknown) => {
         if (!signal.aborted) throw error
@@ -220,7 +241,10 @@ export class Replica {
     return this
   }
 
-  /** Adds a block every second, and checks all reads from the first mismatch on. */
+  /**
+   * Advances time until the repair marker has this `verdict`, and then checks the state. While it waits for
+   * `trusted`, it also adds a block about every second and checks the state after each.
+   */
   async untilVerdict(wanted: RepairMarker['verdict']): Promise<void> {
     for (let ticks = 1; this.#verdict() !== wanted; ticks++) {
       assert.ok(ticks < 1_000, `the verdict becomes ${wanted}`)
@@ -234,6 +258,7 @@ export class Replica {
     return withView(this.store, (storeView) => storeView.repairMarker().verdict)
   }
 
+  /** Returns a source that syncs from a snap/1 node. */
   peer(name: string, node: SnapNode): SourceCandidate {
     const { clock } = this.#world
     const open = async (signal: AbortSignal) => {
@@ -267,12 +292,14 @@ export class Replica {
     this.preferred = [importSource(dump, { store: this.store, clock: this.#world.clock })]
   }
 
+  /** Moves the store to the world's chain at block `to`, as the applier would. */
   follow(to = this.#world.chain.length - 1): void {
     const { chain } = this.#world
     this.store.commit((writer) => {
       while (writer.head().hash !== chain[writer.head().number]?.header.hash) writer.undo()
       for (const { frame } of chain.slice(writer.head().number + 1, to + 1))
         writer.apply(frame ?? assert.fail())
+
       const finalized = refOf((chain[this.#world.finalized(to)] as TestBlock).header)
       writer.setFinality({ finalized, safe: finalized, verified: finalized })
       const machine = encodeState({
@@ -286,6 +313,7 @@ export class Replica {
     })
   }
 
+  /** Returns the fraction of the key space that has been synced, or undefined if there is no valid synced state. */
   share(): number | undefined {
     return withView(this.store, (storeView) => {
       const mark = storeView.stateSyncMarker()
@@ -293,6 +321,7 @@ export class Replica {
     })
   }
 
+  /** Returns true if the whole state has been synced and is not known to be wrong. */
   isWhole(): boolean {
     return this.share() === 1 && this.#verdict() === 'trusted'
   }
@@ -302,7 +331,10 @@ export class Replica {
     return withView(this.store, (storeView) => checkSyncedState(storeView, this.copy, parts))
   }
 
-  /** Checks the replica's state at the head and at its oldest block. */
+  /**
+   * Checks the replica's state at the head and at its oldest block. Keys may be missing only from a partial
+   * state.
+   */
   compare(): void {
     const isWhole = this.isWhole()
     withView(this.store, (storeView) => {
@@ -316,6 +348,7 @@ export class Replica {
   }
 }
 
+/** Reads every key of the test chain, as hexadecimal values or the outcome of the failed lookup. */
 function valuesOf(view: Pick<StateView, 'account' | 'slot'>): (string | Lookup)[] {
   const out = new Uint8Array(ACCOUNT_BYTES)
   const shown = (found: Lookup, length: number) => (found === Lookup.found ? toHex(out, 0, length) : found)

@@ -2,9 +2,9 @@
  * The trie builder: drives the build of a store's state trie in the background, on the applier's thread,
  * in steps of a few milliseconds between blocks. The store keeps the build's cursor, so a kill costs one step.
  *
- * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's, the replica
- * serves no state, and the copy is repaired as a damaged store is: discarded as a whole, and filled again by its sources.
- * If that does not help, so is the store itself.
+ * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's,
+ * the replica serves no state, discards the whole copy, and has its sources fill it again. If that does not
+ * help, the store itself is replaced.
  */
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { isDiskShortage, type SpaceClaim } from '#base/io/storage/disk-floor.ts'
@@ -28,7 +28,9 @@ type TrieCondition = (typeof TRIE_CONDITIONS)[number]
 const STEP_MS = 5
 const STEP_LEAVES_MIN = 64
 const STEP_LEAVES_MAX = 8_192
-/** The build loads only this machine, so it may work more than state sync, which spares its source. */
+/**
+ * The build's lowest duty cycle. It may exceed that of state sync, because the build loads only this machine.
+ */
 const DUTY_CYCLE_PERCENT_MIN = 50
 const POLL_INTERVAL_MS = 250
 /** Interval of checks while there is nothing to build. */
@@ -36,8 +38,12 @@ const IDLE_INTERVAL_MS = 1_000
 /** How long gossip may take to find a source of state. */
 const NO_STATE_GRACE_MS = 15_000
 const LOG_EVERY_MS = 30_000
-/** If this many repairs have not helped, either all sources are wrong or a block has written the wrong value. */
+/**
+ * The most times that the copy is replaced. After that, all sources are wrong or a block has written a wrong
+ * value.
+ */
 const REPAIR_ATTEMPTS_MAX = 2
+/** The reason to log for each way in which a build can show the copy to be wrong. */
 const FINDINGS = {
   mismatch: 'it does not match the state root',
   missingCode: "a contract's code is missing or damaged",
@@ -82,9 +88,8 @@ export async function runTrieBuilder(
   const builder = new TrieBuilder(options, deps)
   for (;;) {
     const pause = await builder.step(signal)
-    await (pause === 'idle'
-      ? waitForTick(deps.clock, IDLE_INTERVAL_MS, signal)
-      : deps.clock.sleep(pause, signal))
+    if (pause === 'idle') await waitForTick(deps.clock, IDLE_INTERVAL_MS, signal)
+    else await deps.clock.sleep(pause, signal)
   }
 }
 
@@ -93,11 +98,14 @@ class TrieBuilder {
   readonly #deps: TrieBuilderDeps
   readonly #conditions: Conditions<TrieCondition>
   readonly #showProgress: (status: TrieStatus) => void
+
   /** Identifies the base state. Each one gets its own attempt at an import. */
   #baseId: string | undefined
   #hasTriedImport = false
   #wasCopying = false
   #withoutStateSinceMs: number | undefined
+
+  /** The number of leaves in the next step, which adapts so that a step takes about `STEP_MS`. */
   #stepLeaves = STEP_LEAVES_MIN
 
   constructor(options: TrieBuilderOptions, deps: TrieBuilderDeps) {
@@ -111,7 +119,9 @@ class TrieBuilder {
     })
   }
 
-  /** Does the next piece of work, and returns the milliseconds to pause. */
+  /**
+   * Does the next piece of work. Returns the milliseconds to pause, or `idle` if there is nothing to build.
+   */
   async step(signal: AbortSignal): Promise<number | 'idle'> {
     const { store, canWrite } = this.#deps
     try {
@@ -123,7 +133,7 @@ class TrieBuilder {
       this.#conditions.set('trie/stalled', true, { reason: error.message })
       return 4 * POLL_INTERVAL_MS
     } finally {
-      this.#showVerdict()
+      this.#reportRepairState()
       this.#showProgress(store.trieStatus())
     }
   }
@@ -131,26 +141,28 @@ class TrieBuilder {
   async #work(signal: AbortSignal): Promise<number | 'idle'> {
     const { store, clock, importTrie } = this.#deps
     if (store.trieStatus().kind === 'none') return 'idle'
+
     this.#followBase()
     const status = store.trieStatus()
     this.#claimSpace(status)
-    if (
-      !this.#hasTriedImport &&
-      status.kind === 'building' &&
-      status.stage === 'storage' &&
-      status.leaves === 0
-    ) {
+
+    // Before the build begins, try once to import the trie from the base snapshot.
+    const isAtStart = status.kind === 'building' && status.stage === 'storage' && status.leaves === 0
+    if (!this.#hasTriedImport && isAtStart) {
       this.#hasTriedImport = true
       await importTrie?.(() => this.#paceImport(signal), signal)
       return 0
     }
+
     const startedMs = clock.nowMs()
     const step = this.#build()
     const tookMs = clock.nowMs() - startedMs
     this.#checkForState(step.kind === 'waiting')
+
     switch (step.kind) {
       case 'building': {
-        // The next stage may read pages at random, and be far slower than this one.
+        // Scale the next step to `STEP_MS`. A new stage starts with the smallest step, because it may read
+        // pages at random and be far slower.
         const isSameStage = status.kind === 'building' && status.stage === step.stage
         const fitting = isSameStage ? Math.floor(this.#stepLeaves * Math.min(2, STEP_MS / tookMs)) : 0
         this.#stepLeaves = Math.max(STEP_LEAVES_MIN, Math.min(STEP_LEAVES_MAX, fitting))
@@ -168,7 +180,10 @@ class TrieBuilder {
     }
   }
 
-  /** Makes readers skip the base state, and has it replaced unless that has failed too often. */
+  /**
+   * Makes readers skip a wrong base state, and has it replaced. If that has failed too often, it marks the
+   * store's own rows as wrong instead.
+   */
   #repair(reason: string): void {
     const { store, commit, log } = this.#deps
     const { verdict, attempts, copy } = withView(store, (storeView) => ({
@@ -176,11 +191,17 @@ class TrieBuilder {
       copy: storeView.stateSyncMarker(),
     }))
     if (verdict === 'wrongRows') return this.#deps.onWrongRows?.()
-    // A store that started at genesis has no copy, only its own rows.
-    if (!store.hasPartialState() || attempts >= REPAIR_ATTEMPTS_MAX)
-      return void commit((writer) => writer.repair({ verdict: 'wrongRows' }))
-    // On a snapshot, the first attempt replaces an imported trie. Only a newer snapshot can replace the chunks.
+
+    // Blame the store's own rows if new copies have not helped, or if it started at genesis and so has no copy.
+    if (!store.hasPartialState() || attempts >= REPAIR_ATTEMPTS_MAX) {
+      commit((writer) => writer.repair({ verdict: 'wrongRows' }))
+      return
+    }
+
+    // A store that is based on a snapshot gets one attempt, which replaces an imported trie. It must then wait for a
+    // newer snapshot to replace its chunks.
     if (copy === undefined && verdict === 'wrongBase') return
+
     const discarded = copy && { copyNumberMin: copy.copyNumber + 1 }
     if (!commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: attempts + 1, ...discarded })))
       return
@@ -188,11 +209,13 @@ class TrieBuilder {
     log.warn('the copy of the state is wrong: replacing it', { reason })
   }
 
+  /** Waits until the import may write again: the applier is between two commits, and the disk has space. */
   async #paceImport(signal: AbortSignal): Promise<void> {
     const { store, clock, canWrite } = this.#deps
     this.#showProgress(store.trieStatus())
     await clock.sleep(0, signal)
-    // An import that fails is not tried again, so it waits for space here.
+
+    // Wait for disk space here instead of throwing, because an import that fails is not tried again.
     for (; ; await clock.sleep(POLL_INTERVAL_MS, signal))
       try {
         if (!canWrite()) continue
@@ -204,18 +227,24 @@ class TrieBuilder {
       }
   }
 
-  /** A build that still waits for its state claims nothing, and neither does a repair, which replaces rows. */
+  /**
+   * Claims the disk space that the rest of the trie needs. A build that still waits for its state claims
+   * nothing, and neither does a repair, which reuses the space of the old rows.
+   */
   #claimSpace(status: TrieStatus): void {
     const { store, space } = this.#deps
     if (status.kind !== 'building') return space.hold(0)
+
     space.check(0)
     if (status.leaves === 0 && status.stage !== 'import') return
+
     const bytes = withView(store, (view) =>
       view.repairMarker().verdict === 'trusted' ? estimateStore(view.identity().genesisHash).trieBytes : 0,
     )
     space.hold((1 - status.fraction) * bytes)
   }
 
+  /** Runs one step of the build. */
   #build() {
     try {
       return this.#deps.store.buildTrie(this.#stepLeaves)
@@ -231,18 +260,21 @@ class TrieBuilder {
     const { store } = this.#deps
     const marker = withView(store, (storeView) => storeView.stateSyncMarker())
     const isCopying = marker !== undefined && !isEnd(marker.next)
-    // A trie verifies only the copy from which it was built.
+    // Rebuild when a new copy begins, because a trie verifies only the copy from which it was built.
     if (isCopying && !this.#wasCopying) store.rebuildTrie()
     this.#wasCopying = isCopying
+
     const id = withView(store, (storeView) => storeView.baseMarker()?.id ?? storeView.first().hash)
-    if (id !== (this.#baseId ?? id)) {
+    if (this.#baseId !== undefined && id !== this.#baseId) {
       if (withView(store, (storeView) => storeView.repairMarker().attempts) > 0) store.rebuildTrie()
       this.#hasTriedImport = false
     }
     this.#baseId = id
   }
 
-  /** Makes readers use the copy again. The commit also shows the trie to those that hold an older snapshot. */
+  /**
+   * Makes readers use the copy again. The commit also makes readers take a new view, which includes the trie.
+   */
   #trust(block: number): void {
     const { commit, log } = this.#deps
     commit((writer) => writer.repair({ verdict: 'trusted', attempts: 0 }))
@@ -250,16 +282,19 @@ class TrieBuilder {
     log.info('state trie complete: its root matches the header', { block })
   }
 
+  /** Sets `trie/no-state` if the build is waiting for state, and no copy or snapshot has begun to arrive in time. */
   #checkForState(isWaiting: boolean): void {
     const { store, clock } = this.#deps
-    const isWithout =
+    const lacksState =
       isWaiting && withView(store, (storeView) => !storeView.stateSyncMarker() && !storeView.baseMarker())
-    this.#withoutStateSinceMs = isWithout ? (this.#withoutStateSinceMs ?? clock.nowMs()) : undefined
+    this.#withoutStateSinceMs = lacksState ? (this.#withoutStateSinceMs ?? clock.nowMs()) : undefined
+
     const isLate = clock.nowMs() - (this.#withoutStateSinceMs ?? 0) >= NO_STATE_GRACE_MS
-    this.#conditions.set('trie/no-state', isWithout && (isLate || !this.#options.mayFindState))
+    this.#conditions.set('trie/no-state', lacksState && (isLate || !this.#options.mayFindState))
   }
 
-  #showVerdict(): void {
+  /** Sets the conditions that follow from the store's repair marker. */
+  #reportRepairState(): void {
     const marker = withView(this.#deps.store, (storeView) => storeView.repairMarker())
     this.#conditions.set('trie/mismatch', !isTrusted(marker))
     this.#conditions.set('replica/wrong-state', marker.verdict === 'wrongRows')
@@ -274,12 +309,14 @@ function createProgress({ clock, log, meter, sharedStatus }: TrieBuilderDeps): (
   )
   let start: { readonly fraction: number; readonly atMs: number } | undefined
   let loggedMs = Number.NEGATIVE_INFINITY
+
   return (status) => {
     ratio.set(triePermille(status) / 1_000)
     if (status.kind !== 'building' || status.leaves === 0) {
       start = undefined
       return sharedStatus.setTrieSecondsLeft(0)
     }
+
     const { fraction, leaves, stage } = status
     const nowMs = clock.nowMs()
     if (start === undefined || fraction < start.fraction) start = { fraction, atMs: nowMs }
@@ -287,6 +324,7 @@ function createProgress({ clock, log, meter, sharedStatus }: TrieBuilderDeps): (
       fraction > start.fraction ? ((nowMs - start.atMs) * (1 - fraction)) / (fraction - start.fraction) : 0
     const secondsLeft = Math.ceil(leftMs / 1_000)
     sharedStatus.setTrieSecondsLeft(secondsLeft)
+
     if (nowMs - loggedMs < LOG_EVERY_MS) return
     loggedMs = nowMs
     log.info('building the state trie: state roots are not checked until it is complete', {

@@ -13,14 +13,15 @@ import type { FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 /**
- * Three times the longest heartbeat interval. Fork choice's heartbeat count cannot be used, because masters
- * send at different rates.
+ * A master's report expires after this long, which is three times the longest heartbeat interval. Fork
+ * choice's count of heartbeats cannot serve as the timeout, because masters send at different rates.
  */
 const SILENT_MS = 30_000
 
 /** Passes a record to fork choice, updates the announced number, and returns the effects. */
 export type AnnouncingStep = (position: number, record: FeedRecord) => FeedEffect[]
 
+/** Wraps `machine.step`, so that each record also updates the announced number in the shared status. */
 export function announcingStep(
   machine: FeedMachine,
   { sharedStatus, clock }: { readonly sharedStatus: SharedStatus; readonly clock: Pick<Clock, 'nowMs'> },
@@ -28,29 +29,36 @@ export function announcingStep(
   /** The head of each master's node, by master ID. */
   const reported = new Map<string, { readonly number: number; readonly atMs: number }>()
   sharedStatus.setRollbacks(machine.rollbacks())
+
   return (position, record) => {
     const { body, producer } = record
     const before = machine.headOf(producer)?.number ?? 0
     const effects = machine.step(position, record)
     sharedStatus.setRollbacks(machine.rollbacks())
     const atMs = clock.nowMs()
-    // A master whose head is still higher reports it again in its next heartbeat.
+
+    // Discard all reports if the head has moved down. A master whose head is still higher reports it again in its
+    // next heartbeat.
     if (effects.some((effect) => effect.kind === 'headMoved' && effect.to.number < effect.from.number))
       reported.clear()
-    if (
-      (body.kind === 'heartbeat' || body.kind === 'headEvent') &&
-      machine.positionOf(producer) === position
-    ) {
-      // A master that lags its node publishes a head event for each block up to the head in its heartbeats.
+
+    // Record the head that the record reports, provided that fork choice has accepted the record.
+    const reportsHead = body.kind === 'heartbeat' || body.kind === 'headEvent'
+    if (reportsHead && machine.positionOf(producer) === position) {
+      // Keep the higher number while the master lags its node. It then publishes a head event for each block up to
+      // the head in its heartbeats.
       const isCatchingUp = body.kind === 'headEvent' && body.head.number >= before
       const number = Math.max(body.head.number, isCatchingUp ? (reported.get(producer)?.number ?? 0) : 0)
       reported.set(producer, { number, atMs })
     }
+
+    // Announce the highest report, and drop those of masters that are silent or have been evicted.
     let highest = machine.heads()?.head.number ?? 0
     for (const [id, last] of reported)
       if (atMs - last.atMs > SILENT_MS || machine.positionOf(id) === undefined) reported.delete(id)
       else highest = Math.max(highest, last.number)
     sharedStatus.announce(highest)
+
     return effects
   }
 }

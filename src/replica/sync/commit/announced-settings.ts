@@ -14,23 +14,29 @@ import { readRange } from '#base/io/record-log/read-range.ts'
 import { MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
-/** Records that a starting replica reads again. They include a heartbeat unless the master was catching up. */
+/**
+ * How many records a starting replica reads again. They include a heartbeat unless the master was catching
+ * up.
+ */
 const RECALLED_RECORDS = 32
 
+/** What one master has announced. */
 interface Master {
   settings: ClientSettings
   traceFormat?: TraceFormat | undefined
   /** Its latest suggestion, and the hash of the block that it is for. */
   suggestion: { readonly hash: string; readonly tip: number } | undefined
-  /** The count of all heartbeats at its last record. */
+  /** The value of `#heartbeats` when its last record arrived. */
   seenAt: number
 }
 
 export class AnnouncedSettings {
   readonly #shared: SharedSettings
   readonly #log: Logger
-  readonly #masters = new Map<string, Master>()
   readonly #onTraceFormats: ((formats: readonly TraceFormat[]) => void) | undefined
+
+  readonly #masters = new Map<string, Master>()
+  /** The number of heartbeats from all masters so far. */
   #heartbeats = 0
   /** The distinct settings that were last shared, as JSON. */
   #sharedText = ''
@@ -54,21 +60,26 @@ export class AnnouncedSettings {
         for (const { bytes } of records) this.onRecord(decodeRecord(bytes))
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      // The next heartbeat has the settings too, and the applier reports a feed that it cannot read.
+      // Carry on, because the next heartbeat has the settings too, and the applier reports an unreadable
+      // feed.
       this.#log.debug('cannot read recent settings from the feed', { code: error.code })
     }
   }
 
+  /** Updates the shared settings and fee suggestion from a heartbeat or head event. Ignores other records. */
   onRecord({ producer, body }: Pick<FeedRecord, 'producer' | 'body'>): void {
     if (body.kind !== 'heartbeat' && body.kind !== 'headEvent') return
+
     const master = this.#masters.get(producer) ?? { settings: {}, suggestion: undefined, seenAt: 0 }
     const { head, suggestedTip: tip } = body
     this.#masters.set(producer, master)
     master.seenAt = this.#heartbeats
     master.suggestion = tip === undefined ? undefined : { hash: head.hash, tip }
     if (body.kind === 'heartbeat') this.#onHeartbeat(master, body)
+
+    // Share the highest tip that any master suggests for this block.
     const suggestions = [...this.#masters.values()].flatMap(({ suggestion }) => suggestion ?? [])
-    const tips = suggestions.flatMap((one) => (one.hash === head.hash ? one.tip : []))
+    const tips = suggestions.filter((one) => one.hash === head.hash).map((one) => one.tip)
     if (tips.length > 0) this.#shared.setSuggestedTip(head, Math.max(...tips))
     else if (suggestions.length === 0 && body.kind === 'heartbeat') this.#shared.clearSuggestedTips()
   }
@@ -76,18 +87,29 @@ export class AnnouncedSettings {
   #onHeartbeat(master: Master, { settings = {}, traceFormat }: Heartbeat): void {
     master.traceFormat = traceFormat
     master.settings = settings
+
+    // Forget the masters that have stopped sending records.
     this.#heartbeats++
     for (const [id, { seenAt }] of this.#masters)
       if (this.#heartbeats - seenAt > MISSED_HEARTBEATS_MAX) this.#masters.delete(id)
+
     this.#onTraceFormats?.([...this.#masters.values()].flatMap((one) => one.traceFormat ?? []))
+    this.#shareSettings()
+  }
+
+  /** Shares the strictest of the masters' settings if any have changed, and warns if the nodes differ. */
+  #shareSettings(): void {
     const all = [...this.#masters.values()].map((one) => one.settings)
     const text = [...new Set(all.map((one) => JSON.stringify(one)))].sort().join()
     if (text === this.#sharedText) return
     this.#sharedText = text
+
+    // Also share the highest gas cap of any node, where 0 means unlimited.
     const strictest = strictestSettings(all)
     const caps = all.flatMap(({ gasCap }) => gasCap ?? [])
     const highest = caps.length > 0 && { highestGasCap: caps.includes(0) ? 0 : Math.max(...caps) }
     this.#shared.setLearned({ ...strictest, ...highest })
+
     const differs = ({ dialect = 0, absentTraits: _, ...limits }: ClientSettings): boolean =>
       (dialect & ~(strictest.dialect ?? 0)) !== 0 ||
       Object.entries(limits).some(([name, value]) => value !== strictest[name as keyof ClientSettings])

@@ -13,8 +13,11 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 
 /** The state of fork choice after a record. */
 export interface FeedCheckpoint extends RecordRef {
+  /** The feed position of the record that decided the heads. */
   readonly decidedAt: number
+  /** The encoded state of fork choice. */
   readonly machine: string
+  /** The newest canonical blocks, which restoring that state needs. */
   readonly canonical: readonly BlockRef[]
 }
 
@@ -34,6 +37,7 @@ export function writeFeedState(
   const slot = checkpointSlot(writer.position(), position)
   const state = { decidedAt, lastDigest: keccak256(lastRecord), machine: machine.encode() }
   writer.setMachine(position, encodeFeedProgress(state))
+
   if (slot === undefined) return
   const checkpoint: FeedCheckpoint = {
     position: position - 1,
@@ -61,9 +65,9 @@ export function copyFeedCheckpoints(
     const bytes = stored.side(key)
     return bytes === undefined ? [] : { key, value: Uint8Array.from(bytes) }
   })
-  return rows.length === 0
-    ? undefined
-    : (writer) => rows.forEach(({ key, value }) => writer.putSide(key, value))
+  if (rows.length === 0) return undefined
+
+  return (writer) => rows.forEach(({ key, value }) => writer.putSide(key, value))
 }
 
 function keyOf(slot: number): Uint8Array {

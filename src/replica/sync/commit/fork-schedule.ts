@@ -2,10 +2,12 @@
  * Tracks the hard forks that masters announce in their heartbeats, so that a replica has the rules of a fork
  * that was scheduled after its feed started.
  *
- * A fork counts while a live master announces it. It becomes permanent once that master's node
- * has activated it on the cluster's chain, unless the master does not know it or must be told to trust it. If the masters' schedules differ from some time on, calls at later
- * timestamps are forwarded, until the chain decides: a master whose node has followed the cluster's chain
- * past that time overrules one whose node has not.
+ * A fork counts while a live master announces it. It becomes permanent once that master's node has activated
+ * it on the cluster's chain, unless the master announces it as unknown or untested.
+ *
+ * If the masters' schedules differ from some time on, calls at later timestamps are forwarded until the chain
+ * decides: a master whose node has followed the cluster's chain past that time overrules one whose node has
+ * not.
  */
 import { firstDifference, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
 import { configText, UNNAMED_FORK_KEYS, withForks } from '#ethereum/chain/fork/later-forks.ts'
@@ -29,10 +31,14 @@ import type { Heartbeat } from '#cluster/feed/records/records.ts'
 
 /** A master counts as down once the others have sent more than this many heartbeats since its last one. */
 export const MISSED_HEARTBEATS_MAX = 600
+/** The most forks that are stored. The oldest entries are dropped. */
 const FORKS_MAX = 1_024
 /** The `by` of the mismatch that a replica stores while the masters' schedules differ. */
 const ALL_MASTERS = '*'
+/** The `by` of a fork that has become permanent, and so no longer depends on any master. */
+const PERMANENT = ''
 
+/** Canonical blocks that are about to be stored, by hash. */
 export type IncomingBlocks = ReadonlyMap<BlockHash, { readonly number: number; readonly timestamp: number }>
 
 export interface ForkTracker {
@@ -51,11 +57,15 @@ export interface ForkTracker {
   updateConditions(): void
 }
 
+/** What is known about one master. */
 interface Master {
   readonly forks: readonly StoredFork[]
-  /** The count of heartbeats at its last one. */
+  /** The number of heartbeats from all masters when its last one arrived. */
   seenAt: number
-  /** The timestamp of the last head of its node that was on the cluster's chain, since it announces `forks`. */
+  /**
+   * The timestamp of its node's last head that was on the cluster's chain. It is -1 at first, and again
+   * whenever its `forks` change.
+   */
   followedTo: number
   /** The number of the block that it cannot prove, if any. */
   stoppedAt?: number | undefined
@@ -80,19 +90,27 @@ export function createForkTracker(
   },
 ): ForkTracker {
   const config = storedConfig(genesisConfig, () => store, sharedStatus)
+  /** The forks in the store: those that count, followed by the permanent ones. */
   let forks = store.forks()
+  /** The permanent forks. */
+  let passed = forks.filter(({ by }) => by === PERMANENT)
   let heartbeats = 0
-  let passed = forks.filter(({ by }) => by === '')
+
   const masters = new Map<string, Master>()
   for (const [by, own] of Map.groupBy(forks, (fork) => fork.by))
-    if (by !== '' && by !== ALL_MASTERS) masters.set(by, { forks: own, seenAt: 0, followedTo: -1 })
-  /** Stands for what holds without any announcement. */
-  const nobody: Master = { forks: [], seenAt: 0, followedTo: -1 }
-  const configOf = (master: Master): ChainConfig =>
-    (master.config ??= withForks(genesisConfig ?? initialConfig(store.identity()), [
+    if (by !== PERMANENT && by !== ALL_MASTERS) masters.set(by, { forks: own, seenAt: 0, followedTo: -1 })
+
+  /** An imaginary master that announces nothing. Its config has only the initial and the permanent forks. */
+  const baseline: Master = { forks: [], seenAt: 0, followedTo: -1 }
+
+  /** Returns the chain config with a master's forks and the permanent ones. */
+  const configOf = (master: Master): ChainConfig => {
+    master.config ??= withForks(genesisConfig ?? initialConfig(store.identity()), [
       ...master.forks,
       ...passed,
-    ]))
+    ])
+    return master.config
+  }
 
   /** Returns the header of a block, by default the head, if it is on the store's chain. */
   const headerOf = (block?: BlockRef) =>
@@ -101,6 +119,7 @@ export function createForkTracker(
       const header = number <= storeView.heads.head.number ? storeView.header(number) : undefined
       return header?.hash === hash ? header : undefined
     })
+
   const isReached = (fork: ScheduledFork): boolean => {
     const head = headerOf()
     return head !== undefined && hasReached(head, fork)
@@ -109,23 +128,27 @@ export function createForkTracker(
   const isHeadWithoutRules = (): boolean =>
     withView(store, (storeView) => storeView.isWithoutRules(storeView.heads.head.number))
 
-  /** Returns the timestamps from which a master denies a fork that the cluster's chain has passed. */
+  /** Returns the timestamps of the forks that the cluster's chain has passed, but that a master's schedule denies. */
   const denials = (master: Master): number[] => {
+    // Find the permanent forks that the master schedules for later, although its node has followed the chain past
+    // their time.
     const isDenied = ({ key, at }: ScheduledFork): boolean =>
       key !== UNNAMED_FORK_KEYS.blobs &&
       at <= master.followedTo &&
       master.forks.some((fork) => fork.key === key && fork.at > master.followedTo)
     const times = passed.filter((fork) => isTimeFork(fork) && isDenied(fork)).map(({ at }) => at)
-    // An outdated node cannot cancel a fork on a chain that it does not follow.
-    const at = firstDifference(configOf(master), configOf(nobody))
-    const isFork = configOf(nobody).schedule.times.some((fork) => fork.at === at)
-    return at !== undefined && isFork && master.followedTo < at && isReached(mismatchFrom(at))
-      ? [...times, at]
-      : times
+
+    // Add a reached fork at which the master departs from the baseline, if its node has not followed the chain that
+    // far. Such a node is probably outdated, so its schedule must not cancel the fork.
+    const at = firstDifference(configOf(master), configOf(baseline))
+    const isFork = configOf(baseline).schedule.times.some((fork) => fork.at === at)
+    const isOutdated = at !== undefined && isFork && master.followedTo < at && isReached(mismatchFrom(at))
+    return isOutdated ? [...times, at] : times
   }
 
   /** Returns the announcements that count, followed by a mismatch if they conflict. */
   const announcements = (): StoredFork[] => {
+    // Find each pair of masters whose schedules differ, and the timestamp from which they do.
     const live = [...masters.values()]
     const pairs = live.flatMap((one) =>
       live.flatMap((other) => {
@@ -133,10 +156,15 @@ export function createForkTracker(
         return at === undefined ? [] : { one, other, at }
       }),
     )
+
+    // Leave out a master if its node has not followed the chain to that timestamp, but the other master's
+    // node has.
     const isOverruled = (master: Master): boolean =>
       pairs.some(({ one, other, at }) => one === master && one.followedTo < at && other.followedTo >= at)
     const counted = live.filter((master) => !isOverruled(master))
     const own = counted.flatMap((master) => master.forks)
+
+    // Add a mismatch from the earliest remaining conflict on, unless a master announces one that is as early.
     const conflicts = pairs.filter(({ one, other }) => counted.includes(one) && counted.includes(other))
     const from = Math.min(...conflicts.map(({ at }) => at), ...counted.flatMap(denials))
     const isCovered = own.some(({ key, at }) => key === MISMATCH_KEY && at <= from)
@@ -149,66 +177,93 @@ export function createForkTracker(
     const known = masters.get(by)
     const isSame = known !== undefined && configText(known.forks) === configText(own)
     const master = isSame ? known : { forks: own, seenAt: 0, followedTo: -1 }
+
     if (!isSame) masters.delete(by)
     masters.set(by, master)
     master.seenAt = ++heartbeats
+
     for (const [id, { seenAt }] of masters)
       if (heartbeats - seenAt > MISSED_HEARTBEATS_MAX) masters.delete(id)
     return master
   }
 
-  const set = (code: ReplicaCondition, fork: ScheduledFork | undefined): void =>
+  /** Makes permanent the announced forks that a canonical block has reached, except for unknown or untested ones. */
+  const confirmForks = (
+    announced: readonly ScheduledFork[],
+    block: { number: number; timestamp: number },
+  ): void => {
+    const confirmed = announced
+      .filter(({ key, isTrusted }) => key !== MISMATCH_KEY && key !== CONFIG_KEY && isTrusted === undefined)
+      .filter((fork) => hasReached(block, fork))
+      .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
+      .map((fork) => ({ ...fork, by: PERMANENT }))
+    if (confirmed.length === 0) return
+
+    passed = [...passed, ...confirmed].slice(-FORKS_MAX)
+    for (const one of [baseline, ...masters.values()]) one.config = undefined
+  }
+
+  /** Activates a condition for a fork, or clears it if there is none. */
+  const setCondition = (code: ReplicaCondition, fork: ScheduledFork | undefined): void =>
     conditions.set(code, fork !== undefined, fork && { fork: describeFork(fork) })
+
   return {
     onHeartbeat(by, { head, forks: announced = [], stoppedAt }, commit, incoming) {
       const master = record(by, announced)
       master.stoppedAt = stoppedAt
+
+      // Nothing can change if no master announces a fork, and the store has only the permanent ones.
       const isAnyAnnounced = [...masters.values()].some((one) => one.forks.length > 0)
-      if (!isAnyAnnounced && forks.length === passed.length && forks.every((fork) => fork.by === '')) return
+      const storesOnlyPermanent =
+        forks.length === passed.length && forks.every((fork) => fork.by === PERMANENT)
+      if (!isAnyAnnounced && storesOnlyPermanent) return
+
+      // The master's head is evidence only if it is on the cluster's chain.
       const block = incoming?.get(head.hash) ?? headerOf(head)
-      if (block !== undefined) master.followedTo = block.timestamp
-      const confirmed = announced
-        .filter(({ key, isTrusted }) => key !== MISMATCH_KEY && key !== CONFIG_KEY && isTrusted === undefined)
-        .filter((fork) => block !== undefined && hasReached(block, fork))
-        .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
-        .map((fork) => ({ ...fork, by: '' }))
-      if (confirmed.length > 0) {
-        passed = [...passed, ...confirmed].slice(-FORKS_MAX)
-        for (const one of [nobody, ...masters.values()]) one.config = undefined
+      if (block !== undefined) {
+        master.followedTo = block.timestamp
+        confirmForks(announced, block)
       }
+
       const next = [...announcements(), ...passed].slice(-FORKS_MAX)
-      if (configText(next) === configText(forks) || !commit((writer) => writer.setForks(next))) return
+      if (configText(next) === configText(forks)) return
+      if (!commit((writer) => writer.setForks(next))) return
       forks = next
       sharedStatus.incrementForksRevision()
     },
+
     updateConditions() {
-      const isKnown = genesisConfig !== undefined || store.identity()?.chainConfig !== undefined
-      const all = isKnown ? config.unknownForks : []
+      // List the forks whose rules this release lacks. A mismatch acts as such a fork.
+      const hasConfig = genesisConfig !== undefined || store.identity()?.chainConfig !== undefined
+      const all = hasConfig ? config.unknownForks : []
       const unknown = all.filter(({ key }) => key !== MISMATCH_KEY)
-      const isDoubted = (fork: ScheduledFork): boolean =>
-        forks.some((one) => one.isTrusted === false && describeFork(one) === describeFork(fork))
       const reached = all.filter(isReached)
+
+      const isUntrusted = (fork: ScheduledFork): boolean =>
+        forks.some((one) => one.isTrusted === false && describeFork(one) === describeFork(fork))
       const hasNoRules =
-        (isKnown && config.noRules !== undefined) ||
+        (hasConfig && config.noRules !== undefined) ||
         isHeadWithoutRules() ||
-        reached.some((fork) => fork.key === MISMATCH_KEY || isDoubted(fork))
+        reached.some((fork) => fork.key === MISMATCH_KEY || isUntrusted(fork))
       const conflict = forks.find((fork) => fork.by === ALL_MASTERS && !isReached(fork))
-      // Another master may have published that block.
+
+      // Ignore a master that has stopped at or below the head, because another master has published that block.
       const stopped = [...masters].find(
         ([, { stoppedAt }]) => stoppedAt !== undefined && stoppedAt > (headerOf()?.number ?? 0),
       )
-      set(
-        'fork/ahead',
-        unknown.find((fork) => !reached.includes(fork)),
-      )
+
+      const upcoming = unknown.find((fork) => !reached.includes(fork))
+      setCondition('fork/ahead', upcoming)
       conditions.set(
         'fork/stopped',
         stopped !== undefined,
         stopped && { master: stopped[0], block: stopped[1].stoppedAt ?? 0 },
       )
       conditions.set('fork/no-rules', hasNoRules)
-      // Before the first heartbeat, nothing shows that the masters know more.
-      set('fork/passed', hasNoRules || (heartbeats === 0 && forks.length === 0) ? undefined : reached[0])
+
+      // `fork/passed` means that the masters have rules which this replica lacks, so wait for a report from them.
+      const hasNoReport = heartbeats === 0 && forks.length === 0
+      setCondition('fork/passed', hasNoRules || hasNoReport ? undefined : reached[0])
       conditions.set('fork/schedules-differ', conflict !== undefined, conflict && { timestamp: conflict.at })
     },
   }

@@ -4,7 +4,7 @@
  * batch.
  *
  * A change to the schedule is committed separately, before the head moves. A reader that sees the new head
- * therefore has its rules, even after a kill.
+ * therefore also sees the rules for that head, even after a kill.
  */
 import type { Heartbeat } from '#cluster/feed/records/records.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
@@ -33,18 +33,22 @@ export function createHeartbeatBuffer(
 ): HeartbeatBuffer {
   const { store, sharedStatus, forks } = deps
   const buffered: { readonly by: string; readonly heartbeat: Heartbeat }[] = []
+
   const commit = (change: (writer: StoreWriter) => void): boolean => {
     sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     store.commit(change)
     return true
   }
+
   const flush = (): void => {
     for (const { by, heartbeat } of buffered.splice(0)) forks?.onHeartbeat(by, heartbeat, commit, incoming)
   }
+
   return {
     flush,
     add(by, heartbeat) {
-      if (buffered.push({ by, heartbeat }) === HEARTBEATS_MAX) flush()
+      buffered.push({ by, heartbeat })
+      if (buffered.length === HEARTBEATS_MAX) flush()
     },
   }
 }

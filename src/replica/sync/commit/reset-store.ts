@@ -3,7 +3,7 @@
  * in the gap, so all state is stale.
  *
  * The first transaction writes the new start block, the feed position and the fork-choice state at that
- * position. A replica that is killed after it finishes the reset at its next start.
+ * position. If a replica is killed after that transaction, it finishes the reset at its next start.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -24,7 +24,7 @@ import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { copyFeedCheckpoints } from './feed-checkpoints.ts'
 
-/** Limits the reorged blocks that a reset keeps, because it undoes them in one transaction. */
+/** The most reorged blocks that a reset retains. It is limited because they are undone in one transaction. */
 const ORPHANS_MAX = 32
 
 /** Everything that the store needs from a `rebase` record. */
@@ -59,13 +59,17 @@ export function resetStore(
     resumesAt: describeBlock(base),
     position,
   })
+
+  // Read what must survive the reset. That includes the checkpoints, because the feed may lose this very record.
   const storeView = store.view()
   const { sequence, compress } = storeView
   const start = { header: headerFromRlp(baseHeader), hashesBelow: startBlock.hashesBelow }
   const orphans = countOrphans(storeView, start)
-  let removed: readonly Frame[] = []
-  const keepCheckpoints = copyFeedCheckpoints(storeView) // the feed may lose this very record
+  const keepCheckpoints = copyFeedCheckpoints(storeView)
   storeView.release()
+
+  // Undo the reorged blocks, and move the store to the new start block.
+  let removed: readonly Frame[] = []
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => {
     removed = Array.from({ length: orphans }, () => writer.undo())
@@ -73,8 +77,11 @@ export function resetStore(
     writer.setFinality({ safe, finalized, verified: base })
     writer.setMachine(position + 1, progress)
   })
+
   sharedStatus.setSequence(sequence + 2)
   store.finishRestart()
+
+  // Write back the checkpoints and the frames of the reorged blocks.
   if (keepCheckpoints === undefined && removed.length === 0) return
   sharedStatus.setSequence(sequence + 3)
   store.commit((writer) => {
@@ -84,15 +91,18 @@ export function resetStore(
 }
 
 /**
- * Counts the store's newest blocks that a reorg has removed during the gap. Subscribers must be notified of their logs,
- * and a node that has restarted no longer has them.
+ * Counts the store's newest blocks that a reorg has removed during the gap. The reset retains these blocks,
+ * because subscribers must be notified of their removed logs, and a node that has restarted no longer has
+ * them.
  */
 function countOrphans(storeView: StoreView, start: StoreStartBlock): number {
   const { heads, historyFrom, catchingUpTo } = storeView
   if (catchingUpTo !== undefined) return 0
+
   const floor = Math.max(historyFrom, heads.finalized.number, heads.head.number - ORPHANS_MAX)
   const isOrphan = (number: number): boolean =>
     number < start.header.number && isReorgedOut(start, number, storeView.hashAt(number))
+
   let number = heads.head.number
   while (number > floor && isOrphan(number)) number--
   return heads.head.number - number

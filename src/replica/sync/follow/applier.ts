@@ -53,15 +53,16 @@ import { digestOf, type RecordRef } from '#cluster/feed/codec/truncation.ts'
 const BLOCKS_PER_COMMIT_MAX = 64
 /** Buffered bytes at which a commit is forced, even if nothing has been decided. */
 const UNWRITTEN_BYTES_MAX = 8_000_000
-/** The same limit as a number of records. */
+/** Buffered records at which a commit is forced, even if nothing has been decided. */
 const UNWRITTEN_RECORDS_MAX = 1_000
 /**
- * Shorter reorg hold for dev nodes: after `evm_revert` a user waits for the lower head, but `anvil_reorg`
- * passes through lower heads too.
+ * The longest that a lower head of a dev node is held back. It is short, because after `evm_revert` a user
+ * waits for the lower head. It is not zero, because `anvil_reorg` passes through lower heads too.
  */
 const REWIND_HOLD_MS = 500
 
 export interface ApplierOptions extends CommitWriterOptions {
+  /** The state history window. */
   readonly horizon: Horizon
   readonly verify: VerifyMode
 }
@@ -91,19 +92,29 @@ export class Applier {
   readonly #reportAlarm: ReturnType<typeof createAlarmLog>
   readonly #frames: UnappliedFrames
   readonly #writer: CommitWriter
+  readonly #compactor: Compactor
+
+  /** The next position to read. */
   #position: number
+  /** The value of `#position` at the last commit. */
   #writtenPosition: number
   #lastRecord: Uint8Array | undefined
+  /** The position of the last record that moved the head or finality. */
   #decidedAt: number
-  readonly #compactor: Compactor
+
+  /** The head change that has been decided but not committed. */
   #pending = new PendingHeadChange()
+  /** An estimate of the rows that `#pending` writes. */
   #pendingRows = 0
   /** True if finality has moved, or a mismatch must be stored. */
   #mustCommit = false
+
   /** Heads for the next `moved`. */
   #decided: HeadContext[] = []
   /** Moves for the next `moved`. Moves to a held-back head wait until that head is committed. */
   readonly #moves = new HeadMoveQueue()
+
+  /** Set while the decided chain contains a frame that has failed verification. */
   #halted: (BadFrame & { readonly reason: string }) | undefined
   /** Set when the feed has skipped to a newer start block. */
   #reset: StoreReset | undefined
@@ -117,6 +128,7 @@ export class Applier {
     this.#sideChain = start.sideChain
     this.#frames = new UnappliedFrames(start.sideChain, options.verify, deps)
     this.#writer = new CommitWriter(options, { ...deps, frames: this.#frames }, start)
+
     this.#position = start.position
     this.#writtenPosition = start.position
     this.#decidedAt = start.decidedAt
@@ -126,38 +138,48 @@ export class Applier {
     this.#reportAlarm = createAlarmLog(deps)
   }
 
-  /** Next position to read. */
+  /** Returns the next position to read. */
   position(): number {
     return this.#position
   }
+
   /** Returns the last record that this applier has processed, which the store may not reflect yet. */
   lastRead(): RecordRef | undefined {
     return this.#lastRecord && { position: this.#position - 1, digest: digestOf(this.#lastRecord) }
   }
+
   /** Stops other tasks from writing through this applier, because another one will replace it. */
   close(): void {
     this.#isClosed = true
   }
+
   /** Returns why the applier is halted, or undefined if it is not. */
   halted(): string | undefined {
     return this.#halted?.reason
   }
+
   /** Returns the frame at which the applier is halted, or undefined if it is not. */
   badFrame(): BadFrame | undefined {
     return this.#halted && { number: this.#halted.number, producer: this.#halted.producer }
   }
+
   /** Returns true if no reorg can remove the bad frame any more. Further records are then ignored. */
   isPermanentlyHalted(): boolean {
     if (this.#halted === undefined) return false
     const { floor, head } = this.#decidedHeads()
     return this.#halted.number <= sideBlocksRetainedAbove(floor.number, head.number)
   }
+
+  /** Returns true if the feed comes from a dev node, whose head may be rewound. */
   followsDevNode(): boolean {
     return this.#machine.allowRewind()
   }
+
+  /** Returns the first block for which two masters have published different changes, if any. */
   mismatch(): Mismatch | undefined {
     return this.#machine.mismatch()
   }
+
   /**
    * Returns true if the store was reset to a newer start block. A new applier must continue from its
    * position.
@@ -165,6 +187,7 @@ export class Applier {
   wasReset(): boolean {
     return this.#wasReset
   }
+
   /**
    * While a lower head is held back, returns the milliseconds until `flush` is due even if no record arrives.
    */
@@ -178,10 +201,7 @@ export class Applier {
     this.flush()
   }
 
-  /**
-   * Processes records, but commits only when enough has accumulated. For callers that have more records
-   * ready.
-   */
+  /** Processes records, but commits only when enough has accumulated. Use it when more records are ready. */
   buffer(records: readonly LogRecord[]): void {
     if (this.#reset === undefined) this.#buffer(records)
     if (this.#reset !== undefined) this.#resetStore(this.#reset)
@@ -191,11 +211,13 @@ export class Applier {
     this.#finishPlan()
     for (const { position, bytes } of records) {
       if (position < this.#position) continue
-      // While a bad frame is known, commit each decision separately, so that the store stops at the last one
-      // before it. The same holds with a trie, which detects a bad frame only when it is applied.
-      const isToProve = !this.#pending.isEmpty() && this.#deps.store.keepsTrie()
-      if (isToProve || this.#sideChain.hasRejected() || this.#isFull()) this.flush()
+
+      // While a bad frame is known, commit each decision separately, so that the store stops at the last decision
+      // before that frame. Do the same if the store has a trie, which detects a bad frame only when it is applied.
+      const needsRootCheck = !this.#pending.isEmpty() && this.#deps.store.keepsTrie()
+      if (needsRootCheck || this.#sideChain.hasRejected() || this.#isFull()) this.flush()
       if (this.isPermanentlyHalted()) return
+
       assert(position === this.#position, 'records arrive in order, without gaps')
       this.#step(position, bytes)
       if (this.#reset !== undefined) return
@@ -206,14 +228,19 @@ export class Applier {
   flush(): void {
     if (this.#wasReset) return
     this.#finishPlan()
+
+    // Take the decided heads even if nothing is committed, so that gateways are not notified of a held-back head.
     const decided = this.#decided
     this.#decided = []
-    if (this.#halted !== undefined || this.#isHeld()) return // gateways are not notified of a held-back head
+    if (this.#halted !== undefined || this.#isHeld()) return
+
     const bad = this.#pending.apply.find(({ hash }) => this.#sideChain.rejectionReason(hash) !== undefined)
     if (bad !== undefined) return this.#halt(bad)
+
     const isDecided = !this.#pending.isEmpty() || this.#mustCommit
     if (isDecided || this.#isBufferFull()) this.#write()
     if (this.#halted !== undefined) return
+
     const { sharedStatus, metrics, moved } = this.#deps
     sharedStatus.setApplied(this.#position)
     metrics.position.set(this.#position)
@@ -224,6 +251,7 @@ export class Applier {
   compactInMs(): number {
     return this.#compactor.waitMs()
   }
+
   /**
    * Runs one small compaction step (compaction.ts). Call it when no record is waiting. Returns true while
    * there is more to do.
@@ -239,8 +267,8 @@ export class Applier {
   }
 
   /**
-   * Commits a change that moves no head. Returns false if the store cannot be written now. It may use the disk's
-   * reserve, so a task that adds data must check its own floor.
+   * Commits a change that moves no head. Returns false if the store cannot be written now. The commit may use
+   * the disk's reserve, so a task that adds data must itself check that enough disk space is free.
    */
   tryCommit(change: (writer: StoreWriter) => void): boolean {
     if (!this.canCommit()) return false
@@ -248,18 +276,22 @@ export class Applier {
     return true
   }
 
+  /** Passes one record through fork choice, and collects the resulting decisions. */
   #step(position: number, bytes: Uint8Array): void {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'heartbeat')
       this.#deps.forks?.onHeartbeat(envelope.producer, body, (change) => this.tryCommit(change))
     this.#deps.settings?.onRecord({ producer: envelope.producer, body })
+
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects)
       if (effect.kind === 'rebased')
         this.#reset = planReset({ position, bytes }, effect.rebase, this.#machine)
       else this.#handleEffect(effect, body, position)
+
     if (this.#decidedAt === position) this.#decided.push({ position, ...this.#decidedHeads() })
     if (this.#decided.length > PASSED_HEADS_MAX) this.#decided.shift()
+
     this.#position = position + 1
     this.#lastRecord = bytes
   }
@@ -269,6 +301,7 @@ export class Applier {
     if (this.#wasReset) return
     resetStore(this.#deps, reset)
     this.#wasReset = true
+
     const { position } = reset
     this.#deps.sharedStatus.setApplied(this.#position)
     this.#deps.moved([{ position, ...this.#decidedHeads() }], [{ position, change: 'cut' }])
@@ -304,7 +337,7 @@ export class Applier {
         return
       case 'alarm':
         this.#mustCommit ||= effect.alarm.code === 'mismatch'
-        // Older alarms were reported in their time.
+        // Report alarms only after catch-up, because older ones were reported when their records were new.
         if (this.#deps.sharedStatus.isReady()) this.#reportAlarm(effect.alarm)
         return
       case 'adopted':
@@ -312,6 +345,7 @@ export class Applier {
     }
   }
 
+  /** Returns true if a frame descends from the bad frame at which the applier is halted. */
   #isBehindHalt({ block, parent }: CompleteFrame): boolean {
     if (this.#halted === undefined || block.number <= this.#halted.number) return false
     return (
@@ -319,21 +353,28 @@ export class Applier {
       this.#pending.apply.some(({ hash }) => hash === parent)
     )
   }
+
+  /** Returns the milliseconds for which the decided head must still be held back, or 0. Starts or ends the hold. */
   #holdMs(): number {
     const maxMs = this.#machine.allowRewind() ? REWIND_HOLD_MS : Number.POSITIVE_INFINITY
     return this.#hold.waitMs(this.#writer.head().number, this.#decidedHeads().head.number, maxMs)
   }
+
+  /** Returns true if the decided head is held back, and counts each new hold. */
   #isHeld(): boolean {
     const wasHolding = this.#hold.isHolding()
     const isHeld = this.#holdMs() > 0
     if (isHeld && !wasHolding) this.#deps.metrics.reorgsDeferred.add(1)
     return isHeld
   }
+
   #decidedHeads(): FeedHeads {
     const heads = this.#machine.heads()
     assert(heads !== undefined, 'an applier starts after the generation record')
     return heads
   }
+
+  /** Returns true if enough has accumulated for one transaction. */
   #isFull(): boolean {
     return (
       this.#pending.apply.length >= BLOCKS_PER_COMMIT_MAX ||
@@ -341,6 +382,8 @@ export class Applier {
       this.#isBufferFull()
     )
   }
+
+  /** Returns true if so many records are uncommitted that they must be written even without a decision. */
   #isBufferFull(): boolean {
     return (
       this.#position - this.#writtenPosition >= UNWRITTEN_RECORDS_MAX ||
@@ -348,6 +391,7 @@ export class Applier {
     )
   }
 
+  /** Halts at a block whose frame was rejected when it arrived. */
   #halt({ hash, number }: BlockRef): void {
     const reason = this.#sideChain.rejectionReason(hash) ?? ''
     this.#haltAt(number, `block ${number} ${hash} failed verification: ${reason}`)
@@ -374,19 +418,23 @@ export class Applier {
     }
   }
 
+  /** Completes a head change that takes several transactions, if one is in progress. */
   #finishPlan(): void {
     const committed = this.#writer.finishPlan(this.#decidedAt)
     if (committed !== undefined) this.#written(committed)
   }
 
+  /** Reports a committed head change, and clears the pending state. */
   #written({ from, heads }: Committed): void {
     const { undo, apply } = this.#pending
     const wasHeld = this.#hold.isHolding()
     reportHeadChange(this.#deps, { from, heads, undone: undo.length, applied: apply.length, wasHeld })
+
     if (wasHeld) this.#hold.released()
     if (this.#deps.sharedStatus.isReady() && apply.length > 0) this.#hold.applied(heads.head.number)
     this.#compactor.written(apply.length, this.#pendingRows)
     if (heads.head.hash !== from.hash) this.#deps.sharedStatus.setHeadAtMs(this.#deps.clock.wallMs())
+
     this.#writtenPosition = this.#position
     this.#sideChain.written(this.#pending.obsoleteAfter())
     this.#pending = new PendingHeadChange()
@@ -403,8 +451,8 @@ class HeadMoveQueue {
   push(position: number, { join, undo, apply, isDirect }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
     const change =
       undo.length + apply.length > MOVE_BLOCKS_MAX ? 'cut' : { join, removed: undo, added: apply }
-    if (this.#moves.push({ position, change, ...(isDirect && { isDirect }) }) > RETAINED_MOVES_MAX)
-      this.#moves.shift()
+    this.#moves.push({ position, change, ...(isDirect && { isDirect }) })
+    if (this.#moves.length > RETAINED_MOVES_MAX) this.#moves.shift()
   }
 
   drain(): readonly HeadMove[] {

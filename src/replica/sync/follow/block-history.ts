@@ -21,6 +21,7 @@ export function blocksToPrune(
   store: Sized,
 ): number | undefined {
   if (window === undefined) return undefined
+
   const { chainFrom, prunedTo, heads } = storeView
   const wanted = oldestRetained(window, { ...storeView, historyFrom: chainFrom }, store.blockBytes)
   const below = Math.min(wanted, prunedTo, heads.head.number - SHORTEST_WINDOW.blocks)
@@ -34,12 +35,16 @@ export function blocksToPrune(
 export function oldestWanted(window: Horizon, storeView: StoreView, store: Sized): number {
   const head = storeView.heads.head.number
   const oldest = Math.min(head, storeView.chainFrom)
+
   const extrapolate = (used: number, limit: number): number =>
     head + 1 - Math.ceil(((head + 1 - oldest) * limit) / Math.max(1, used))
   const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
+
+  // Go down at least to the blocks that a reset has retained. They count towards the size, but can be read only once
+  // the gap above them is closed.
   const bytesMax = sizeLimitOf(window)
-  // The blocks below a gap count towards the size, but can be read only once the gap is closed.
   const belowGap = storeView.retainedTo() ?? Number.POSITIVE_INFINITY
+
   return Math.max(
     0,
     window.kind === 'blocks' ? head - window.blocks : 0,

@@ -36,6 +36,7 @@ export interface CatchUpBatchDeps extends Omit<ApplierDeps, 'moved'> {
   readonly memory?: Pick<Memory, 'read'> | undefined
 }
 
+/** One batch of catch-up. Create a new one for each call of `run`. */
 export class CatchUpBatch {
   readonly #options: ApplierOptions
   readonly #deps: CatchUpBatchDeps
@@ -43,20 +44,24 @@ export class CatchUpBatch {
   readonly #stepMachine: AnnouncingStep
   /** The target block of an earlier run that was interrupted. */
   readonly #interruptedTarget: number | undefined
+
   readonly #bulk: BulkApply
   readonly #pending = new PendingHeadChange()
   /** Blocks that this batch has moved from the side-chain store to the canonical chain. */
   readonly #applied = new Map<BlockHash, { readonly number: number; readonly timestamp: number }>()
   readonly #heartbeats: HeartbeatBuffer
   /**
-   * Complete frames of this batch that are not applied yet: their metadata, and the result if a reader has
-   * checked them.
+   * Complete frames of this batch that are not applied yet: their metadata from the feed, and the prepared
+   * frame if a read-ahead thread has verified it.
    */
   readonly #frames = new Map<
     BlockHash,
     { readonly named: CompleteFrame; readonly ready: PreparedFrame | undefined }
   >()
+
+  /** The position of the last record that moved the head or finality. */
   #decidedAt: number
+  /** The highest block up to which every block is proven. */
   #verified: BlockRef
   #lastRecord: Uint8Array | undefined
 
@@ -87,18 +92,25 @@ export class CatchUpBatch {
    */
   async run(records: RecordStream, finalized: readonly FinalizedBlock[], enough: number): Promise<number> {
     assert(records.position() === this.#start.position, "a batch starts at the store's position")
+
     for (let reached = 0; ; ) {
+      // Process records up to the next finalized block.
       const record = records.take() ?? (await records.wait())
       if (record === undefined) return 0
       this.#step(record)
       const target = finalized[reached]
       if (record.position !== target?.position) continue
+
       if (!this.#addDecided()) return 0
       this.#heartbeats.flush()
       reached++
+
+      // A full batch may end only once it has overwritten everything that an interrupted run wrote.
       const isDone = reached === finalized.length || target.block.number >= enough
-      if (!isDone && !(this.#bulk.isFull() && target.block.number >= (this.#interruptedTarget ?? 0))) continue
-      // Some block has a wrong delta. Applying the blocks one by one will show which.
+      const hasPassedInterrupted = target.block.number >= (this.#interruptedTarget ?? 0)
+      if (!isDone && !(this.#bulk.isFull() && hasPassedInterrupted)) continue
+
+      // Give up if the root is wrong. Some block then has a wrong delta, and the applier will find out which.
       if (!this.#bulk.verifyRoot()) return 0
       this.#finish(target.position)
       return reached
@@ -108,6 +120,7 @@ export class CatchUpBatch {
   #step({ position, bytes, frame }: PreparedRecord): void {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'heartbeat') this.#heartbeats.add(envelope.producer, body)
+
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects) {
       if (effect.kind === 'headMoved' || effect.kind === 'finalityMoved') this.#decidedAt = position
@@ -133,8 +146,8 @@ export class CatchUpBatch {
       case 'sideDropped':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
         return this.#pending.drop(effect.blocks)
-      case 'alarm': // reported in its time
-      case 'finalityMoved': // read from fork choice at the end
+      case 'alarm': // was reported when its record was new
+      case 'finalityMoved': // `#finish` reads finality from fork choice
         return
       case 'adopted':
       case 'rebased':
@@ -149,12 +162,15 @@ export class CatchUpBatch {
   #addDecided(): boolean {
     const { apply, undo } = this.#pending
     assert(undo.length === 0, 'nothing is undone below a finalized block')
+
     for (const block of apply.splice(0)) {
       const rows = this.#rowsOf(block)
       if (rows === undefined) return this.#giveUp(block)
+
       const isNext = this.#verified.hash === this.#bulk.last().hash
       this.#bulk.add(rows)
       if (isNext && isProven(rows.level)) this.#verified = block
+
       this.#applied.set(block.hash, { number: block.number, timestamp: rows.timestamp })
       this.#start.sideChain.forget(block.hash)
       this.#frames.delete(block.hash)
@@ -162,38 +178,39 @@ export class CatchUpBatch {
     return true
   }
 
+  /** Returns the store rows of a block, or undefined if its frame fails verification. */
   #rowsOf({ hash }: BlockRef): BlockRows | undefined {
     if (this.#start.sideChain.rejectionReason(hash) !== undefined) return undefined
+
     const frame = this.#frames.get(hash)
-    // A frame from before this batch was verified when it arrived.
-    if (frame === undefined)
-      return blockRows(
-        trimFrame(decodeFrame(this.#bytesOf(hash), this.#deps.compress), this.#holds()),
-        this.#deps.compress,
-      )
-    const ready = this.#ready(hash, frame)
-    return ready.kind === 'good' ? ready.rows : undefined
+    if (frame === undefined) {
+      // Only decode a frame from before this batch, because it was verified when it arrived.
+      const { compress } = this.#deps
+      return blockRows(trimFrame(decodeFrame(this.#bytesOf(hash), compress), this.#holds()), compress)
+    }
+
+    const prepared = this.#prepare(hash, frame)
+    return prepared.kind === 'good' ? prepared.rows : undefined
   }
 
-  #ready(
+  /** Verifies a frame and converts it to rows, unless a read-ahead thread has done so. */
+  #prepare(
     hash: BlockHash,
     { named, ready }: { named: CompleteFrame; ready: PreparedFrame | undefined },
   ): PreparedFrame {
-    return (
-      ready ??
-      prepareFrame(
-        this.#bytesOf(hash),
-        named,
-        {
-          verify: this.#options.verify,
-          hasPartialState: this.#deps.store.hasPartialState(),
-          holds: this.#holds(),
-        },
-        this.#deps.compress,
-      )
-    )
+    if (ready !== undefined) return ready
+
+    const { store, compress } = this.#deps
+    const bytes = this.#bytesOf(hash)
+    const options = {
+      verify: this.#options.verify,
+      hasPartialState: store.hasPartialState(),
+      holds: this.#holds(),
+    }
+    return prepareFrame(bytes, named, options, compress)
   }
 
+  /** Returns the part of the chain that the store holds. */
   #holds(): Part {
     return this.#deps.store.identity()?.holds ?? 'all'
   }
@@ -207,6 +224,7 @@ export class CatchUpBatch {
     })
   }
 
+  /** Abandons the batch at a bad frame. Throws if the store is partly written, because the applier cannot use it. */
   #giveUp(block: BlockRef): false {
     if (interruptedTarget(this.#deps) === undefined) return false
     throw new Fault(
@@ -216,21 +234,25 @@ export class CatchUpBatch {
     )
   }
 
+  /** Commits the batch, together with the fork-choice state after the record at `position`. */
   #finish(position: number): void {
     const { sharedStatus, metrics, store } = this.#deps
     const { sideChain, machine } = this.#start
     const heads = machine.heads()
     assert(heads?.head.hash === this.#bulk.last().hash, "the store's head matches fork choice")
+
     this.#verifyRemaining()
     const obsolete = new Set([...this.#applied.keys(), ...this.#pending.obsoleteAfter()])
     const lastRecord = this.#lastRecord
     assert(lastRecord !== undefined, 'a batch has records')
+
     sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     this.#bulk.finish((writer) => {
       sideChain.write(writer, obsolete)
       writer.setFinality({ safe: heads.safe, finalized: heads.finalized, verified: this.#verified })
       writeFeedState(writer, machine, { position: position + 1, decidedAt: this.#decidedAt, lastRecord })
     })
+
     metrics.blocksApplied.add(this.#applied.size)
     metrics.head.set(heads.head.number)
     metrics.position.set(position + 1)
@@ -240,8 +262,8 @@ export class CatchUpBatch {
   /** Verifies the remaining frames, because non-canonical blocks may become canonical later. */
   #verifyRemaining(): void {
     for (const [hash, frame] of this.#frames) {
-      const ready = this.#ready(hash, frame)
-      if (ready.kind === 'bad') this.#start.sideChain.reject(hash, ready.reason)
+      const prepared = this.#prepare(hash, frame)
+      if (prepared.kind === 'bad') this.#start.sideChain.reject(hash, prepared.reason)
     }
   }
 }

@@ -298,7 +298,8 @@ async function attachedFeed(unfit: number): Promise<Feed> {
     const before = valuesBefore(frame.delta, { account: () => Lookup.absent, slot: () => Lookup.absent })
     return 301 + i === unfit ? frame : { ...frame, before }
   })
-  const [settled, last] = [frames[4], frames[11]] as [Frame, Frame]
+  const settled = frames[4] as Frame
+  const last = frames[11] as Frame
   await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(settled, settled))
   await feed.publish('m1', headAt(last, settled))
   return feed
@@ -319,7 +320,8 @@ test('a bad frame above the last block of a catch-up halts the applier later', a
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 12)
-  const [settled, last] = [frames[4], frames[11]] as [Frame, Frame]
+  const settled = frames[4] as Frame
+  const last = frames[11] as Frame
   await feed.publish(
     'm1',
     ...frames.flatMap((frame) => (frame === last ? damaged(partsOf(frame)) : partsOf(frame))),

@@ -8,8 +8,8 @@
  * records if there is one (reader.ts). The applier handles the remaining blocks. If the window has a size limit,
  * batches may also cover its older part, so that a long window does not delay the start.
  *
- * A kill leaves the store either at such a point or marked with the block that it was heading for. In the
- * second case the same blocks, or more, are applied again.
+ * A kill leaves the store either at the end of a batch, or marked with the target block of the interrupted
+ * batch. In the second case the same blocks, or more, are applied again.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
@@ -44,6 +44,7 @@ export interface CatchUpLimits {
   readonly batchBlocks: number
   readonly blocksMin: number
 }
+
 const LIMITS: CatchUpLimits = {
   batchBlocks: BATCH_BLOCKS,
   blocksMin: CATCH_UP_BLOCKS_MIN,
@@ -68,37 +69,53 @@ export async function catchUp(
   { batchBlocks, blocksMin } = LIMITS,
 ): Promise<StartingPoint> {
   const { feed, store, log } = deps
-  store.finishRestart() // a full disk may have interrupted a reset during the last attempt
+
+  // Complete whatever a kill or a full disk has interrupted.
+  store.finishRestart()
   finishPlannedCommit(options, deps)
   store.dropAboveHead()
-  const marked = interruptedTarget(deps)
+
+  // Rejoin a feed that has lost records. A store with half a batch cannot, because it needs those very records.
+  const interrupted = interruptedTarget(deps)
   if (deps.rejoin !== undefined && (await isAheadOfFeed(store, feed))) {
-    if (marked !== undefined) throw incompleteBatch(marked)
+    if (interrupted !== undefined) throw incompleteBatch(interrupted)
     await deps.rejoin()
   }
+
   const { next } = await feed.bounds()
   const found = readStartingPoint(store)
-  if (marked === undefined && next - found.position < blocksMin) return found
+  if (interrupted === undefined && next - found.position < blocksMin) return found
+
+  // Scan the feed for the blocks that need no history. The scan advances its own copy of fork choice.
   const horizonBlocks = await historyWanted(options, deps, { from: found.position, end: next }, signal)
   const scan = await scanFeed(
     feed,
     readStartingPoint(store),
-    { end: next, horizonBlocks, horizonBytes: feedBytesWithHistory(options.horizon), resumeTarget: marked },
+    {
+      end: next,
+      horizonBlocks,
+      horizonBytes: feedBytesWithHistory(options.horizon),
+      resumeTarget: interrupted,
+    },
     signal,
   )
   if (scan.reset !== undefined) await skipTo(scan.reset, found.position, deps, signal)
   if (signal.aborted) return readStartingPoint(store)
-  const resumeTarget = scan.reset === undefined ? marked : undefined
+
+  // Leave a few blocks to the applier, unless an interrupted batch must be completed. A reset has discarded that batch.
+  const resumeTarget = scan.reset === undefined ? interrupted : undefined
   const start = readStartingPoint(store)
+  const { head } = start.heads
   const to = scan.finalized.at(-1)?.block.number ?? 0
   if (resumeTarget !== undefined && to < resumeTarget) throw incompleteBatch(resumeTarget)
-  if (to - start.heads.head.number < (resumeTarget === undefined ? blocksMin : 1)) return start
-  const { head } = start.heads
+  if (to - head.number < (resumeTarget === undefined ? blocksMin : 1)) return start
+
   log.info('catching up: applying finalized blocks in batches', { from: head.number, to, batchBlocks })
   let left = scan.finalized
   if (scan.undoneAt !== undefined) left = await applyReorg(options, deps, scan, signal)
   if (left.length > 0 && !signal.aborted)
     await runBatches(options, deps, { left, to, resumeTarget, batchBlocks }, signal)
+
   if (!signal.aborted) store.dropAboveHead()
   return readStartingPoint(store)
 }
@@ -119,6 +136,7 @@ async function skipTo(
       const { producer, body } = decodeRecord(bytes)
       if (body.kind === 'heartbeat') heartbeats.add(producer, body)
     }
+
   if (signal.aborted) return
   heartbeats.flush()
   resetStore(deps, reset)
@@ -134,6 +152,7 @@ async function runBatches(
   const { feed, store, log, startReader, memory } = deps
   let left = finalized
   let start = readStartingPoint(store)
+
   const end = (left.at(-1)?.position ?? 0) + 1
   const { aheadBytesMax } = catchUpBudget(memory)
   const range = {
@@ -145,11 +164,13 @@ async function runBatches(
     aheadBytesMax,
   }
   const records = new RecordStream(range, { feed, log, reader: await startReader?.(range, signal) }, signal)
+
   try {
     while (left.length > 0 && !signal.aborted) {
       const enough = Math.max(start.heads.head.number + batchBlocks, resumeTarget ?? 0)
       const reached = await new CatchUpBatch(options, deps, start, resumeTarget).run(records, left, enough)
       if (reached === 0) break
+
       left = left.slice(reached)
       prune(deps)
       start = readStartingPoint(store)
@@ -161,13 +182,17 @@ async function runBatches(
   }
 }
 
-/** Keeps a long catch-up within the store's limits, because its file never shrinks. */
+/**
+ * Prunes the store between two batches. A long catch-up must keep to the limits, because the file never
+ * shrinks.
+ */
 function prune({ store, blockWindow, stateBytesMax, sharedStatus }: CatchUpDeps): void {
   const commit = (change: (writer: StoreWriter) => void): void => {
     sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     store.commit(change, 'reserve')
   }
   if (mustDropState(store, stateBytesMax)) commit((writer) => writer.dropState())
+
   for (let step = 0; step < BATCH_BLOCKS; step++) {
     const below = withView(store, (storeView) => blocksToPrune(blockWindow?.(), storeView, store))
     if (below === undefined) return
@@ -176,9 +201,11 @@ function prune({ store, blockWindow, stateBytesMax, sharedStatus }: CatchUpDeps)
 }
 
 interface BatchPlan {
+  /** The finalized blocks that remain to be applied. */
   readonly left: readonly FinalizedBlock[]
   /** Number of the last block to apply. */
   readonly to: number
+  /** The target block of an interrupted catch-up, which the first batch must reach. */
   readonly resumeTarget: number | undefined
   readonly batchBlocks: number
 }
@@ -205,11 +232,14 @@ async function applyReorg(
   )
   const target = finalized[end]
   if (target === undefined) return []
+
   const applier = new Applier(options, { ...deps, moved: () => {} }, start)
   for await (const records of readRange(deps.feed, applier.position(), target.position + 1, signal))
     applier.buffer(records)
   applier.flush()
-  // A halt or the reorg hold leaves the store at another position.
+
+  // Run no batch if the store has not reached the target, because the applier has halted or holds the reorg
+  // back.
   return readStartingPoint(deps.store).position === target.position + 1 ? finalized.slice(end + 1) : []
 }
 
@@ -221,6 +251,7 @@ function incompleteBatch(resumeTarget: number): Fault {
   )
 }
 
+/** Estimates how many of the newest blocks need state history. For a window in time, it measures the block time. */
 async function historyWanted(
   { horizon }: ApplierOptions,
   deps: CatchUpDeps,
@@ -228,6 +259,7 @@ async function historyWanted(
   signal: AbortSignal,
 ): Promise<number> {
   if (horizon.kind !== 'time') return blocksWithHistory(horizon)
+
   const inStore = withView(deps.store, blockSecondsInStore)
   return blocksWithHistory(horizon, inStore ?? (await blockSecondsInFeed(unread, deps, signal)))
 }

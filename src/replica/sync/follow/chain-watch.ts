@@ -1,6 +1,6 @@
 /**
- * Decides whether the next block is overdue. `head/stale` says that this replica's head is too old, whatever the
- * cause. `chain/stalled` names one cause: masters send heartbeats, but none has a new block.
+ * Decides whether the next block is overdue. `head/stale` means that this replica's head is too old, whatever
+ * the cause. `chain/stalled` names one cause: masters send heartbeats, but none has a new block.
  *
  * A block is overdue after five block times. On a public chain that is measured by the clock against the head's
  * timestamp, so it also catches a node that is still far behind. Other chains may have artificial timestamps, so the
@@ -20,8 +20,11 @@ import { headerBlockTimeMs } from './state-history.ts'
 const OVERDUE_BLOCK_TIMES = 5
 const STALLED_MS_MIN = syncLimits.chainStalledMinMs.value
 const STALE_MS_MIN = syncLimits.headStaleMinMs.value
-/** A script that waits for each receipt makes a dev chain mine faster than this. */
+/**
+ * The shortest observed block time that counts on a dev chain. Faster blocks come from a script, not a timer.
+ */
 const DEV_BLOCK_TIME_MS_MIN = 900
+/** How many blocks are examined to determine the block time. */
 const RECENT_BLOCKS = 16
 /** Arrivals are sampled, so two equal intervals may seem to differ by this much. */
 const SAMPLING_ERROR_MS = 500
@@ -46,32 +49,42 @@ export interface ChainWatchDeps {
   readonly pace: () => ChainPace | undefined
 }
 
-/** Creates the function that updates both conditions. Call it twice per second. */
+/** Creates the function that updates `chain/stalled` and `head/stale`. Call it twice per second. */
 export function createChainWatch({ sharedStatus, clock, metrics, conditions, head, pace }: ChainWatchDeps) {
   const announced = new Arrivals(clock)
   const applied = new Arrivals(clock)
   let chain: ChainPace | undefined
+
   /** @param isReceiving whether the feed delivers records */
   return (isReceiving: boolean): void => {
     const number = sharedStatus.announcedNumber()
     const own = head()
     announced.observe(number)
     if (applied.observe(own) || chain === undefined) chain = pace()
+
     const ageMs = chain === undefined ? 0 : clock.wallMs() - chain.headTimestampMs
     const observedMs = announced.steadyBlockTimeMs()
     const limitMs = OVERDUE_BLOCK_TIMES * (blockTimeOf(chain, observedMs) ?? Number.POSITIVE_INFINITY)
+
     const isStalled = isReceiving && number > 0 && announced.idleMs() > Math.max(STALLED_MS_MIN, limitMs)
     conditions.set('chain/stalled', isStalled, { number })
+
+    // Measure the wait for the next block by the head's timestamp only on a public chain. Another chain can be stale
+    // only if it seems to be running: its blocks arrive steadily, or its head has a recent timestamp.
     const isLive = observedMs !== undefined || ageMs < REAL_TIMESTAMP_AGE_MS_MAX
-    const waitedMs = chain?.kind === 'public' ? ageMs : isLive ? Math.min(ageMs, applied.idleMs()) : 0
+    let waitedMs = 0
+    if (chain?.kind === 'public') waitedMs = ageMs
+    else if (isLive) waitedMs = Math.min(ageMs, applied.idleMs())
     conditions.set('head/stale', waitedMs > Math.max(STALE_MS_MIN, limitMs), {
       number: own,
       ageSeconds: Math.floor(ageMs / 1_000),
     })
+
     metrics.headLag.set(Math.max(0, number - own))
   }
 }
 
+/** Returns the block time by which a block counts as overdue, or undefined if the chain has none. */
 function blockTimeOf(chain: ChainPace | undefined, observedMs: number | undefined): number | undefined {
   switch (chain?.kind) {
     case 'public':
@@ -85,7 +98,12 @@ function blockTimeOf(chain: ChainPace | undefined, observedMs: number | undefine
   }
 }
 
-/** @param isDevNode true if the feed comes from anvil or Hardhat, which may have forked a public chain */
+/**
+ * Determines the kind of chain and its block time from the stored blocks. Returns undefined if the store
+ * lacks the header of its head.
+ *
+ * @param isDevNode true if the feed comes from anvil or Hardhat, which may have forked a public chain
+ */
 export function readChainPace(
   storeView: StoreView,
   { isDevNode }: { isDevNode: boolean },
@@ -93,23 +111,31 @@ export function readChainPace(
   const { number } = storeView.heads.head
   const timestamp = storeView.header(number)?.timestamp
   if (timestamp === undefined) return undefined
+
   const headTimestampMs = 1_000 * timestamp
   const identity = storeView.identity()
-  if (isDevNode || DEV_CHAIN_IDS.includes(identity.chainId)) {
-    const recent = Array.from({ length: Math.min(number, RECENT_BLOCKS) }, (_, i) => number - i)
-    // Mining on demand puts each transaction in a block of its own.
-    const singles = recent.filter((each) => storeView.transactionHashes(each)?.length === HASH_BYTES)
-    if (2 * singles.length >= recent.length) return { headTimestampMs, kind: 'onDemand' }
-    // Only a timer spaces all blocks exactly alike.
-    const times = recent.flatMap((each) => storeView.header(each)?.timestamp ?? [])
-    const gaps = new Set(times.slice(1).map((time, i) => (times[i] as number) - time))
-    const isTimed = times.length > 3 && gaps.size === 1
-    return { headTimestampMs, kind: 'dev', blockTimeMs: isTimed ? headerBlockTimeMs(storeView) : undefined }
-  }
+  if (isDevNode || DEV_CHAIN_IDS.includes(identity.chainId))
+    return readDevChainPace(storeView, headTimestampMs)
+
   const blockTimeMs = publicBlockTimeMs(identity)
-  return blockTimeMs === undefined
-    ? { headTimestampMs, kind: 'private', blockTimeMs: headerBlockTimeMs(storeView) }
-    : { headTimestampMs, kind: 'public', blockTimeMs }
+  if (blockTimeMs !== undefined) return { headTimestampMs, kind: 'public', blockTimeMs }
+  return { headTimestampMs, kind: 'private', blockTimeMs: headerBlockTimeMs(storeView) }
+}
+
+/** Determines from its recent blocks whether a dev chain mines on demand or on a timer. */
+function readDevChainPace(storeView: StoreView, headTimestampMs: number): ChainPace {
+  const { number } = storeView.heads.head
+  const recent = Array.from({ length: Math.min(number, RECENT_BLOCKS) }, (_, i) => number - i)
+
+  // Assume mining on demand if half of the blocks have exactly one transaction, because each then gets its own block.
+  const singles = recent.filter((each) => storeView.transactionHashes(each)?.length === HASH_BYTES)
+  if (2 * singles.length >= recent.length) return { headTimestampMs, kind: 'onDemand' }
+
+  // Use the headers' block time only if all intervals are equal, which shows that a timer produces the blocks.
+  const times = recent.flatMap((each) => storeView.header(each)?.timestamp ?? [])
+  const gaps = new Set(times.slice(1).map((time, i) => (times[i] as number) - time))
+  const isTimed = times.length > 3 && gaps.size === 1
+  return { headTimestampMs, kind: 'dev', blockTimeMs: isTimed ? headerBlockTimeMs(storeView) : undefined }
 }
 
 /** Records when a block number changes. */
@@ -125,18 +151,21 @@ class Arrivals {
     this.#sinceMs = clock.nowMs()
   }
 
-  /** Returns whether the number has changed. */
+  /** Records the current block number. Returns whether it has changed. */
   observe(number: number): boolean {
     if (number === this.#number) return false
-    // The first interval starts with this process, not at a block.
+
+    // Skip the first interval, because it starts with this process and not at a block.
     if (number > this.#number && this.#number > 0)
       this.#intervalsMs.push(this.idleMs() / (number - this.#number))
     if (this.#intervalsMs.length > RECENT_BLOCKS) this.#intervalsMs.shift()
+
     this.#number = number
     this.#sinceMs = this.#clock.nowMs()
     return true
   }
 
+  /** Returns the milliseconds since the number last changed. */
   idleMs(): number {
     return this.#clock.nowMs() - this.#sinceMs
   }

@@ -51,6 +51,7 @@ export interface CommitWriterDeps {
 interface ReadProgress {
   /** The next position to read. */
   readonly position: number
+  /** The position of the last record that moved the head or finality. */
   readonly decidedAt: number
   readonly lastRecord: Uint8Array | undefined
 }
@@ -62,12 +63,13 @@ export interface Committed {
   readonly heads: Heads
 }
 
+/** The result of `write`: the head change is committed, is stored as a plan, or leads to a wrong state root. */
 type Outcome =
   | Committed
   | { readonly kind: 'planned' }
   | { readonly kind: 'wrongRoot'; readonly number: number; readonly reason: string }
 
-/** Rolls back a transaction that would grow too large. */
+/** Thrown to roll back a transaction that would grow too large. */
 class TooLarge extends Error {}
 
 export class CommitWriter {
@@ -75,6 +77,8 @@ export class CommitWriter {
   readonly #deps: CommitWriterDeps
   readonly #machine: FeedMachine
   readonly #sideChain: SideChainStore
+
+  /** The sequence number of the last commit. */
   #sequence: number
   #heads: Heads
   /** The position at which the heads in the store were decided. */
@@ -96,9 +100,11 @@ export class CommitWriter {
   head(): BlockRef {
     return this.#heads.head
   }
+
   hasPlan(): boolean {
     return this.#plan !== undefined
   }
+
   /**
    * Returns the row count at which the applier should commit: at most half a transaction, so that the next
    * block still fits. Falling back to a plan would stop serving.
@@ -118,10 +124,12 @@ export class CommitWriter {
       if (error instanceof Fault && error.code === 'store/state-root')
         return { kind: 'wrongRoot', number: Number(error.detail['number']), reason: error.message }
       if (!(error instanceof TooLarge)) throw error
+
       const wrong = withView(this.#deps.store, (storeView) =>
         this.#findWrongRoot(pending.blocks(), storeView),
       )
       if (wrong !== undefined) return wrong
+
       this.#writePlan(pending, read)
       return { kind: 'planned' }
     }
@@ -134,9 +142,11 @@ export class CommitWriter {
       const { head, safe, finalized } = this.#decidedHeads()
       let { verified } = this.#heads
       let isDone = false
+
       this.commit((writer) => {
         const result = this.#undoAndApply(writer, plan)
-        ;({ verified, isDone } = result)
+        verified = result.verified
+        isDone = result.isDone
         writer.setFinality({ safe, finalized, verified })
         if (isDone) removePlan(writer)
         else if (result.plan !== plan) {
@@ -144,6 +154,7 @@ export class CommitWriter {
           putPlan(writer, plan)
         }
       })
+
       this.#heads = { ...this.#heads, verified }
       this.#plan = isDone ? undefined : plan
       if (isDone) return this.#committed({ head, safe, finalized, verified }, decidedAt)
@@ -151,6 +162,7 @@ export class CommitWriter {
     return undefined
   }
 
+  /** Commits one transaction, and records its duration. */
   commit(change: (writer: StoreWriter) => void, space?: WriteSpace): void {
     const startedMs = this.#deps.clock.nowMs()
     // Raise the sequence before the commit, so that a reader whose view has an older one can detect that
@@ -164,11 +176,15 @@ export class CommitWriter {
     return this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX
   }
 
+  /** Commits a head change in one transaction. Throws `TooLarge` if it does not fit. */
   #writeAtOnce(pending: PendingHeadChange, read: ReadProgress): Committed {
+    // Fail before opening a transaction if the frames in memory already exceed the limit.
     const known = pending.apply.map((block) => this.#deps.frames.decoded(block))
-    if (exceedsRowLimit(known, this.#rowsMax())) throw new TooLarge() // without trying
+    if (exceedsRowLimit(known, this.#rowsMax())) throw new TooLarge()
+
     const { head, safe, finalized } = this.#decidedHeads()
     let { verified } = this.#heads
+
     this.commit((writer) => {
       const result = this.#undoAndApply(writer, pending.blocks())
       if (!result.isDone) throw new TooLarge()
@@ -177,17 +193,24 @@ export class CommitWriter {
       writer.setFinality({ safe, finalized, verified })
       this.#writeFeedState(writer, read)
     })
+
     return this.#committed({ head, safe, finalized, verified }, read.decidedAt)
   }
 
-  /** Checks the state roots in memory, even those that a master claims to have proven, because a plan cannot be abandoned. */
+  /**
+   * Computes the state roots of a head change in memory, and returns the first that is wrong, if the store
+   * has a trie. It checks even those that a master claims to have proven, because a stored plan cannot be
+   * abandoned.
+   */
   #findWrongRoot({ apply }: HeadChangeBlocks, storeView: StoreView): Outcome | undefined {
     const below = apply[0] && rewoundTrie(storeView, apply[0].number - 1)
     if (below === undefined) return undefined
+
     const rows = stagedRows(below)
     for (const ref of apply) {
       const { block, delta, level } = this.#deps.frames.read(ref, storeView)
       if (equalBytes(updateStateTrie(rows, delta), block.header.stateRoot) || level === 'healing') continue
+
       const reason = `state root mismatch after block ${describeBlock(ref)}: the block's delta is wrong`
       return { kind: 'wrongRoot', number: ref.number, reason }
     }
@@ -206,18 +229,20 @@ export class CommitWriter {
       undo: plan.undo.length,
       apply: plan.apply.length,
     })
+
     this.commit((writer) => {
       this.#sideChain.write(writer, obsolete)
       putPlan(writer, plan)
       writer.setFinality({ safe, finalized, verified: this.#heads.verified })
       this.#writeFeedState(writer, read)
     })
+
     this.#sideChain.written(obsolete)
     this.#plan = plan
   }
 
   #writeFeedState(writer: StoreWriter, { position, decidedAt, lastRecord }: ReadProgress): void {
-    if (lastRecord === undefined) return // set once any record has been processed
+    if (lastRecord === undefined) return // no record has been processed, so the stored state is current
     writeFeedState(writer, this.#machine, { position, decidedAt, lastRecord })
   }
 
@@ -225,11 +250,13 @@ export class CommitWriter {
     const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, writer)
     const parts = { compress: this.#deps.compress, frameOf }
     const result = undoAndApply(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
+
     const { head } = this.#decidedHeads()
     assert(!result.isDone || writer.head().hash === head.hash, "the store's head matches fork choice")
     return result
   }
 
+  /** Records the heads that are now in the store. */
   #committed(heads: Heads, decidedAt: number): Committed {
     const from = this.#heads.head
     this.#heads = heads

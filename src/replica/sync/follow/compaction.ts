@@ -26,9 +26,15 @@ const WIDENED_ROWS_MAX = 2_000
 const COMPACTION_DELAY_MS = 100
 /** Blocks that may arrive without an idle period before compaction runs anyway. */
 const DEFERRED_BLOCKS_MAX = 4
-/** Time after a new head during which only that block's share of the diff layers is merged. */
+/**
+ * After a new head, merging takes only the steps that its block has added to the budget, and then waits this
+ * long.
+ */
 const MERGE_PAUSE_MS = 1_000
-/** A change counts as two rows, so merging is at least a fifth faster than new blocks arrive. */
+/**
+ * New rows that add one step to the merge budget. A state change counts as two rows, and the divisor makes
+ * merging at least a fifth faster than new blocks arrive.
+ */
 const ROWS_PER_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
 
 export interface CompactorDeps extends HistoryLimitDeps {
@@ -41,6 +47,7 @@ export interface CompactorDeps extends HistoryLimitDeps {
   readonly stateBytesMax?: number | undefined
 }
 
+/** Schedules and runs the steps of compaction. */
 export class Compactor {
   readonly #historyLimit: HistoryLimit
   readonly #blockWindow: CompactorDeps['blockWindow']
@@ -48,16 +55,21 @@ export class Compactor {
   readonly #store: Store
   readonly #clock: Clock
   readonly #sharedStatus: SharedStatus
-  /** The position of the log index when it last fell behind. */
+
+  /**
+   * The last indexed block and the time when the log index fell behind the head. Undefined once it has caught
+   * up.
+   */
   #behind: { readonly indexed: number; readonly atMs: number } | undefined
   /** The number of new blocks since compaction last finished, and the time of the last one. */
   #blocks = 0
   #blocksMs = 0
   /** True if no work remains. The next write resets it. */
   #isDone = false
+
   /**
-   * Budget of merge steps, granted by new blocks. The rest is deferred, so that sixteen blocks are not merged
-   * between two new ones.
+   * The budget of merge steps, which each commit raises in proportion to its rows. Merging pauses when the
+   * budget is spent, so that the layers of sixteen blocks are not all merged between two new blocks.
    */
   #mergeSteps = 0
   #isMergePaused = false
@@ -86,16 +98,18 @@ export class Compactor {
    */
   waitMs(): number {
     if (this.#isMergePaused) return Math.max(0, this.#blocksMs + MERGE_PAUSE_MS - this.#clock.nowMs())
-    const isLate = this.#blocks === 0 || this.#blocks >= DEFERRED_BLOCKS_MAX
-    return isLate ? 0 : Math.max(0, this.#blocksMs + COMPACTION_DELAY_MS - this.#clock.nowMs())
+
+    const isDueNow = this.#blocks === 0 || this.#blocks >= DEFERRED_BLOCKS_MAX
+    return isDueNow ? 0 : Math.max(0, this.#blocksMs + COMPACTION_DELAY_MS - this.#clock.nowMs())
   }
 
   /** Runs one step. Returns true while there is more to do. */
   step(commit: (change: (writer: StoreWriter) => void) => void): boolean {
     if (this.#isDone) return false
     if (mustDropState(this.#store, this.#stateBytesMax)) commit((writer) => writer.dropState())
-    const { task, from, blocksFrom, isAny } = this.#due()
-    if (isAny)
+
+    const { task, from, blocksFrom, hasWork } = this.#due()
+    if (hasWork)
       commit((writer) => {
         if (writer.index(INDEXED_ROWS_MAX)) this.#behind = undefined
         else this.#timeIndex(writer.indexed())
@@ -105,12 +119,19 @@ export class Compactor {
         if (task === 'joinPostings') writer.joinPostings(MERGED_POSTINGS_MAX)
         if (task === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
       })
-    this.#isDone = !isAny
-    this.#isMergePaused = task === 'merge' && --this.#mergeSteps <= 0 && this.#behind === undefined
-    if (this.#isDone || this.#isMergePaused) this.#blocks = this.#mergeSteps = 0
-    return isAny
+    this.#isDone = !hasWork
+
+    // Pause merging once its budget is spent, unless the log index still has to catch up.
+    if (task === 'merge') this.#mergeSteps--
+    this.#isMergePaused = task === 'merge' && this.#mergeSteps <= 0 && this.#behind === undefined
+    if (this.#isDone || this.#isMergePaused) {
+      this.#blocks = 0
+      this.#mergeSteps = 0
+    }
+    return hasWork
   }
 
+  /** Publishes the microseconds that indexing has taken per block since the log index fell behind. */
   #timeIndex(indexed: number): void {
     const nowMs = this.#clock.nowMs()
     this.#behind ??= { indexed, atMs: nowMs }
@@ -118,19 +139,26 @@ export class Compactor {
     if (blocks > 0) this.#sharedStatus.setIndexUs((1_000 * (nowMs - this.#behind.atMs)) / blocks)
   }
 
+  /**
+   * Determines the work of the next step: the store's maintenance task, and the blocks below which state history
+   * (`from`) and block history (`blocksFrom`) are to be pruned.
+   */
   #due() {
     return withView(this.#store, (storeView) => {
       const { prunedTo, indexed, heads } = storeView
       const task = storeView.nextMaintenanceTask()
       const blocksFrom = blocksToPrune(this.#blockWindow?.(), storeView, this.#store)
-      // The size of the history is meaningful only after the old rows are deleted.
-      if (task === 'prune') return { task, from: prunedTo, blocksFrom, isAny: true }
+
+      // Finish the last pruning first, because the size of the history is meaningful only after its rows are deleted.
+      if (task === 'prune') return { task, from: prunedTo, blocksFrom, hasWork: true }
+
       const wanted = this.#historyLimit.oldest({ ...storeView, historyFrom: prunedTo })
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > prunedTo ? kept : undefined
-      const isAny = (task ?? from ?? blocksFrom) !== undefined || indexed < heads.head.number
-      if (!isAny) this.#historyLimit.updateMetrics(storeView)
-      return { task, from, blocksFrom, isAny }
+
+      const hasWork = (task ?? from ?? blocksFrom) !== undefined || indexed < heads.head.number
+      if (!hasWork) this.#historyLimit.updateMetrics(storeView)
+      return { task, from, blocksFrom, hasWork }
     })
   }
 }

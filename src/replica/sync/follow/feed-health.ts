@@ -4,8 +4,9 @@
  * records is lost even if its connection looks fine. The feed's end is polled separately, because a stuck
  * applier (with a full disk, say) reads nothing and would seem caught up.
  *
- * If the feed is silent for too long, the replica signals gateways and load balancers to route elsewhere. To
- * avoid flapping, it returns only after it has been at the feed's end for a while.
+ * If the feed is silent for too long, the replica signals gateways and load balancers to route elsewhere
+ * (`feed/stale`). To avoid flapping, it clears that condition only after it has been at the feed's end for a
+ * while.
  */
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { waitForTick } from '#base/io/ticks.ts'
@@ -42,37 +43,47 @@ export function createFeedHealth(
   deps: FeedHealthDeps,
 ): FeedHealth {
   const { sharedStatus, clock, metrics, conditions } = deps
+
   let receivedMs = clock.nowMs()
   let checkedMs = receivedMs
   /** Start of the silence, moved forward by any time in which this process could not receive. */
   let listenedSinceMs = receivedMs
+  /** While the feed is stale: since when records have been arriving again, with the applier at the feed's end. */
   let backSinceMs: number | undefined
+
   const onRecords = (): void => {
     receivedMs = clock.nowMs()
   }
   const checkChain = createChainWatch(deps)
   const checkEnd = createEndWatch(deps, onRecords)
 
+  /** Updates the conditions `feed/silent` and `feed/stale`. */
   const checkFeed = (nowMs: number): void => {
     const silentMs = nowMs - receivedMs
     metrics.feedIdle.set(silentMs / 1_000)
     sharedStatus.setSilentSeconds(silentMs / 1_000)
-    // An unreachable feed is also silent. Report only one of the two conditions.
+
+    // Do not report an unreachable feed as silent too.
     if (conditions.has('feed/unreachable')) {
       listenedSinceMs = nowMs
       conditions.withdraw('feed/silent')
     }
-    // A late check means that this process was paused, which is not the feed's fault.
+
+    // Do not count the time by which this check is late as silence, because it means that this process was
+    // paused.
     const lateMs = Math.max(0, nowMs - checkedMs - 2 * CHECK_INTERVAL_MS)
     listenedSinceMs = Math.min(nowMs, Math.max(receivedMs, listenedSinceMs) + lateMs)
     checkedMs = nowMs
     conditions.set('feed/silent', nowMs - listenedSinceMs > SILENT_MS_MAX)
+
     if (!conditions.has('feed/stale')) {
       conditions.set('feed/stale', silentMs > options.staleAfterMs)
       backSinceMs = undefined
       return
     }
-    // Heartbeats may be further apart than RECOVERY_MS, so measure the time between two records.
+
+    // Clear `feed/stale` once records have arrived for RECOVERY_MS. Measure that time up to the last record
+    // and not up to now, because heartbeats may be further apart than RECOVERY_MS.
     const isBack = silentMs <= options.staleAfterMs && sharedStatus.applied() >= sharedStatus.feedEnd()
     if (!isBack) backSinceMs = undefined
     else backSinceMs ??= nowMs
@@ -95,36 +106,44 @@ export function createFeedHealth(
 }
 
 /**
- * Polls the feed's end and measures how long a record waits until it is applied. The end found by one poll
- * becomes a target that the applier must reach in time. If the applier makes no progress, the last record is
- * read to learn the masters' head.
+ * Creates the function that polls the feed's end and measures how long a record waits until it is applied.
+ * The end found by one poll becomes a target that the applier must reach in time. If the applier makes no
+ * progress, the last record is read to learn the masters' head.
  */
 function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
   const { sharedStatus, clock, metrics, conditions } = deps
+
   let polledMs = Number.NEGATIVE_INFINITY
   let isPolling = false
+  /** The feed's end and the applier's position at the last poll. */
   let end = 0
   let lastPosition: number | undefined
+
+  /** The position that the applier must reach. */
   let targetEnd = 0
   let measuredMs = clock.nowMs()
-  /**
-   * How long the target has been unreached, and the applier's lag as measured by this target and the previous
-   * one.
-   */
+  /** How long the applier has been short of the current target. */
   let unmetMs = 0
+  /** The applier's lag: the longer of the waits for the current target and for the previous one. */
   let behindMs = 0
 
   const poll = async (feed: Pick<RecordLog, 'bounds' | 'read'>, position: number): Promise<void> => {
     const { next } = await feed.bounds()
     if (next > end) onRecords()
     end = next
-    if (next <= position || position !== lastPosition) return
+
+    // If the applier is stuck, announce the masters' head from the last record in its place.
+    const isStuck = position < next && position === lastPosition
+    if (!isStuck) return
     const [last] = await feed.read(next - 1, { maxBytes: 1 })
     const body = last && decodeRecord(last.bytes).body
     if (body?.kind === 'heartbeat' || body?.kind === 'headEvent')
       sharedStatus.announceAhead(body.head.number, next - 1)
   }
+
+  /** Updates the applier's lag and the condition `replica/behind` after a poll. */
   const measure = (nowMs: number, position: number): void => {
+    // Lag is not reported while another condition explains it.
     const isExplained = conditions.has('store/disk-low') || conditions.has('replica/bad-frame')
     if (position >= targetEnd || isExplained) {
       behindMs = isExplained ? 0 : unmetMs
@@ -136,21 +155,19 @@ function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
       behindMs = Math.max(behindMs, unmetMs)
     }
     measuredMs = nowMs
+
     const records = Math.max(0, end - position)
     metrics.feedLag.set(records)
     if (isExplained) conditions.withdraw('replica/behind')
     conditions.set('replica/behind', sharedStatus.isReady() && behindMs > BEHIND_MS_MAX, { records })
   }
+
   return (nowMs: number): void => {
     const feed = deps.feed()
     const position = deps.position()
-    if (
-      isPolling ||
-      feed === undefined ||
-      position === undefined ||
-      nowMs - polledMs < END_POLL_INTERVAL_MS - CHECK_INTERVAL_MS / 2
-    )
-      return
+    const isTooEarly = nowMs - polledMs < END_POLL_INTERVAL_MS - CHECK_INTERVAL_MS / 2
+    if (isPolling || feed === undefined || position === undefined || isTooEarly) return
+
     polledMs = nowMs
     isPolling = true
     void poll(feed, position)

@@ -33,9 +33,13 @@ export interface FeedScanOptions {
   readonly resumeTarget: number | undefined
 }
 
-/** This many of the newest entries are all kept. Older ones are thinned out. */
+/**
+ * How many of the newest finalized blocks are exempt from thinning, which bounds the memory of a long scan.
+ */
 const RECENT_KEPT = 2_048
+/** The length from which the list is thinned. */
 const THINNED_FROM = 2 * RECENT_KEPT
+/** The distance in blocks between the entries that thinning keeps. */
 const THINNED_BLOCKS = 64
 
 export interface FeedScan {
@@ -50,6 +54,7 @@ export interface FeedScan {
   readonly reset: StoreReset | undefined
 }
 
+/** Scans the feed from a starting point to `end`. It advances the starting point's `machine`. */
 export async function scanFeed(
   feed: RecordLog,
   { machine, position, heads: { head } }: StartingPoint,
@@ -61,6 +66,7 @@ export async function scanFeed(
   let scannedBytes = 0
   let undoneAt: number | undefined
   let reset: StoreReset | undefined
+
   for await (const records of readRange(feed, position, end, signal))
     for (const record of records) {
       scannedBytes += record.bytes.length
@@ -71,41 +77,55 @@ export async function scanFeed(
           undoneAt = undefined
         }
         if (effect.kind !== 'headMoved') continue
+
+        // Remove the entries whose blocks this move undoes.
         const lowest = effect.undo.at(-1)
-        if (lowest !== undefined && lowest.number <= head.number) undoneAt = record.position
-        if (lowest !== undefined)
+        if (lowest !== undefined) {
+          if (lowest.number <= head.number) undoneAt = record.position
           while ((finalized.at(-1)?.block.number ?? -1) >= lowest.number) finalized.pop()
-        // If one record moves the head twice, the second move counts.
+        }
+
+        // If one record moves the head twice, keep only the second move.
         if (finalized.at(-1)?.position === record.position) finalized.pop()
         finalized.push({ position: record.position, block: effect.to, scannedBytes })
       }
       finalized = thin(finalized)
     }
+
   const heads = machine.heads()
   assert(heads !== undefined, 'a scan starts after the generation record')
+
+  // Find the highest block that needs no history, by the window's length or else by its size limit. The size
+  // limit never leaves fewer blocks than the shortest window.
   const bySize =
     finalized.findLast((entry) => scannedBytes - entry.scannedBytes > horizonBytes)?.block.number ?? 0
   const withoutHistory = Math.max(
     heads.head.number - horizonBlocks,
     Math.min(bySize, heads.head.number - SHORTEST_WINDOW.blocks),
   )
+
   const limit = Math.max(Math.min(heads.floor.number, withoutHistory), resumeTarget ?? 0)
   return { finalized: finalized.filter(({ block }) => block.number <= limit), undoneAt, reset }
 }
 
-/** Thins a list only when it has doubled. A fixed threshold would copy a long list for each record. */
+/**
+ * Creates the function that thins out the older entries of a list. It does so only when the list has doubled,
+ * because a fixed threshold would copy a long list for each record.
+ */
 export function createThinning(
   resumeTarget: number | undefined,
 ): (finalized: FinalizedBlock[]) => FinalizedBlock[] {
   let lengthMax = THINNED_FROM
   return (finalized) => {
     if (finalized.length <= lengthMax) return finalized
+
     const kept = thinned(finalized, resumeTarget)
     lengthMax = Math.max(THINNED_FROM, 2 * kept.length)
     return kept
   }
 }
 
+/** Keeps the recent entries, the resume target, and one older entry for every `THINNED_BLOCKS` blocks. */
 function thinned(finalized: readonly FinalizedBlock[], resumeTarget: number | undefined): FinalizedBlock[] {
   const recentFrom = finalized.length - RECENT_KEPT
   let kept = Number.NEGATIVE_INFINITY

@@ -29,6 +29,7 @@ const DISK_LOW_PAUSE_MS = 1_000
 
 export type FollowOptions = ReplicaOptions &
   ApplierOptions & {
+    /** The retention margin below which `feed/low-retention` is reported. If unset, the margin is not watched. */
     readonly feedRetentionMinMs?: number
     /** Set for a master's own store, which serves no traces. */
     readonly isLocalStore?: boolean | undefined
@@ -37,13 +38,13 @@ export type FollowOptions = ReplicaOptions &
   }
 
 export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
-  /** Not needed for an attached feed, which starts at a block of a running node. */
+  /** The genesis file. An attached feed needs none, because it starts at a block of a running node. */
   readonly genesis: GenesisSource | undefined
   /** May replace the store with a snapshot, before any reader has opened it. */
   readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
   /** Fetches a join point for a store whose feed has been trimmed, or for an on-demand replica. */
   readonly fetchJoinPoint?: FetchJoinPoint | undefined
-  /** Has the store set aside and filled again at the next start. */
+  /** Marks the store as damaged, so that the next start sets it aside and builds a new one. */
   readonly markDamaged?: (reason: string) => void
   readonly openLog: () => Promise<RecordLog>
   /** Starts a thread that reads ahead while the store is far behind, if a CPU core is available for it. */
@@ -60,7 +61,8 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
 export type FollowContext = FollowDeps & { readonly conditions: Conditions<ReplicaCondition> }
 
 /**
- * Applies records until the feed is lost or the signal is aborted. Timed and idle work runs between records.
+ * Applies records until the feed is lost, the store is reset or the signal is aborted. Between records, it
+ * compacts the store and commits held-back heads.
  */
 export async function followFeed(
   applier: Applier,
@@ -72,18 +74,24 @@ export async function followFeed(
   const stop = new AbortController()
   const batches = feed.tail(applier.position(), anySignal(signal, stop.signal))[Symbol.asyncIterator]()
   const progress = createProgress(applier, deps)
-  await retryWhileDiskFull(() => applier.flush(), deps, signal) // reports the position even without records
+
+  // Flush once at the start, so that the applier's position is reported even if no record arrives.
+  await retryWhileDiskFull(() => applier.flush(), deps, signal)
   updateConditions(applier, deps)
   progress.setReadyIfCaughtUp()
+
   let nextBatch = batches.next()
   try {
     for (;;) {
       await whileIdle(applier, nextBatch, deps, signal)
       progress.setReadyIfCaughtUp()
+
       const { done, value: records } = await nextBatch
       if (done === true) return
       deps.onRecords()
       conditions.set('feed/damaged', false)
+
+      // Commit less often while the replica is catching up and further records are waiting.
       const isEndFar = !sharedStatus.isReady() && applier.position() + records.length < sharedStatus.feedEnd()
       await retryWhileDiskFull(
         () => (isEndFar ? applier.buffer(records) : applier.apply(records)),
@@ -91,12 +99,16 @@ export async function followFeed(
         signal,
       )
       if (applier.wasReset()) return
-      // A dev node may change its state without a block. Its master then does without the store, and nobody need act.
-      const halted = deps.isLocalStore && applier.followsDevNode() && applier.halted()
-      if (halted) throw new Fault('store/state-root', halted)
+
+      // A dev node may change its state without a block. Instead of halting its master's local store, which would
+      // alert the operator, fail it, so that the master continues without the store.
+      const haltReason = deps.isLocalStore && applier.followsDevNode() && applier.halted()
+      if (haltReason) throw new Fault('store/state-root', haltReason)
+
       updateConditions(applier, deps)
       deps.forks?.updateConditions()
       if (applier.isPermanentlyHalted()) return await aborted(signal)
+
       progress.setReadyIfCaughtUp()
       progress.logProgress()
       if (!sharedStatus.isReady()) await compactBriefly(applier, deps, signal)
@@ -109,6 +121,7 @@ export async function followFeed(
   }
 }
 
+/** Reports a bad frame at which the applier is halted, and a block about which masters differ. */
 function updateConditions(applier: Applier, { conditions, sharedStatus }: FollowContext): void {
   const badFrame = applier.badFrame()
   sharedStatus.setBadFrame(badFrame)
@@ -141,33 +154,38 @@ async function whileIdle(
     const heldForMs = applier.heldForMs()
     const compactInMs = needsCompaction ? Math.max(COMPACTION_PAUSE_MS, applier.compactInMs()) : undefined
     const waitMs = compactInMs === undefined ? heldForMs : Math.min(compactInMs, heldForMs ?? compactInMs)
-    if (waitMs === undefined || (await settlesWithin(deps.clock, nextBatch, waitMs)) || signal.aborted) return
+    if (waitMs === undefined) return
+    if ((await settlesWithin(deps.clock, nextBatch, waitMs)) || signal.aborted) return
+
     if (heldForMs !== undefined) await retryWhileDiskFull(() => applier.flush(), deps, signal)
     if (needsCompaction && applier.compactInMs() === 0)
       needsCompaction = await retryWhileDiskFull(() => applier.compact(), deps, signal)
   }
 }
 
+/** Runs a few compaction steps without waiting for the applier to be idle. */
 async function compactBriefly(applier: Applier, deps: FollowContext, signal: AbortSignal): Promise<void> {
   for (let step = 0; step < COMPACTION_STEPS_PER_BATCH; step++)
     if (!(await retryWhileDiskFull(() => applier.compact(), deps, signal))) return
 }
 
+/** Waits for the next batch for at most `ms`. Returns whether it has arrived or failed in that time. */
 async function settlesWithin(clock: Clock, nextBatch: Promise<unknown>, ms: number): Promise<boolean> {
-  const late = Promise.withResolvers<boolean>()
-  const timer = clock.after(ms, () => late.resolve(false))
-  const here = nextBatch.then(
+  const timeout = Promise.withResolvers<boolean>()
+  const timer = clock.after(ms, () => timeout.resolve(false))
+  const settled = nextBatch.then(
     () => true,
-    () => true, // the next await sees its failure
+    () => true, // the caller gets the error when it awaits the batch
   )
-  const isHere = await Promise.race([here, late.promise])
+
+  const hasSettled = await Promise.race([settled, timeout.promise])
   timer.cancel()
-  return isHere
+  return hasSettled
 }
 
 /**
  * Runs `work`, retrying while the disk is full. Meanwhile nothing is applied, and gateways can still read the
- * stored blocks. If an `applier` is given, it keeps pruning.
+ * stored blocks. If an `applier` is given, it compacts before each retry, which may free space.
  */
 export async function retryWhileDiskFull<T>(
   work: () => T | Promise<T>,
@@ -198,17 +216,21 @@ function createProgress(
   const startMs = clock.nowMs()
   const startAt = applier.position()
   let loggedMs = startMs
+
   return {
     setReadyIfCaughtUp(): void {
       if (!sharedStatus.isCatchingUp() || sharedStatus.applied() < sharedStatus.feedEnd()) return
+
       conditions.set('replica/catching-up', false, { position: applier.position() })
       sharedStatus.setReady()
       rpcThreads.post({ kind: 'moved' })
     },
+
     logProgress(): void {
       const nowMs = clock.nowMs()
       if (sharedStatus.isReady() || nowMs - loggedMs < PROGRESS_EVERY_MS) return
       loggedMs = nowMs
+
       const done = applier.position() - startAt
       const left = sharedStatus.feedEnd() - applier.position()
       const secondsLeft = Math.ceil((left * (nowMs - startMs)) / Math.max(1, done) / 1_000)

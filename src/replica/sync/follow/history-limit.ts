@@ -10,10 +10,17 @@ import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { Store } from '#store/store.ts'
 import { oldestRetained, type Reads, sizeLimitOf } from './state-history.ts'
 
-/** A history may reach this size on any disk. A small chain needs no more for its whole window. */
+/**
+ * The size to which a history may grow even on a low disk. A small chain needs no more for its whole window.
+ */
 export const LOW_DISK_BYTES_MIN = 256e6
-/** The condition clears only below this share of the limit, because history is freed a segment at a time. */
+/**
+ * With a full window, `replica/short-history` clears only below this share of the size limit, because history is
+ * freed a segment at a time.
+ */
 const FULL_WINDOW_SHARE = 0.9
+/** The same share while the history is still shorter than its window. */
+const PARTIAL_WINDOW_SHARE = 0.5
 
 export interface HistoryLimitDeps {
   readonly store: Pick<Store, 'historyBytes'>
@@ -40,27 +47,30 @@ export class HistoryLimit {
     const horizon = this.#horizon
     const configured = sizeLimitOf(horizon)
     if (configured === undefined) return oldestRetained(horizon, storeView, store.historyBytes)
+
+    // While the disk is low, limit the history to the size that it had when the disk became low.
     const bytes = store.historyBytes()
-    this.#lowDiskBytes = isDiskLow?.()
-      ? (this.#lowDiskBytes ?? Math.max(bytes, LOW_DISK_BYTES_MIN))
-      : undefined
+    if (isDiskLow?.()) this.#lowDiskBytes ??= Math.max(bytes, LOW_DISK_BYTES_MIN)
+    else this.#lowDiskBytes = undefined
     const bytesMax = Math.min(configured, this.#lowDiskBytes ?? configured)
-    // A size on its own is the window that the operator has asked for.
+
+    // Compute the window that the operator intends. A size belongs to it only if the window is nothing but a size.
     const isSizeAlone = horizon.kind === 'bytes'
     const intended = oldestRetained(horizon, storeView, () => (isSizeAlone ? bytes : 0))
-    const oldest = Math.max(
-      intended,
-      oldestRetained({ kind: 'bytes', bytes: bytesMax }, storeView, () => bytes),
-    )
-    const share = intended > storeView.historyFrom ? FULL_WINDOW_SHARE : 0.5
+    const oldestBySize = oldestRetained({ kind: 'bytes', bytes: bytesMax }, storeView, () => bytes)
+    const oldest = Math.max(intended, oldestBySize)
+
+    // Report a history that the size limit makes shorter than intended, until it is well below that limit.
+    const share = intended > storeView.historyFrom ? FULL_WINDOW_SHARE : PARTIAL_WINDOW_SHARE
+    const hasRecovered = isSizeAlone ? bytesMax === configured : bytes < share * bytesMax
     if (oldest > intended)
       conditions?.set('replica/short-history', true, {
         limitedBy: bytesMax < configured ? '--min-free-disk' : '--state-history',
         blocks: storeView.heads.head.number - oldest,
         bytes,
       })
-    else if (isSizeAlone ? bytesMax === configured : bytes < share * bytesMax)
-      conditions?.set('replica/short-history', false)
+    else if (hasRecovered) conditions?.set('replica/short-history', false)
+
     return oldest
   }
 

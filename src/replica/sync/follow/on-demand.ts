@@ -17,11 +17,20 @@ import type { ApplierDeps } from './applier.ts'
 import type { FollowDeps } from './follow-feed.ts'
 import { requireFeed } from './starting-point.ts'
 
-/** A store that is fewer records behind catches up, and so keeps the keys that it has fetched. */
+/**
+ * A store that is fewer than this many records behind catches up instead of starting over, and so keeps its
+ * keys.
+ */
 const RESUME_RECORDS_MAX = 256
-/** How long a store that cannot continue waits for a complete replica, before the process restarts to read the whole feed. */
+/**
+ * How long a store that cannot continue waits for a complete replica, before the process restarts to read the
+ * whole feed.
+ */
 export const PEER_WAIT_MS = 300_000
-/** After these faults, the store starts over. The first is a reorg that removes its start block. */
+/**
+ * The faults after which the store starts over. `replica/reorg-too-deep` is a reorg that removes its start
+ * block.
+ */
 export const START_OVER_CODES: readonly FaultCode[] = [
   'replica/reorg-too-deep',
   'feed/too-old',
@@ -55,31 +64,42 @@ export async function joinAtHead(
       'options/invalid',
       '--datadir holds the full state, which --state on-demand would discard: omit one of the two, or delete the directory',
     )
+
+  // Leave a store of another feed alone. `prepareStore` rejects it later.
   if (identity && identity.feed !== (await feed.identity())) return
+
+  // An empty store must not read a feed that starts at genesis, because it would load the full state.
   const { position = 0, sequence = 0 } = identity ? withView(store, (storeView) => storeView) : {}
-  // At the start of a feed from genesis, an empty store would load the full state.
   const canRead = position >= first && (identity !== undefined || genesisPath === undefined)
   const canContinue = stuckSinceMs === undefined && canRead
   if (identity && canContinue && next - position < RESUME_RECORDS_MAX) return
+
   const point = await fetchJoinPoint(Math.max(first, Math.min(position, next)), signal).catch((error) => {
     if (!(error instanceof Fault)) throw error
     if (canContinue) return log.info('reading the feed without a join point', { reason: error.message })
+
+    // Keep retrying, unless the feed is untrimmed and no replica has been known for a long time. A new store can
+    // then read the whole feed instead.
     if (first > 0 || error.detail['tried'] !== 0) throw error
     if (clock.nowMs() < (stuckSinceMs ?? 0) + PEER_WAIT_MS) throw error
+
     const reason = 'the store cannot continue on the feed, and no complete replica is known'
     markDamaged?.(reason)
     throw new Fault('store/damaged', `${reason}: the next start rebuilds it`)
   })
   if (!point) return
   await requireFeed(point, feed)
+
   log.info('starting at the head of a complete replica', { block: describeBlock(point.header) })
   if (identity === undefined) return store.initialise(point.identity, point)
+
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => writer.replaceWith(point), 'reserve')
   sharedStatus.incrementForksRevision()
   if (sharedStatus.isReady()) moved([], [{ position: point.joined.position - 1, change: 'cut' }])
 }
 
+/** Returns true if a store has the full state: from genesis, from a snapshot, or from a completed state sync. */
 function isOfCompleteReplica(storeView: StoreView): boolean {
   if (!storeView.hasPartialState || storeView.baseMarker() !== undefined) return true
   const mark = storeView.stateSyncMarker()

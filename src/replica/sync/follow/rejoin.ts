@@ -46,7 +46,9 @@ type Deps = ApplierDeps & { readonly feed: RecordLog; readonly onRecords: () => 
  */
 export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSignal): Promise<void> {
   const { feed, store, sharedStatus } = deps
-  // A checkpoint lacks the parts of a frame that is being published, which may be needed.
+
+  // Find the last checkpoint that the feed still has. Prefer one without an unfinished frame, because a checkpoint
+  // does not keep the parts of such a frame. An untrimmed feed can be replayed from its start instead.
   const checkpoints = withView(store, readFeedCheckpoints)
   const isTrimmed = (await feed.bounds()).first > 0
   const whole = checkpoints.filter((one) => machineAt(one).unfinished().size === 0)
@@ -58,6 +60,7 @@ export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSign
       "the feed has lost or trimmed every record at which this store has a checkpoint: delete the store's directory",
       { needsRebuild: true },
     )
+
   const replay = new Replay(options, deps, common)
   try {
     for await (const records of feed.tail((common?.position ?? -1) + 1, signal)) {
@@ -71,6 +74,7 @@ export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSign
   signal.throwIfAborted()
 }
 
+/** Restores the state of fork choice at a checkpoint. */
 function machineAt({ machine, canonical }: FeedCheckpoint): FeedMachine {
   return restoreFeedMachine(utf8(machine), canonical)
 }
@@ -79,33 +83,48 @@ function machineAt({ machine, canonical }: FeedCheckpoint): FeedMachine {
 class Replay {
   readonly #options: Options
   readonly #deps: Deps
+
+  /** The store's state, which stays unchanged during the replay. */
   readonly #stored: StartingPoint
+  /** The hashes of the store's recent canonical blocks. */
   readonly #storedChain: Set<BlockHash>
-  /** The store cannot undo this block. */
+  /** The number of the highest block that the store cannot undo. */
   readonly #floor: number
+
+  /** Fork choice on the feed as it is now. */
   readonly #machine: FeedMachine
   readonly #frames: UnappliedFrames
   /** Blocks that have a frame in the side-chain store, which the feed may not know. */
   readonly #side: BlockRef[]
   #decidedAt: number
-  /** The healing of a gap has voided the store's frames from this number on. */
+
+  /** The store's blocks from this number on must be applied again, because the feed heals a gap with other frames. */
   #voidFrom: number | undefined
-  /** True if the feed has another state at the store's floor, because either has that block in a gap. */
+  /** True if the feed and the store have different states at `#floor`, because one of them has that block in a gap. */
   #hasOtherFloor = false
-  /** True if a master may need this store to publish the blocks that finalize: it is its own, or heals from its trie. */
+  /**
+   * True if a master may depend on this store to publish further blocks, so that waiting for finality could deadlock.
+   * That holds for a master's local store, and for a store from whose trie a master heals a gap.
+   */
   #isNeeded: boolean
 
   constructor(options: Options, deps: Deps, from: FeedCheckpoint | undefined) {
-    const { machine, sideChain, heads } = (this.#stored = readStartingPoint(deps.store))
     this.#options = options
     this.#deps = deps
     this.#isNeeded = options.isLocalStore === true
+
+    this.#stored = readStartingPoint(deps.store)
+    const { machine, sideChain, heads } = this.#stored
     this.#storedChain = new Set(machine.canonical().map(({ hash }) => hash))
     this.#floor = sideBlocksRetainedAbove((machine.heads() as FeedHeads).floor.number, heads.head.number)
     this.#side = machine.side().map(({ block }) => block)
+
     this.#machine = from === undefined ? createFeedMachine() : machineAt(from)
     this.#decidedAt = from?.decidedAt ?? 0
     this.#frames = new UnappliedFrames(sideChain, options.verify, deps)
+
+    // Make the side-chain store match the replay's unfinished frames. Empty parts replace those before the
+    // checkpoint.
     for (const producer of machine.unfinished().keys()) sideChain.dropParts(producer)
     for (const [producer, count] of this.#machine.unfinished())
       for (let index = 0; index < count; index++) sideChain.keepPart(producer, index, new Uint8Array())
@@ -115,20 +134,26 @@ class Replay {
   step(record: LogRecord): boolean {
     const decoded = decodeRecord(record.bytes)
     this.#isNeeded ||= showsHealing(decoded.body) && this.#deps.store.keepsTrie()
+
     for (const effect of this.#machine.step(record.position, decoded)) {
       if (effect.kind === 'adopted' && !this.#isOwn(effect))
         throw replaced('belongs to another cluster or chain')
-      const start = effect.kind === 'adopted' ? effect.generation : effect.kind === 'rebased' && effect.rebase
+
+      const start = startOf(effect)
       if (start && this.#resetTo(start, record)) return true
       if (start || effect.kind === 'headMoved' || effect.kind === 'finalityMoved')
         this.#decidedAt = record.position
       this.#collect(effect, decoded.body)
     }
+
     const { head, finalized } = this.#machine.heads() as FeedHeads
     if (this.#hasOtherFloor) return this.#resetAfterGap(head, record)
+
+    // Wait until the feed's head is as high as the store's, and for some more blocks if its finality is still lower.
     const lead = head.number - this.#stored.heads.head.number
     const awaitsFinality = finalized.number < this.#stored.heads.finalized.number && !this.#isNeeded
     if (lead < (awaitsFinality ? FINALITY_WAIT_BLOCKS : 0)) return false
+
     if (this.#commit(record)) return true
     if (lead > RETAINED_BLOCKS) throw replaced('has a chain that this store cannot follow')
     return false
@@ -140,31 +165,42 @@ class Replay {
     return { feedHead: chain.at(-1)?.number ?? -1, common: common?.number ?? -1 }
   }
 
+  /** Returns true if a generation record is of the store's cluster and chain. */
   #isOwn({ cluster, generation }: FeedEffect & { kind: 'adopted' }): boolean {
     const identity = this.#deps.store.identity()
     return identity?.cluster === cluster && identity.genesisHash === generation.genesisHash
   }
 
-  /** Resets the store if the feed now starts at a block that no frames connect with it, as after any gap. */
+  /**
+   * Resets the store, as after any gap, if the feed now starts at a block that no frames connect with the
+   * store's chain. Returns whether it has done so.
+   */
   #resetTo(
     { base, baseHeader, startBlock }: Pick<Generation, 'base' | 'baseHeader' | 'startBlock'>,
     record: LogRecord,
   ): boolean {
     if (startBlock === undefined || base.number < this.#floor || this.#has(base)) return false
+
     const rebase = { kind: 'rebase', after: this.#stored.heads.head, base, baseHeader, startBlock } as const
     resetStore(this.#deps, planReset(record, rebase, this.#machine))
     this.#deps.moved([], [{ position: record.position, change: 'cut' }])
     return true
   }
 
-  /** Resets the store at the feed's head, once that is past the gap and past the store's. */
+  /**
+   * Resets the store to the feed's head `base`, once that block is above both the gap and the store's head.
+   * Returns whether it has done so.
+   */
   #resetAfterGap(base: BlockRef, record: LogRecord): boolean {
     const machine = this.#machine
     const frame = this.#frames.decoded(base)
+
+    // Also wait until no frame is unfinished or ahead of the head, because the reset would lose it.
     const isAtRest =
       machine.unfinished().size === 0 && machine.side().every(({ block }) => block.number <= base.number)
-    if (!frame || !isAtRest || base.number <= Math.max(machine.healingTo(), this.#stored.heads.head.number))
-      return false
+    if (!frame || !isAtRest) return false
+    if (base.number <= Math.max(machine.healingTo(), this.#stored.heads.head.number)) return false
+
     const below = machine.canonical().slice(-RETAINED_BLOCKS, -1)
     const startBlock = {
       chainConfig: '',
@@ -173,15 +209,18 @@ class Replay {
     return this.#resetTo({ base, baseHeader: frame.block.header.rlp, startBlock }, record)
   }
 
+  /** Returns true if the store has this block, with the same state as the feed. */
   #has({ number, hash }: BlockRef): boolean {
     return this.#storedChain.has(hash) && number < (this.#voidFrom ?? Infinity)
   }
 
+  /** Keeps the parts and frames that an effect delivers. */
   #collect(effect: FeedEffect, body: RecordBody): void {
     const { sideChain } = this.#stored
     switch (effect.kind) {
       case 'partKept':
-        if (effect.index === 0) sideChain.dropParts(effect.producer) // a rebase drops them without an effect
+        // Drop any earlier parts when a frame begins, because a rebase abandons them without a `partsDropped`.
+        if (effect.index === 0) sideChain.dropParts(effect.producer)
         return sideChain.keepPart(effect.producer, effect.index, Uint8Array.from((body as FramePart).bytes))
       case 'partsDropped':
         return sideChain.dropParts(effect.producer)
@@ -190,27 +229,38 @@ class Replay {
     }
   }
 
+  /** Keeps a complete frame if the store may have to apply it. */
   #addFrame(frame: CompleteFrame): void {
     const { sideChain } = this.#stored
     const { block, producer, level } = frame
+
+    // Treat a stored block as missing if the feed's frame for it leads to another state.
     if (this.#has(block) && !this.#hasStateAfter(frame)) {
       this.#storedChain.delete(block.hash)
       if (block.number > this.#floor) this.#voidFrom = block.number
       this.#hasOtherFloor ||= block.number === this.#floor
     }
+
     if (this.#hasOtherFloor && level === 'healing') return sideChain.dropParts(producer)
     if (block.number <= this.#floor || this.#has(block)) return sideChain.dropParts(producer)
+
     if (sideChain.rejectionReason(block.hash) !== undefined) sideChain.discard(block.hash)
     this.#frames.add(frame)
     this.#side.push(block)
   }
 
-  /** Within a gap, two frames of one block lead to the same state only if they make the same changes to the same state. */
+  /**
+   * Returns true if the store has the state to which the feed's frame of a stored block leads. Within a gap,
+   * two frames of one block lead to the same state only if they make the same changes to the same parent
+   * state.
+   */
   #hasStateAfter({ block, parent, level, deltaHash }: CompleteFrame): boolean {
     return withView(this.#deps.store, (view) => {
       const own = view.provenance(block.number)
       if (own?.level !== 'healing') return level !== 'healing'
-      const isSameDelta = view.holds === 'index' || toHex(own.deltaHash) === deltaHash // an index keeps no delta
+
+      // The store of an index replica keeps no delta to compare.
+      const isSameDelta = view.holds === 'index' || toHex(own.deltaHash) === deltaHash
       return level === 'healing' && isSameDelta && this.#storedChain.has(parent)
     })
   }
@@ -220,6 +270,8 @@ class Replay {
     const stored = this.#stored
     const machine = this.#machine
     const decidedAt = this.#decidedAt
+
+    // Find the blocks to undo and to apply, above the last block that both chains have in common.
     const join = machine.canonical().findLast((block) => this.#has(block))
     if (join === undefined || join.number < this.#floor) return false
     const above = (one: FeedMachine): BlockRef[] =>
@@ -227,10 +279,13 @@ class Replay {
     const removed = above(stored.machine).reverse()
     const added = above(machine)
     if (added.some(({ hash }) => stored.sideChain.rejectionReason(hash) !== undefined)) return false
+
+    // Drop the side-chain frames that the feed's fork choice does not know.
     const needed = new Set([...added, ...machine.side().map(({ block }) => block)].map(({ hash }) => hash))
     const change = new PendingHeadChange()
     change.move(removed, added, this.#voidFrom)
     change.drop([...this.#side, ...removed].filter(({ hash }) => !needed.has(hash)))
+
     const writer = new CommitWriter(
       this.#options,
       { ...this.#deps, frames: this.#frames },
@@ -239,6 +294,7 @@ class Replay {
     const outcome = writer.write(change, { position: position + 1, decidedAt, lastRecord: bytes })
     if (outcome.kind === 'wrongRoot') return false
     writer.finishPlan(decidedAt)
+
     this.#deps.log.info('rejoined the feed', {
       position,
       head: describeBlock(writer.head()),
@@ -248,10 +304,17 @@ class Replay {
   }
 }
 
+/** Returns the record that sets the block at which the feed starts, if the effect comes from such a record. */
+function startOf(effect: FeedEffect): Pick<Generation, 'base' | 'baseHeader' | 'startBlock'> | undefined {
+  if (effect.kind === 'adopted') return effect.generation
+  if (effect.kind === 'rebased') return effect.rebase
+  return undefined
+}
+
+/** Returns true if a record shows that its master is healing a gap. */
 function showsHealing(body: RecordBody): boolean {
-  return body.kind === 'framePart'
-    ? isHealFrame(body.level)
-    : body.kind === 'heartbeat' && body.healing === true
+  if (body.kind === 'framePart') return isHealFrame(body.level)
+  return body.kind === 'heartbeat' && body.healing === true
 }
 
 function replaced(what: string): Fault {

@@ -36,6 +36,7 @@ export function retentionMarginSeconds(
   const newest = samples.at(-1)
   if (oldest === undefined || newest === undefined) return undefined
   if (newest.first === 0) return Number.POSITIVE_INFINITY
+
   const seconds = (newest.atMs - oldest.atMs) / 1_000
   const records = newest.next - oldest.next
   if (seconds <= 0 || records <= 0) return undefined
@@ -45,7 +46,7 @@ export function retentionMarginSeconds(
 /**
  * Polls the feed's bounds and updates the metrics and the `feed/low-retention` condition, until the signal is
  * aborted.
- * @param bounds returns undefined while the feed is unreachable
+ * @param deps.bounds returns undefined while the feed is unreachable
  */
 export async function watchRetentionMargin(
   options: { readonly feedRetentionMinMs: number },
@@ -61,19 +62,23 @@ export async function watchRetentionMargin(
   const { sharedStatus, clock, conditions, metrics } = deps
   const minSeconds = options.feedRetentionMinMs / 1_000
   let samples: readonly BoundsSample[] = []
+
   const poll = async (): Promise<void> => {
     const bounds = await deps.bounds()?.catch(() => undefined) // an outage is reported elsewhere
     if (bounds === undefined) return
+
     samples = [...samples, { ...bounds, atMs: clock.nowMs() }].slice(-SAMPLES_MAX)
     const seconds = retentionMarginSeconds(samples, sharedStatus.applied())
     sharedStatus.setFeedRetention({ first: bounds.first, seconds })
     metrics.feedFirst.set(bounds.first)
+
     if (seconds === undefined) return
     metrics.feedRetentionMargin.set(seconds)
     const isShort = seconds < minSeconds * (conditions.has('feed/low-retention') ? HYSTERESIS : 1)
     const facts = { seconds: Math.round(seconds), position: sharedStatus.applied(), feedFirst: bounds.first }
     conditions.set('feed/low-retention', isShort, facts)
   }
+
   while (!signal.aborted) {
     await poll()
     await waitForTick(clock, CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends

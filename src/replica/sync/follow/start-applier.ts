@@ -1,4 +1,7 @@
-/** Brings a store to the point where it can follow the feed: opens or restores it, catches it up, and creates its applier. */
+/**
+ * Brings a store to the point where it can follow the feed: opens or restores it, catches it up, and creates
+ * its applier.
+ */
 import { hasLost } from '#cluster/feed/codec/truncation.ts'
 import { isSnapshotUnreadable } from '#base/io/storage/object-store.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
@@ -32,8 +35,10 @@ export async function startApplier(
     reportTruncated(deps)
     return rejoinFeed(options, { ...deps, moved, onRecords }, signal)
   }
+
   await retryWhileDiskFull(() => open(options, { ...deps, moved }, signal), deps, signal)
   shareTraceFormat(deps)
+
   const forks = createForkTracker(genesis?.config, deps)
   const start = await retryWhileDiskFull(
     () => catchUp(options, { ...deps, forks, rejoin }, signal),
@@ -41,11 +46,15 @@ export async function startApplier(
     signal,
   )
   forks.updateConditions()
+
   await settings.recall(feed, start.position, signal)
   const applier = new Applier(options, { ...deps, moved, forks, settings }, start)
-  // A dev node can change its state without a block, so its replicas are meant to fetch none.
+
+  // Report a replica that lacks the state and has no source for it. The replicas of a dev node are meant to fetch no
+  // state, because such a node can change it without a block.
   const needsState = store.hasPartialState() && !applier.followsDevNode()
   conditions.set('replica/no-masters', deps.hasNoStateSource === true && needsState)
+
   sharedStatus.setSequence(start.sequence)
   deps.onApplier?.(applier)
   sharedStatus.setApplied(start.position)
@@ -59,14 +68,17 @@ export function followSettings(options: FollowOptions, deps: FollowContext): Ann
   shareTraceFormat(deps)
   return new AnnouncedSettings(sharedStatus.settings, deps.log, (formats) => {
     if (options.isLocalStore) return
+
     const isChosen = options.traceFormat !== undefined
     const served = options.traceFormat ?? sharedStatus.settings.learned().traceFormat
-    const client = formats.find((format) => format !== served)
-    conditions.set('replica/trace-format-mismatch', client !== undefined && !isChosen, { served, client })
-    conditions.set('replica/trace-format-pinned', client !== undefined && isChosen, { served, client })
+    const differing = formats.find((format) => format !== served)
+    const fields = { served, client: differing }
+    conditions.set('replica/trace-format-mismatch', differing !== undefined && !isChosen, fields)
+    conditions.set('replica/trace-format-pinned', differing !== undefined && isChosen, fields)
   })
 }
 
+/** Shares the trace format that the store has from its feed with the RPC threads. */
 function shareTraceFormat({ sharedStatus, store }: FollowContext): void {
   sharedStatus.settings.setTraceFormat(store.identity()?.traceFormat ?? 'reth')
 }
@@ -78,13 +90,17 @@ export async function resumeApplier(
   deps: FollowContext,
 ): Promise<Applier | undefined> {
   await matchFeed(deps.store, deps.genesis, feed)
+
   const last = applier.lastRead()
-  if (!(await (last ? hasLost(feed, last) : isAheadOfFeed(deps.store, feed)))) return applier
+  const hasLostRecords = await (last ? hasLost(feed, last) : isAheadOfFeed(deps.store, feed))
+  if (!hasLostRecords) return applier
+
   applier.close()
   reportTruncated(deps)
   return undefined
 }
 
+/** Reports that the feed is reachable, but has lost records that this replica has read. */
 function reportTruncated({ conditions, store, sharedStatus }: FollowContext): void {
   conditions.set('feed/unreachable', false)
   conditions.set('feed/truncated', true, { position: sharedStatus.applied(), block: headNumber(store) })
@@ -101,23 +117,28 @@ async function open(
   signal: AbortSignal,
 ): Promise<void> {
   const { feed, rpcThreads, sharedStatus, store, genesis, fetchJoinPoint } = deps
+
+  // Go on without an unreadable snapshot, because the store may not need it.
   const snapshotFault = await deps.restore?.(feed).catch((error: unknown) => {
     if (isSnapshotUnreadable(error)) return error
     throw error
   })
+
   const prepare = async () => {
+    // Never move an archive's store to a join point, because only an operator may discard its state history.
     if (fetchJoinPoint && isOnDemand)
       await joinAtHead({ stuckSinceMs: deps.stuckSinceMs, genesisPath }, { ...deps, fetchJoinPoint }, signal)
-    // Only an operator may discard the state history of an archive.
     else if (fetchJoinPoint && (horizon.kind !== 'all' || store.identity() === undefined))
       await joinTrimmedFeed(store, { feed, fetch: fetchJoinPoint }, signal)
     return prepareStore(store, genesis, feed, signal)
   }
   const { sequence, position } = await prepare().catch((error: unknown) => {
+    // Report the snapshot's fault as the cause if the snapshot would have helped.
     const needsSnapshot = hasFaultCode(error, ['state-sync/no-source', 'feed/too-old'])
-    throw (needsSnapshot && snapshotFault) || error
+    throw needsSnapshot && snapshotFault ? snapshotFault : error
   })
   if (snapshotFault) deps.log.warn('starting without a snapshot', { reason: snapshotFault.message })
+
   deps.metrics.generation.set(store.identity()?.generation ?? 0)
   sharedStatus.setSequence(sequence)
   sharedStatus.setApplied(position)
@@ -125,7 +146,10 @@ async function open(
   rpcThreads.post({ kind: 'opened' })
 }
 
-/** Marks a store that cannot return to a truncated feed, unless it is an archive. Returns the error to exit with. */
+/**
+ * Marks the store as damaged if `cause` shows that it cannot rejoin a truncated feed, unless it is an
+ * archive. Returns the error to exit with.
+ */
 export function markIfUnusable(
   cause: unknown,
   { horizon }: ApplierOptions,
@@ -133,6 +157,7 @@ export function markIfUnusable(
 ): unknown {
   const isUnusable = cause instanceof Fault && cause.detail['needsRebuild'] === true
   if (!isUnusable || horizon.kind === 'all' || markDamaged === undefined) return cause
+
   const reason = `the feed has lost records without which this store cannot continue (${cause.code})`
   markDamaged(reason)
   return new Fault('store/damaged', `${reason}: the next start rebuilds it`)

@@ -33,9 +33,12 @@ export interface StartingPoint {
   readonly sideChain: SideChainStore
   /** The next feed position to read. */
   readonly position: number
+  /** The position of the last record that moved the head or finality. */
   readonly decidedAt: number
+  /** The sequence number of the store's last commit. */
   readonly sequence: number
   readonly heads: Heads
+  /** The oldest block to which the store can be undone. */
   readonly historyFrom: number
   /** The last block whose logs are in the index. */
   readonly indexed: number
@@ -56,9 +59,11 @@ export async function prepareStore(
   signal: AbortSignal,
 ): Promise<StartingPoint> {
   store.finishRestart()
-  // Also covers a kill between creating the store and writing its first feed state.
+
+  // Check the feed state too, because a kill may have come between creating the store and writing that state.
   if (store.identity() === undefined || !hasFeedState(store))
     await initialiseFromFeed(store, genesis, log, signal)
+
   await matchFeed(store, genesis, log)
   return readStartingPoint(store)
 }
@@ -75,8 +80,11 @@ export async function joinTrimmedFeed(
 ): Promise<void> {
   const identity = store.identity()
   if (identity && (identity.feed !== (await feed.identity()) || !store.hasPartialState())) return
+
   const { first } = await feed.bounds()
-  if (first <= (identity ? withView(store, ({ position }) => position) : 0)) return
+  const position = identity ? withView(store, (storeView) => storeView.position) : 0
+  if (first <= position) return
+
   const point = await fetch(first, signal)
   await requireFeed(point, feed)
   store.initialise(point.identity, point)
@@ -100,6 +108,7 @@ function hasFeedState(store: Store): boolean {
   return withView(store, (storeView) => storeView.machine() !== undefined)
 }
 
+/** Waits for the feed's first record, which is its generation record, and initialises the store from it. */
 async function initialiseFromFeed(
   store: Store,
   genesis: GenesisSource | undefined,
@@ -114,14 +123,18 @@ async function initialiseFromFeed(
       { first },
     )
   }
+
   for await (const records of log.tail(0, signal)) {
     const [beginning] = records
     assert(beginning !== undefined, 'tail yields non-empty batches')
+
     const machine = createFeedMachine()
     const [effect] = machine.step(0, decodeRecord(beginning.bytes))
     assert(effect?.kind === 'adopted', 'the first record of a feed is adopted')
+
     const { generation, cluster } = effect
     initialise(store, { generation, genesis, cluster, feed: await log.identity() })
+
     const lastDigest = keccak256(beginning.bytes)
     const state = encodeFeedProgress({ decidedAt: 0, lastDigest, machine: machine.encode() })
     const heads = machine.heads()
@@ -135,6 +148,7 @@ async function initialiseFromFeed(
   signal.throwIfAborted()
 }
 
+/** Creates the store at the start block of an attached feed, or else with the state from the genesis file. */
 function initialise(
   store: Store,
   {
@@ -159,25 +173,30 @@ function initialise(
     ...(networkId !== undefined && { networkId: String(networkId) }),
     ...traceFormatField(generation.settings.traceFormat),
   }
+
   if (startBlock !== undefined) {
     const { chainConfig, hashesBelow } = startBlock
     const { genesisHash } = generation
     return store.initialise({ ...identity, genesisHash, chainConfig }, { header, hashesBelow })
   }
+
   if (genesis === undefined)
     throw new Fault(
       'replica/genesis-needed',
       `feed starts at the genesis of chain ${chainId} but does not contain its state: pass the genesis file that the masters use (--genesis)`,
       { chainId: String(chainId) },
     )
+
   const loaded = loadGenesis(genesis)
   matchGenesis(generation, loaded)
   store.initialise({ ...identity, genesisHash: base.hash }, { ...loaded, header })
 }
 
+/** Checks that the genesis file has the feed's chain ID and state root. */
 function matchGenesis(generation: Generation, genesis: GenesisBlock): void {
   const root = toHex(genesis.header.stateRoot)
   if (generation.chainId === genesis.config.chainId && generation.baseStateRoot === root) return
+
   throw new Fault(
     'replica/foreign-genesis',
     `feed has chain ID ${generation.chainId} and genesis state root ${generation.baseStateRoot}, but the genesis file has chain ID ${genesis.config.chainId} and root ${root}. Pass the file that the masters use`,
@@ -202,6 +221,7 @@ export async function matchFeed(
       `store has chain ID ${identity.chainId}, but the genesis file has chain ID ${genesis.config.chainId}: use a matching store and genesis file`,
     )
   }
+
   const position = withView(store, (storeView) => storeView.position)
   const feed = await log.identity()
   const { first, next } = await log.bounds()
@@ -212,6 +232,7 @@ export async function matchFeed(
       { first, position },
     )
   }
+
   if (feed === identity.feed) return
   throw new Fault(
     'feed/replaced',
@@ -229,12 +250,14 @@ export function isAheadOfFeed(store: Store, log: RecordLog): Promise<boolean> {
   return hasLost(log, last)
 }
 
+/** Restores fork choice and the side-chain store from a view. */
 function restore(storeView: StoreView): StartingPoint {
   const stored = storeView.machine()
   assertStored(stored !== undefined, 'an initialised store has fork-choice state')
   const { decidedAt, machine: bytes } = decodeFeedProgress(stored)
   const plan = readPlan(storeView)
   const machine = restoreFeedMachine(bytes, canonicalOf(storeView, plan))
+
   const { position, sequence, heads, prunedTo: historyFrom, indexed } = storeView
   const sideHashes = machine.side().map(({ block }) => block.hash)
   const sideChain = new SideChainStore(storeView, sideHashes, machine.unfinished())
@@ -250,7 +273,9 @@ function canonicalOf(storeView: StoreView, plan: CommitPlan | undefined): BlockR
   const kept = plan === undefined ? head.number : commonAncestorNumber(plan)
   const added = plan?.apply ?? []
   const from = Math.max(0, canonicalRetainedFrom(finalized.number, kept + added.length))
-  // Not `hashAt`: a store that started at a join point has only the hashes of the older blocks.
+
+  // Read the hashes as BLOCKHASH does, and not with `hashAt`, because a store that started at a join point has only
+  // the hashes of the older blocks.
   const state = storeView.stateAt(head.number)
   const hash = new Uint8Array(32)
   const canonical: BlockRef[] = []

@@ -20,11 +20,14 @@ const BLOCKS_AT_ONCE = 16
 /** Block time assumed if neither the store nor the feed shows it: that of the fastest chains. */
 const LEAST_BLOCK_SECONDS = 0.2
 /**
- * Blocks with history are applied one by one, which is slower than in batches. This is the ratio of the size
- * limit to the size of their feed records. With the default limit, that allows about 700 mainnet blocks.
+ * The ratio of the window's size limit to the bytes of feed records that catch-up applies with history. Those
+ * blocks are limited because they are applied one by one, which is slower than in batches. With the default
+ * size limit, this allows about 700 mainnet blocks.
  */
 export const SIZE_PER_CATCH_UP_BYTE = 256
+/** The blocks over which the mean block time is measured. */
 const SAMPLE_BLOCKS = 100
+/** The blocks over which the median block time is measured. */
 const MEDIAN_BLOCKS = 16
 /** How many of the feed's newest records are searched for blocks. On mainnet most of them are heartbeats. */
 const SAMPLE_RECORDS = 512
@@ -32,6 +35,7 @@ const SAMPLE_RECORDS = 512
 /** The shortest window, which equals geth's. It is enough for a store that serves no state to callers. */
 export const SHORTEST_WINDOW = { kind: 'blocks', blocks: 128 } as const satisfies Horizon
 
+/** The part of a store view that the window depends on. */
 export type Reads = Pick<StoreView, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
 
 /**
@@ -43,12 +47,14 @@ export function oldestRetained(horizon: Horizon, storeView: Reads, historyBytes:
   return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, storeView, historyBytes)))
 }
 
+/** Returns the oldest block within the window's length and size limit, regardless of finality. */
 function wanted(horizon: Horizon, storeView: Reads, historyBytes: () => number): number {
   const bytesMax = sizeLimitOf(horizon)
   const isTooLarge = bytesMax !== undefined && historyBytes() > bytesMax
   return Math.max(oldestByAge(horizon, storeView), isTooLarge ? storeView.historyFrom + BLOCKS_AT_ONCE : 0)
 }
 
+/** Returns the window's size limit in bytes, or undefined if it has none. */
 export function sizeLimitOf(horizon: Horizon): number | undefined {
   return horizon.kind === 'all' ? undefined : horizon.bytes
 }
@@ -120,6 +126,7 @@ export function headerBlockTimeMs(storeView: Reads): number | undefined {
     const header = storeView.header(n)
     if (header !== undefined) times.push(1_000 * header.timestamp)
   }
+
   const ms = medianGapMs(times) ?? 0
   return isPlausibleBlockTime(ms) ? ms : undefined
 }
@@ -133,22 +140,21 @@ export async function blockSecondsInFeed(
   { feed, compress }: { readonly feed: RecordLog; readonly compress: Compressor },
   signal: AbortSignal,
 ): Promise<number | undefined> {
+  // Find the first and the last frame that fit in a single record.
   let first: Uint8Array | undefined
   let last: Uint8Array | undefined
-  for await (const records of readRange(
-    feed,
-    Math.max(range.from, range.end - SAMPLE_RECORDS),
-    range.end,
-    signal,
-  ))
+  const from = Math.max(range.from, range.end - SAMPLE_RECORDS)
+  for await (const records of readRange(feed, from, range.end, signal))
     for (const { bytes } of records) {
       const { body } = decodeRecord(bytes)
       if (body.kind !== 'framePart' || body.count > 1) continue
       first ??= body.bytes
       last = body.bytes
     }
+
   try {
-    const [older, newer] = [first, last].map((bytes) => bytes && decodeFrame(bytes, compress).block.header)
+    const older = first && decodeFrame(first, compress).block.header
+    const newer = last && decodeFrame(last, compress).block.header
     return blockSecondsBetween(older, newer)
   } catch (error) {
     if (error instanceof Fault) return undefined // the applier reports a bad frame if it needs it
@@ -156,9 +162,13 @@ export async function blockSecondsInFeed(
   }
 }
 
-/** Returns a lower bound: timestamps are whole seconds, so their difference may be one second too long. */
+/**
+ * Returns a lower bound of the mean block time between two headers. One second is subtracted, because
+ * timestamps are whole seconds and their difference may be that much too long.
+ */
 function blockSecondsBetween(older: Header | undefined, newer: Header | undefined): number | undefined {
   if (older === undefined || newer === undefined) return undefined
+
   const seconds = newer.timestamp - older.timestamp - 1
   const blocks = newer.number - older.number
   return seconds > 0 && blocks > 0 ? seconds / blocks : undefined

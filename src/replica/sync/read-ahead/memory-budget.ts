@@ -21,6 +21,7 @@ const BATCH_BYTES_MAX = 192_000_000
 /** Read-ahead data waiting for the applier, plus at most one message per reader thread. */
 const AHEAD_BYTES_MAX = 256_000_000
 
+/** Computes the limits from the memory that is free now. Without `memory`, the fixed maximums apply. */
 export function catchUpBudget(memory: Pick<Memory, 'read'> | undefined): CatchUpBudget {
   const budget = memory === undefined ? Number.POSITIVE_INFINITY : SHARE * freeBytes(memory.read())
   return {

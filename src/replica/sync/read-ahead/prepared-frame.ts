@@ -37,12 +37,16 @@ export interface FeedRange extends FrameRequirements {
   readonly holds?: Part | undefined
   /** Limit on the bytes that all readers together may read ahead. */
   readonly aheadBytesMax: number
-  /** This reader's index among several. They take turns with runs of `runRecords` records. */
+  /**
+   * This reader's index among `of` readers. The range is dealt out to them round-robin, `runRecords` at a
+   * time.
+   */
   readonly share?: { readonly index: number; readonly of: number; readonly runRecords: number }
 }
 
 type PrepareOptions = Pick<FeedRange, 'verify' | 'hasPartialState' | 'holds'>
 
+/** Starts a reader for a range. It runs until it is closed or the signal is aborted. */
 export type StartReader = (range: FeedRange, signal: AbortSignal) => Promise<Reader>
 
 /** Verifies a frame, and returns its store rows or the reason why it is bad. */
@@ -52,10 +56,10 @@ export function prepareFrame(
   options: PrepareOptions,
   compress: Compressor,
 ): PreparedFrame {
-  const verdict = verifyFrameForStore(bytes, named, options, compress)
-  return verdict.kind === 'good'
-    ? { kind: 'good', rows: blockRows(trimFrame(verdict.frame, options.holds ?? 'all'), compress) }
-    : verdict
+  const checked = verifyFrameForStore(bytes, named, options, compress)
+  if (checked.kind === 'bad') return checked
+
+  return { kind: 'good', rows: blockRows(trimFrame(checked.frame, options.holds ?? 'all'), compress) }
 }
 
 /** Prepares the frame of a record that holds a complete frame. Other records pass unchanged. */
@@ -66,6 +70,7 @@ export function prepareRecord(
 ): PreparedRecord {
   const { producer, body } = decoded(record) ?? {}
   if (producer === undefined || body?.kind !== 'framePart' || body.count !== 1) return record
+
   const { block, parent, frameDigest, deltaHash, level } = body
   const named = { block, parent, producer, frameDigest, deltaHash, level }
   return { ...record, frame: prepareFrame(body.bytes, named, options, compress) }

@@ -13,18 +13,24 @@ import { buffersOfRows, bytesOfRows } from '#store/rows/block-rows.ts'
 import { type Reader, type PreparedRecord, prepareRecord, type FeedRange } from './prepared-frame.ts'
 import { readRange } from '#base/io/record-log/read-range.ts'
 
-/** Read size with several readers. Bytes past the end of a run belong to another reader and are wasted. */
+/**
+ * The size of one read when several readers share a range. It is small, because any records past the end of a
+ * run belong to another reader and are wasted.
+ */
 const RUN_READ_BYTES = 1_000_000
 /** Size of one message. It may be exceeded by one record. */
 const MESSAGE_BYTES = 512 * 1024
-/** Smaller arrays are copied, which costs less than transferring them. */
+/** The smallest array that is transferred between threads. Copying a smaller one costs less. */
 const TRANSFER_BYTES_MIN = 4_096
 
+/** A message from a reader thread to the applier. */
 export interface ReaderBatch {
   readonly records: readonly PreparedRecord[]
   /** The bytes that these records count against the limit. */
   readonly bytes: number
 }
+
+/** A message from the applier to a reader thread. */
 export interface ReaderAck {
   /** The size of a message that the applier has consumed. */
   readonly consumedBytes: number
@@ -46,6 +52,9 @@ export async function readAhead(
 ): Promise<void> {
   const { share } = range
   const { feed, compress, box } = parts
+
+  // Count the bytes that the applier has not acknowledged yet, and wait while they exceed this reader's
+  // limit.
   const aheadBytesMax = range.aheadBytesMax / (share?.of ?? 1)
   let aheadBytes = 0
   let wake: (() => void) | undefined
@@ -61,6 +70,7 @@ export async function readAhead(
       await promise
     }
   }
+
   for await (const records of recordsOf(feed, range, signal))
     for (const message of messagesOf(records, (record) => prepareRecord(record, range, compress))) {
       await waitForCapacity()
@@ -70,12 +80,14 @@ export async function readAhead(
     }
 }
 
+/** Reads the records of a range, or only this reader's runs of it if the range is shared. */
 async function* recordsOf(
   feed: RecordLog,
   { from, end, share }: FeedRange,
   signal: AbortSignal,
 ): AsyncGenerator<readonly LogRecord[]> {
   if (share === undefined) return yield* readRange(feed, from, end, signal)
+
   const { index, of, runRecords } = share
   for (let at = from + index * runRecords; at < end && !signal.aborted; at += of * runRecords)
     yield* readRange(feed, at, Math.min(end, at + runRecords), signal, RUN_READ_BYTES)
@@ -99,30 +111,35 @@ export function interleaveReaders(readers: readonly Reader[], runRecords: number
   }
 }
 
+/** Prepares records, and groups them into messages of about `MESSAGE_BYTES`. */
 function* messagesOf(
   records: readonly LogRecord[],
-  ready: (record: LogRecord) => PreparedRecord,
+  prepare: (record: LogRecord) => PreparedRecord,
 ): Generator<ReaderBatch> {
   let gathered: PreparedRecord[] = []
   let bytes = 0
   for (const [i, record] of records.entries()) {
     // Copy the bytes: a batch from the feed shares one buffer, which would be cloned in full with each
     // record.
-    const one = ready({ ...record, bytes: record.bytes.slice() })
+    const one = prepare({ ...record, bytes: record.bytes.slice() })
     gathered.push(one)
     bytes += one.bytes.length + (one.frame?.kind === 'good' ? bytesOfRows(one.frame.rows) : 0)
     if (bytes < MESSAGE_BYTES && i < records.length - 1) continue
+
     yield { records: gathered, bytes }
     gathered = []
     bytes = 0
   }
 }
 
+/** Lists the buffers of a message that are transferred instead of copied. */
 function buffersIn({ records }: ReaderBatch): ArrayBuffer[] {
-  return records.flatMap(({ bytes, frame }) => [
-    ...(bytes.length >= TRANSFER_BYTES_MIN ? [bytes.buffer as ArrayBuffer] : []),
-    ...(frame?.kind === 'good' ? buffersOfRows(frame.rows) : []),
-  ])
+  const buffers: ArrayBuffer[] = []
+  for (const { bytes, frame } of records) {
+    if (bytes.length >= TRANSFER_BYTES_MIN) buffers.push(bytes.buffer as ArrayBuffer)
+    if (frame?.kind === 'good') buffers.push(...buffersOfRows(frame.rows))
+  }
+  return buffers
 }
 
 /**
@@ -144,12 +161,14 @@ export function connectReader(
     queue.push(batch)
     wake?.()
   })
+
   const over = (): void => {
     isOver = true
     wake?.()
   }
   void ended.then(over, over)
   signal.addEventListener('abort', over, { once: true })
+
   return {
     async next() {
       while (queue.length === 0 && !isOver) {
@@ -157,6 +176,7 @@ export function connectReader(
         wake = resolve
         await promise
       }
+
       const batch = queue.shift()
       if (batch !== undefined) box.post({ consumedBytes: batch.bytes })
       return batch?.records

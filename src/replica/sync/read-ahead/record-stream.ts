@@ -13,10 +13,14 @@ export class RecordStream {
   readonly #feed: RecordLog
   readonly #log: Logger
   readonly #signal: AbortSignal
+
   #reader: Reader | undefined
   #localReader: AsyncIterator<readonly PreparedRecord[]> | undefined
+
   #batch: readonly PreparedRecord[] = []
+  /** How many records of `#batch` have been delivered. */
   #taken = 0
+  /** The position of the next record. */
   #next: number
 
   constructor(
@@ -41,6 +45,7 @@ export class RecordStream {
   take(): PreparedRecord | undefined {
     const record = this.#batch[this.#taken]
     if (record === undefined) return undefined
+
     assert(record.position === this.#next, 'records arrive in order, exactly once')
     this.#taken++
     this.#next++
@@ -64,16 +69,19 @@ export class RecordStream {
     await this.#localReader?.return?.()
   }
 
+  /** Returns the next records from the read-ahead thread or, once that has stopped, from the feed itself. */
   async #nextBatch(): Promise<readonly PreparedRecord[] | undefined> {
     if (this.#reader !== undefined) {
       const batch = await this.#reader.next()
       if (batch !== undefined || this.#signal.aborted) return batch
+
       this.#log.warn('read-ahead thread stopped: continuing catch-up without reader threads', {
         position: this.#next,
       })
       await this.#reader.close()
       this.#reader = undefined
     }
+
     this.#localReader ??= readRange(this.#feed, this.#next, this.#range.end, this.#signal)
     const { done, value } = await this.#localReader.next()
     return done === true ? undefined : value

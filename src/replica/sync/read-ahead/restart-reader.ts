@@ -1,8 +1,8 @@
 /**
  * Restarts a read-ahead reader that stops early because it lost the feed or one of its threads failed. The
  * new reader starts after the last delivered record, so none is delivered twice; records that were sent but
- * not delivered are read again. The applier waits meanwhile, because it is slower alone. After several
- * attempts without a stable run in between, read-ahead is abandoned.
+ * not delivered are read again. The applier waits for the restart, because it would be slower without
+ * read-ahead. After several attempts without a stable run in between, read-ahead is abandoned.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -12,10 +12,12 @@ import type { StartReader } from './prepared-frame.ts'
 /** Restarts of short-lived reader threads, after which catch-up continues without them. */
 export const RESTARTS_MAX = 6
 const RESTART = {
-  /** Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
+  /** The first pause. Six attempts then take 6.3 s, enough for a feed host or a broker to come back. */
   minMs: 100,
   maxMs: 5_000,
-  /** A busy applier notices a failure sooner than this. */
+  /**
+   * A reader counts as stable after this long, which is longer than a busy applier takes to notice a failure.
+   */
   stableMs: 30_000,
 }
 
@@ -36,18 +38,22 @@ export function withRestarts(start: StartReader, { clock, log, reason }: Restart
     const restarts = new RestartPolicy(RESTART)
     let next = range.from
     let isClosed = false
+
     /** Restarts the reader. Returns false if it gives up. */
     const restart = async (): Promise<boolean> => {
       const { failures, pauseMs } = restarts.failed(clock.nowMs())
       if (failures > RESTARTS_MAX) return false
+
       log.warn('read-ahead stopped early: restarting it', { position: next, reason: reason?.(), pauseMs })
       await reader.close()
       await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: no more records follow
       if (signal.aborted || isClosed) return false
+
       reader = await start({ ...range, from: next }, signal)
       restarts.started(clock.nowMs())
       return true
     }
+
     return {
       async next() {
         for (;;) {

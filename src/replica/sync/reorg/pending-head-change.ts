@@ -8,9 +8,9 @@ import { assert } from '#base/lib/assert.ts'
 import type { HeadChangeBlocks } from './undo-apply.ts'
 
 export class PendingHeadChange {
-  /** Newest first. */
+  /** The blocks to undo, newest first. */
   readonly undo: BlockRef[] = []
-  /** Oldest first. */
+  /** The blocks to apply, oldest first. */
   readonly apply: BlockRef[] = []
   /** Side-chain frames that can be deleted once the head change is committed. */
   readonly dropped = new Set<BlockHash>()
@@ -30,6 +30,8 @@ export class PendingHeadChange {
   /** Merges one head move into the pending change. */
   move(undo: readonly BlockRef[], apply: readonly BlockRef[], voidFrom?: number): void {
     this.#voidFrom ??= voidFrom
+
+    // Undoing a block that was still to be applied cancels both.
     for (const block of undo) {
       const last = this.apply.at(-1)
       if (last === undefined) this.undo.push(block)
@@ -38,13 +40,17 @@ export class PendingHeadChange {
         this.apply.pop()
       }
     }
+
+    // Applying a block that was still to be undone cancels both too, unless the feed has replaced its frame.
     for (const block of apply) {
-      const back = this.apply.length === 0 ? this.undo.at(-1) : undefined
+      const lastUndone = this.apply.length === 0 ? this.undo.at(-1) : undefined
       const isVoid = block.number >= (this.#voidFrom ?? Number.POSITIVE_INFINITY)
-      if (back !== undefined && sameBlock(back, block) && !isVoid) this.undo.pop()
+      if (lastUndone !== undefined && sameBlock(lastUndone, block) && !isVoid) this.undo.pop()
       else this.apply.push(block)
     }
   }
+
+  /** Marks the side-chain frames of these blocks for deletion. */
   drop(blocks: readonly BlockRef[]): void {
     for (const { hash } of blocks) this.dropped.add(hash)
   }
@@ -52,10 +58,12 @@ export class PendingHeadChange {
   isEmpty(): boolean {
     return this.undo.length === 0 && this.apply.length === 0
   }
+
   /** Returns the current plan. */
   blocks(): HeadChangeBlocks {
     return { undo: this.undo, apply: this.apply, dropped: [...this.dropped], voidFrom: this.#voidFrom }
   }
+
   /**
    * Returns the dropped blocks whose frames can be deleted up front, because the head change does not apply
    * them.
@@ -65,6 +73,7 @@ export class PendingHeadChange {
     for (const { hash } of this.apply) obsolete.delete(hash)
     return obsolete
   }
+
   /**
    * Returns the blocks whose frames leave the side-chain store after the head change: the applied and the
    * dropped.

@@ -9,6 +9,7 @@
  */
 import type { Clock } from '#base/io/clock.ts'
 
+/** How many intervals between heads are kept for the median. */
 const INTERVALS_KEPT = 16
 /**
  * Shortest interval that is sampled. A burst of blocks after a stall then yields few samples, which the
@@ -16,6 +17,7 @@ const INTERVALS_KEPT = 16
  */
 const INTERVAL_MS_MIN = 1_000
 const HOLD_BLOCK_TIMES = 2
+/** The block time that is assumed until one is known. */
 const BLOCK_TIME_MS_FIRST = 1_000
 /** Lower bound of the block time used for holding back a lower head. */
 const BLOCK_TIME_MS_MIN = 50
@@ -28,8 +30,12 @@ const BLOCK_TIME_MS_MAX = 12_000
 export class ReorgHold {
   readonly #clock: Clock
   readonly #headerBlockTimeMs: () => number | undefined
+
+  /** The recent times per block, in milliseconds. */
   readonly #intervals: number[] = []
+  /** The last head that was sampled, and when it was applied. */
   #last: { readonly number: number; readonly ms: number } | undefined
+  /** When the current hold began, or undefined if there is none. */
   #sinceMs: number | undefined
 
   constructor(clock: Clock, headerBlockTimeMs: () => number | undefined) {
@@ -37,11 +43,15 @@ export class ReorgHold {
     this.#headerBlockTimeMs = headerBlockTimeMs
   }
 
-  /** Records the arrival of a new head. Not for catch-up, where blocks arrive as fast as they can be read. */
+  /**
+   * Records the arrival of a new head. Do not call it during catch-up, where blocks arrive as fast as they
+   * are read.
+   */
   applied(number: number): void {
     const last = this.#last
     const ms = this.#clock.nowMs()
     if (last !== undefined && (number <= last.number || ms - last.ms < INTERVAL_MS_MIN)) return
+
     if (last !== undefined) this.#intervals.push((ms - last.ms) / (number - last.number))
     if (this.#intervals.length > INTERVALS_KEPT) this.#intervals.shift()
     this.#last = { number, ms }
@@ -49,12 +59,14 @@ export class ReorgHold {
 
   /**
    * Returns how many milliseconds a reorg from block number `served` down to `decided` must still wait, or 0.
+   * The first call for a lower head starts the hold, and a call for a head that is not lower ends it.
    */
   waitMs(served: number, decided: number, maxMs: number): number {
     if (decided >= served) {
       this.#sinceMs = undefined
       return 0
     }
+
     this.#sinceMs ??= this.#clock.nowMs()
     const holdMs = Math.min(maxMs, HOLD_BLOCK_TIMES * this.#blockTimeMs())
     return Math.max(0, this.#sinceMs + holdMs - this.#clock.nowMs())
@@ -64,6 +76,7 @@ export class ReorgHold {
   released(): void {
     this.#sinceMs = undefined
   }
+
   isHolding(): boolean {
     return this.#sinceMs !== undefined
   }

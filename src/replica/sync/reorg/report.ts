@@ -22,8 +22,10 @@ export function reportHeadChange(
   metrics.head.set(heads.head.number)
   metrics.finalized.set(heads.finalized.number)
   metrics.verified.set(heads.verified.number)
+
   const fields = { from: describeBlock(from), to: describeBlock(heads.head) }
   if (undone > 0) log.info('chain reorg', { ...fields, undone, applied })
+
   if (!wasHeld) return
   metrics.headRollbacks.add(1)
   log.warn(

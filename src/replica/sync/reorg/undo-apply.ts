@@ -51,12 +51,17 @@ export function undoAndApply(
   const dropped = new Set(plan.dropped)
   let verified = initialVerified
   let rows = 0
+
   for (let step = nextStep(plan, writer.head()); step !== undefined; step = nextStep(plan, writer.head())) {
     const { kind, block } = step
     if (rows >= rowsMax) return { isDone: false, verified, plan }
+
     if (kind === 'undo') {
       const frame = writer.undo()
       rows += estimateRows(frame)
+
+      // Keep the frame, because a later reorg may return to it and subscribers need its logs, unless it is
+      // invalid.
       if (block.number < voidFrom) {
         const encoded = encodeFrame(frame, compress)
         if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
@@ -65,10 +70,15 @@ export function undoAndApply(
       if (verified.hash === block.hash) verified = writer.head()
       continue
     }
+
     const frame = frameOf(block, writer)
     if (rows > 0 && rows + estimateRows(frame) > rowsMax) return { isDone: false, verified, plan }
     rows += estimateRows(frame)
+
+    // Remove the completed undo steps from a plan that applies the same blocks again, or they would be
+    // repeated.
     if (plan.voidFrom !== undefined) plan = { undo: [], apply: plan.apply, dropped: [] }
+
     const isNext = verified.hash === writer.head().hash
     writer.apply(frame)
     if (isNext && isProven(frame.level)) verified = block

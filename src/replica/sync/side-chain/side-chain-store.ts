@@ -20,6 +20,7 @@ interface SideWriter extends SideReader {
   removeSide(key: Uint8Array): void
 }
 
+/** The parts of a frame that is not complete yet. */
 interface Unfinished {
   readonly parts: Uint8Array[]
   /** How many of the parts are already stored. */
@@ -27,10 +28,12 @@ interface Unfinished {
 }
 
 export class SideChainStore {
+  /** The encoded frames that have arrived since the last commit. */
   readonly #frames = new Map<BlockHash, Uint8Array>()
   readonly #rejected = new Map<BlockHash, string>()
+  /** The incomplete frames, by producer. */
   readonly #unfinished = new Map<string, Unfinished>()
-  /** Stored rows that are no longer needed. */
+  /** The keys of stored rows that the next commit deletes. */
   #stale: Uint8Array[] = []
   #newBytes = 0
 
@@ -43,6 +46,7 @@ export class SideChainStore {
       const reason = reader.side(rejectionKey(hash))
       if (reason !== undefined) this.#rejected.set(hash, fromUtf8(reason))
     }
+
     for (const [producer, stored] of unfinished) {
       const parts = Array.from({ length: stored }, (_, index) => {
         const bytes = reader.side(partKey(producer, index))
@@ -53,6 +57,7 @@ export class SideChainStore {
     }
   }
 
+  /** Buffers the next part of a producer's frame. */
   keepPart(producer: string, index: number, bytes: Uint8Array): void {
     const unfinished = this.#unfinished.get(producer) ?? { parts: [], stored: 0 }
     assert(unfinished.parts.length === index, 'parts are kept in order')
@@ -60,12 +65,15 @@ export class SideChainStore {
     this.#newBytes += bytes.length
     this.#unfinished.set(producer, unfinished)
   }
+
+  /** Discards the parts of a producer's incomplete frame. */
   dropParts(producer: string): void {
     const { parts, stored } = this.#unfinished.get(producer) ?? { parts: [], stored: 0 }
     for (let index = 0; index < stored; index++) this.#stale.push(partKey(producer, index))
     for (const part of parts.slice(stored)) this.#newBytes -= part.length
     this.#unfinished.delete(producer)
   }
+
   /** Removes a producer's buffered parts and returns them concatenated. */
   takeParts(producer: string): Uint8Array {
     const parts = this.#unfinished.get(producer)?.parts ?? []
@@ -77,6 +85,7 @@ export class SideChainStore {
     this.#frames.set(hash, encoded)
     this.#newBytes += encoded.length
   }
+
   /**
    * Records why a frame failed verification, in place of the frame. The reason survives restarts for as long
    * as the block stays in the side-chain store.
@@ -84,12 +93,16 @@ export class SideChainStore {
   reject(hash: BlockHash, reason: string): void {
     this.#rejected.set(hash, reason)
   }
+
   rejectionReason(hash: BlockHash): string | undefined {
     return this.#rejected.get(hash)
   }
+
   hasRejected(): boolean {
     return this.#rejected.size > 0
   }
+
+  /** Returns a block's encoded frame, from memory or else from the store. */
   frame(hash: BlockHash, reader: SideReader): Uint8Array | undefined {
     return this.#frames.get(hash) ?? reader.side(fromHex(hash))
   }
@@ -102,7 +115,10 @@ export class SideChainStore {
     this.#frames.delete(hash)
   }
 
-  /** Forgets that a block's frame was rejected, because a feed that has lost it now has another. */
+  /**
+   * Forgets that a block's frame was rejected. Call it if the feed has lost that frame and now has another
+   * one.
+   */
   discard(hash: BlockHash): void {
     this.#rejected.delete(hash)
     this.#stale.push(rejectionKey(hash))
@@ -119,15 +135,19 @@ export class SideChainStore {
    */
   write(writer: SideWriter, obsolete: ReadonlySet<BlockHash>): void {
     for (const key of this.#stale) writer.removeSide(key)
+
     for (const [producer, { parts, stored }] of this.#unfinished)
       for (let index = stored; index < parts.length; index++)
         writer.putSide(partKey(producer, index), parts[index] as Uint8Array)
+
     for (const hash of obsolete) if (!this.#frames.has(hash)) writer.removeSide(fromHex(hash))
     for (const [hash, bytes] of this.#frames) if (!obsolete.has(hash)) writer.putSide(fromHex(hash), bytes)
     for (const [hash, reason] of this.#rejected)
       if (obsolete.has(hash)) writer.removeSide(rejectionKey(hash))
       else writer.putSide(rejectionKey(hash), utf8(reason))
   }
+
+  /** Clears the buffered data, once the transaction of `write` has been committed. */
   written(obsolete: ReadonlySet<BlockHash>): void {
     for (const hash of obsolete) this.#rejected.delete(hash)
     this.#stale = []

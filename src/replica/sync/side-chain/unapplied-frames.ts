@@ -44,24 +44,25 @@ export class UnappliedFrames {
     const { store, compress, log, metrics } = this.#deps
     const { block, producer } = named
     const bytes = this.#sideChain.takeParts(producer)
-    const verdict = verifyFrameForStore(
+    const checked = verifyFrameForStore(
       bytes,
       named,
       { verify: this.#verify, hasPartialState: store.hasPartialState() },
       compress,
     )
-    if (verdict.kind === 'good') {
+    if (checked.kind === 'good') {
       this.#sideChain.putFrame(block.hash, bytes)
-      this.#decoded.set(block.hash, verdict.frame)
+      this.#decoded.set(block.hash, checked.frame)
       return
     }
-    this.#sideChain.reject(block.hash, verdict.reason)
+
+    this.#sideChain.reject(block.hash, checked.reason)
     metrics.framesRejected.add(1)
     const facts = {
       code: 'replica/bad-frame' satisfies FaultCode,
       block: describeBlock(block),
       producer,
-      reason: verdict.reason,
+      reason: checked.reason,
     }
     log.error('frame failed verification and will not be applied', facts)
   }
@@ -80,14 +81,17 @@ export class UnappliedFrames {
     return this.#decoded.get(hash)
   }
 
+  /** Returns the frame of a block, from the cache or else from the side-chain store. */
   read(block: BlockRef, stored: Pick<StoreWriter, 'side'>): Frame {
     const decoded = this.decoded(block)
     if (decoded !== undefined) return decoded
+
     const bytes = this.#sideChain.frame(block.hash, stored)
     assertStored(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
     return decodeFrame(bytes, this.#deps.compress)
   }
 
+  /** Clears the cache after a commit. */
   committed(): void {
     this.#decoded.clear()
   }

@@ -5,19 +5,23 @@ import { checkFrame, type FrameVerdict, type VerifyMode } from '#cluster/feed/co
 
 export interface FrameRequirements {
   readonly verify: VerifyMode
-  /** The store started without state, so each frame must carry the values that its block overwrites. */
+  /**
+   * True if the store started without state. Each frame must then carry the values that its block overwrites.
+   */
   readonly hasPartialState: boolean
 }
 
+/** Decodes a frame, and checks it against its metadata on the feed (`named`) and the store's requirements. */
 export function verifyFrameForStore(
   bytes: Uint8Array,
   named: CompleteFrame,
   { verify, hasPartialState }: FrameRequirements,
   compress: Compressor,
 ): FrameVerdict {
-  const verdict = checkFrame(bytes, named, verify, compress)
-  if (verdict.kind === 'bad' || !hasPartialState) return verdict
-  return verdict.frame.before === undefined
-    ? { kind: 'bad', reason: 'frame lacks the values from before the block' }
-    : verdict
+  const checked = checkFrame(bytes, named, verify, compress)
+  if (checked.kind === 'bad') return checked
+
+  if (hasPartialState && checked.frame.before === undefined)
+    return { kind: 'bad', reason: 'frame lacks the values from before the block' }
+  return checked
 }

@@ -12,6 +12,7 @@ export function announcedStore(store: Store, sharedStatus: SharedStatus): Store 
     storeView.release()
     assert(sharedStatus.sequence() > storeView.sequence, 'the shared sequence is raised before the commit')
   }
+
   return {
     ...store,
     commit(change, space) {

@@ -51,6 +51,7 @@ export class Feed {
       ...(startBlock && { startBlock }),
     })
   }
+
   /** Appends the records of one producer. */
   async publish(producer: string, ...bodies: readonly RecordBody[]): Promise<void> {
     const records = bodies.map((body) => {
@@ -66,6 +67,7 @@ export class Feed {
       }
       return encodeRecord({ ...envelope, body })
     })
+
     await this.log.append(records)
   }
 
@@ -88,6 +90,7 @@ export class Feed {
       logs: [[{ address: address(2), topics: [word(seed % 5)], data: word(seed % 3) }]],
     })
   }
+
   /** Builds a chain of `length` blocks on top of `parent`. */
   branch(parent: Frame | undefined, extra: string, length: number): Frame[] {
     const frames: Frame[] = []
@@ -108,6 +111,7 @@ export function partsOf(frame: Frame, count = 1): FramePart[] {
     level: frame.level,
     bytes,
   })
+
   const size = Math.ceil(bytes.length / count)
   return Array.from({ length: count }, (_, index) => ({
     ...(whole as FramePart),
@@ -122,6 +126,7 @@ export function damaged(parts: readonly FramePart[]): FramePart[] {
   return parts.map((part) => ({ ...part, bytes: part.bytes.map((byte, i) => (i === 40 ? byte ^ 1 : byte)) }))
 }
 
+/** Returns a head event for a frame's block, which optionally names a safe and finalized block. */
 export function headAt(frame: Frame, finalized?: Frame): RecordBody {
   const mark = finalized && refOf(finalized.block.header)
   const marks = mark && { safe: mark, finalized: mark }

@@ -53,11 +53,15 @@ export async function feedWithGap(
     baseStateRoot: toHex(header.stateRoot),
     ...baseOf(old),
   })
+
   const before = slotBlocks(old, 6)
   for (const frame of before.slice(0, 4))
     await feed.publish('m1', ...partsOf(frame), headAt(frame, before[0]))
   if (beforeGap !== undefined) await feed.publish('m1', ...beforeGap(before[3] as Frame))
+
+  // Leave one frame without a head event, and another one incomplete.
   await feed.publish('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
+
   const after = refOf((before[3] as Frame).block.header)
   await feed.publish('m1', { kind: 'rebase', after, ...baseOf(young, hashesBelow) })
   const since = slotBlocks(young, 3)

@@ -23,6 +23,7 @@ export interface Step {
 /** Publishes a history to the feed. */
 export async function publishHistory(feed: Feed, plan: readonly Step[]): Promise<void> {
   await feed.begin()
+
   const chain: Frame[] = []
   for (const [step, { depth, parts, sibling }] of plan.entries()) {
     const back = Math.min(depth, chain.length)
@@ -31,17 +32,21 @@ export async function publishHistory(feed: Feed, plan: readonly Step[]): Promise
       chain.push(feed.block(chain.at(-1), `s${step}`, step * 3 + i))
       await feed.publish('m1', ...partsOf(chain.at(-1) as Frame, parts))
     }
+
+    // Let the second master publish a sibling of the new head, around the leader's head event.
     const other = feed.block(chain.at(-2), `sibling${step}`, step)
     const [half, rest] = partsOf(other, 2) as [RecordBody, RecordBody]
     if (sibling !== 'none') await feed.publish('m2', half, heartbeatAt(refOf(other.block.header)))
     await feed.publish('m1', headAt(chain.at(-1) as Frame, chain.at(-7)))
     if (sibling === 'none') continue
+
     await feed.publish('m2', rest, headAt(other), ...partsOf(chain.at(-1) as Frame, 2))
     if (sibling === 'ignored') continue
     chain.splice(-1, 1, other)
     if (sibling === 'followed') await feed.publish('m1', headAt(other))
   }
 }
+
 /** Generates histories of 3 to `maxLength` steps. */
 export const plansOf = (maxLength: number) =>
   fc.array(
@@ -53,7 +58,10 @@ export const plansOf = (maxLength: number) =>
     { minLength: 3, maxLength },
   )
 
-/** All rows except the commit counter and the code table, in which undone blocks may leave code. */
+/**
+ * Dumps all rows except the commit counter and the tables of code and preimages, in which undone blocks may
+ * leave rows.
+ */
 export function allRows(kv: KeyValue) {
   const { meta, code: _code, preimages: _preimages, ...rest } = dumpTables(kv)
   const status = '0x737461747573 0x' // "status", then the counter

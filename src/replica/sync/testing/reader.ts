@@ -14,7 +14,7 @@ import {
 import type { Reader, StartReader, FeedRange } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { stored } from './feed.ts'
 
-/** Small, so that the readers alternate often. */
+/** The length of one reader's run. It is small, so that the readers alternate often. */
 const RUN_RECORDS = 3
 
 export interface ReaderFaults {
@@ -36,6 +36,7 @@ export function inProcessReader(
       if (left === 0) stop.abort()
       return left-- > 0
     })
+
     const running = readAhead(range, { feed, compress: stored, box }, AbortSignal.any([signal, stop.signal]))
     const end = async (): Promise<void> => {
       stop.abort()
@@ -43,6 +44,7 @@ export function inProcessReader(
     }
     return connectReader(acks, { ended: running, end }, signal)
   }
+
   return async (range, signal) =>
     interleaveReaders(
       Array.from({ length: readers }, (_, index) =>
@@ -59,13 +61,17 @@ export function inProcessReader(
     )
 }
 
-/** @param mayPass decides whether each message from the first mailbox is delivered */
+/**
+ * Creates two connected mailboxes.
+ * @param mayPass decides whether each message from the first mailbox is delivered
+ */
 function mailboxPair<A, B>(mayPass: () => boolean): [Mailbox<A, B>, Mailbox<B, A>] {
   const handlers: [(message: B) => void, (message: A) => void] = [() => {}, () => {}]
   const send = <T>(message: T, transfer: readonly ArrayBuffer[] | undefined, to: (copy: T) => void): void => {
     const copy = structuredClone(message, { transfer: [...(transfer ?? [])] })
     void Promise.resolve().then(() => to(copy))
   }
+
   return [
     {
       post: (message, transfer) => {
