@@ -14,12 +14,13 @@ import type { LogBounds, LogRecord, LogSegment } from '#base/io/record-log/recor
 /** Limit on the unacknowledged bytes of one tail. */
 export const TAIL_WINDOW_BYTES = 4 * 1024 * 1024
 
-/** Kind and id. */
+/** Size of the header of every message: one byte for the kind, and four for the id. */
 const HEAD_BYTES = 5
 /** Encoded size of one segment in a response. */
 const SEGMENT_BYTES = 32
 const TWO_TO_32 = 4_294_967_296
 
+/** A message from a client to the feed host. */
 export type ToHost =
   | { readonly kind: 'append'; readonly id: number; readonly records: readonly Uint8Array[] }
   | { readonly kind: 'read'; readonly id: number; readonly from: number; readonly maxBytes: number }
@@ -30,6 +31,7 @@ export type ToHost =
   | { readonly kind: 'trim'; readonly id: number; readonly before: number }
   | { readonly kind: 'segments'; readonly id: number }
 
+/** A message from the feed host, with the id of the request or tail that it belongs to. */
 export type FromHost =
   | { readonly kind: 'appended'; readonly id: number; readonly positions: readonly number[] }
   | { readonly kind: 'records'; readonly id: number; readonly records: readonly LogRecord[] }
@@ -37,12 +39,14 @@ export type FromHost =
   | { readonly kind: 'segments'; readonly id: number; readonly segments: readonly LogSegment[] }
   | { readonly kind: 'failed'; readonly id: number; readonly code: FaultCode; readonly message: string }
 
+// A kind is encoded as its index in one of these lists, so their order is part of the protocol.
 const TO_HOST = ['append', 'read', 'bounds', 'tail', 'acknowledge', 'stopTail', 'trim', 'segments'] as const
 const FROM_HOST = ['appended', 'records', 'bounds', 'failed', 'segments'] as const
 
 export function encodeToHost(message: ToHost): Uint8Array {
   const begin = (bodyBytes: number): MessageWriter =>
     new MessageWriter(TO_HOST.indexOf(message.kind), message.id, bodyBytes)
+
   switch (message.kind) {
     case 'append': {
       const w = begin(4 + sumOf(message.records, (record) => 4 + record.length)).u32(message.records.length)
@@ -69,6 +73,7 @@ export function decodeToHost(bytes: Uint8Array): ToHost {
   const r = new MessageReader(bytes)
   const kind = TO_HOST[r.u8()]
   const id = r.u32()
+
   switch (kind) {
     case 'append':
       return { kind, id, records: Array.from({ length: r.count(4) }, () => r.sized()) }
@@ -92,6 +97,7 @@ export function decodeToHost(bytes: Uint8Array): ToHost {
 export function encodeFromHost(message: FromHost): Uint8Array {
   const begin = (bodyBytes: number): MessageWriter =>
     new MessageWriter(FROM_HOST.indexOf(message.kind), message.id, bodyBytes)
+
   switch (message.kind) {
     case 'appended': {
       const { positions } = message
@@ -128,6 +134,7 @@ export function encodeFromHost(message: FromHost): Uint8Array {
   }
 }
 
+/** Adds up the encoded sizes of `items`. */
 function sumOf<T>(items: readonly T[], bytesOf: (item: T) => number): number {
   return items.reduce((sum, item) => sum + bytesOf(item), 0)
 }
@@ -137,6 +144,7 @@ export function decodeFromHost(bytes: Uint8Array): FromHost {
   const r = new MessageReader(bytes)
   const kind = FROM_HOST[r.u8()]
   const id = r.u32()
+
   switch (kind) {
     case 'appended':
       return { kind, id, positions: Array.from({ length: r.count(8) }, () => r.u64()) }
@@ -157,6 +165,7 @@ export function decodeFromHost(bytes: Uint8Array): FromHost {
   }
 }
 
+/** Reads one segment. A start time of zero means that it is unknown. */
 function segmentFrom(r: MessageReader): LogSegment {
   const first = r.u64()
   const next = r.u64()
@@ -182,6 +191,7 @@ class MessageWriter {
     this.#bytes[0] = kind
     this.u32(id)
   }
+
   u32(value: number): this {
     const bytes = this.#bytes
     bytes[this.#at++] = value >>> 24
@@ -190,22 +200,27 @@ class MessageWriter {
     bytes[this.#at++] = value
     return this
   }
+
   /** Writes a safe integer as 64 bits. */
   u64(value: number): this {
     return this.u32(Math.floor(value / TWO_TO_32)).u32(value % TWO_TO_32)
   }
+
+  /** Writes a 32-bit length, followed by the bytes. */
   sized(bytes: Uint8Array): this {
     this.u32(bytes.length)
     this.#bytes.set(bytes, this.#at)
     this.#at += bytes.length
     return this
   }
+
   done(): Uint8Array {
     assert(this.#at === this.#bytes.length, 'a message must have its declared length')
     return this.#bytes
   }
 }
 
+/** Reads what a `MessageWriter` wrote, and throws `feed/protocol` if the message is too short. */
 class MessageReader {
   readonly #bytes: Uint8Array
   #at = 0
@@ -213,29 +228,36 @@ class MessageReader {
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes
   }
+
   u8(): number {
     return this.#bytes[this.#take(1)] as number
   }
+
   u32(): number {
     const at = this.#take(4)
     const bytes = this.#bytes
     const high = ((bytes[at] as number) << 24) | ((bytes[at + 1] as number) << 16)
     return (high | ((bytes[at + 2] as number) << 8) | (bytes[at + 3] as number)) >>> 0
   }
+
   u64(): number {
     return this.u32() * TWO_TO_32 + this.u32()
   }
+
   /** Reads a count of items of at least `bytesMin` bytes each, and checks it against the remaining bytes. */
   count(bytesMin: number): number {
     const count = this.u32()
     if (count * bytesMin > this.#bytes.length - this.#at) throw malformed()
     return count
   }
+
+  /** Reads a 32-bit length, and returns a view of that many bytes. */
   sized(): Uint8Array {
     const length = this.u32()
     const from = this.#take(length)
     return this.#bytes.subarray(from, from + length)
   }
+
   text(): string {
     try {
       return fromUtf8(this.sized())
@@ -243,6 +265,8 @@ class MessageReader {
       throw malformed()
     }
   }
+
+  /** Advances past `length` bytes, and returns the offset of the first. */
   #take(length: number): number {
     const at = this.#at
     if (at + length > this.#bytes.length) throw malformed()

@@ -17,7 +17,9 @@ import type { ServiceRequest } from '#cluster/net/handshake-machine.ts'
 import { batchesOf } from '#base/io/record-log/batches.ts'
 import { MESSAGE_BYTES_MAX } from '#base/io/net/transport.ts'
 
-/** Time without a response from a host that is paused or whose disk hangs, before `feed/lost`. */
+/**
+ * How long a request waits for a host that is paused or whose disk hangs, before it fails with `feed/lost`.
+ */
 export const FEED_HOST_TIMEOUT_MS = 30_000
 
 /**
@@ -48,6 +50,7 @@ export async function openRemoteRecordLog(
   } catch (cause) {
     const code = faultCode(cause)
     if (code === undefined || code === 'net/unreachable') throw cause
+
     const isRejected = code.startsWith('handshake/')
     throw new Fault(
       isRejected ? 'feed/rejected' : 'feed/lost',
@@ -58,27 +61,35 @@ export async function openRemoteRecordLog(
   }
 }
 
+/** A request that has not received its response yet. */
 interface Pending {
   readonly kind: ToHost['kind']
   settle(response: FromHost): void
   fail(error: unknown): void
 }
 
+/** The client's side of a running `tail` call. */
 interface Tail {
+  /** Batches that have arrived, and that the caller has not consumed yet. */
   readonly queue: (readonly LogRecord[])[]
+  /** Resumes the generator if it is waiting for a batch. */
   wake: () => void
+  /** The error to throw once the queue is empty. */
   failure: unknown
 }
 
 class RemoteRecordLog implements TrimmableLog {
   readonly #address: string
+  readonly #identity: string
   readonly #connection: Connection
+  readonly #clock: Clock
+
   readonly #pending = new Map<number, Pending>()
   readonly #tails = new Map<number, Tail>()
-  readonly #identity: string
-  readonly #clock: Clock
-  #timeout: Timer | undefined
   #lastId = 0
+
+  #timeout: Timer | undefined
+  /** The error with which every call fails once the connection is lost or closed. */
   #lost: Fault | undefined
 
   constructor(
@@ -96,30 +107,36 @@ class RemoteRecordLog implements TrimmableLog {
 
   async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
     let positions: readonly number[] = []
-    // The parts of a very large frame do not fit in one message.
+    // Send the records in batches, because the parts of a very large frame do not fit in one message.
     for (const batch of batchesOf(records, MESSAGE_BYTES_MAX / 2)) {
       const appended = await this.#request({ kind: 'append', records: batch })
       positions = positions.concat((appended as FromHost & { kind: 'appended' }).positions)
     }
     return positions
   }
+
   async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
     return ((await this.#request({ kind: 'read', from, maxBytes })) as FromHost & { kind: 'records' }).records
   }
+
   async bounds(): Promise<LogBounds> {
     const { first, next } = (await this.#request({ kind: 'bounds' })) as FromHost & { kind: 'bounds' }
     return { first, next }
   }
+
   async trim(before: number): Promise<LogBounds> {
     const { first, next } = (await this.#request({ kind: 'trim', before })) as FromHost & { kind: 'bounds' }
     return { first, next }
   }
+
   async segments(): Promise<readonly LogSegment[]> {
     return ((await this.#request({ kind: 'segments' })) as FromHost & { kind: 'segments' }).segments
   }
+
   async identity(): Promise<string> {
     return this.#identity
   }
+
   async close(): Promise<void> {
     this.#connection.close()
     this.#onLost('closed')
@@ -130,16 +147,21 @@ class RemoteRecordLog implements TrimmableLog {
     const tail: Tail = { queue: [], wake: () => {}, failure: this.#lost }
     this.#tails.set(id, tail)
     this.#send({ kind: 'tail', id, from })
+
     const onAbort = (): void => tail.wake()
     signal.addEventListener('abort', onAbort)
+
     try {
       while (!signal.aborted) {
         const batch = tail.queue.shift()
         if (batch !== undefined) {
           yield batch
           this.#send({ kind: 'acknowledge', id, bytes: bytesOf(batch) })
-        } else if (tail.failure !== undefined) throw tail.failure
-        else await new Promise<void>((resolve) => (tail.wake = resolve))
+        } else if (tail.failure !== undefined) {
+          throw tail.failure
+        } else {
+          await new Promise<void>((resolve) => (tail.wake = resolve))
+        }
       }
     } finally {
       signal.removeEventListener('abort', onAbort)
@@ -150,22 +172,27 @@ class RemoteRecordLog implements TrimmableLog {
 
   #request(message: HostRequest): Promise<FromHost> {
     if (this.#lost !== undefined) return Promise.reject(this.#lost)
+
     const { promise, resolve, reject } = Promise.withResolvers<FromHost>()
     const id = ++this.#lastId
     this.#pending.set(id, { kind: message.kind, settle: resolve, fail: reject })
     this.#send({ ...message, id } as ToHost)
-    this.#awaitResponse()
+    this.#armTimeout()
     return promise
   }
-  #awaitResponse(): void {
-    // A trim of thousands of segments takes minutes.
+
+  /** Starts the response timeout if a request is pending, unless the timeout is running already. */
+  #armTimeout(): void {
+    // Do not time out a trim, because deleting thousands of segments takes minutes.
     if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
+
     const timeout = { clock: this.#clock, delayMs: FEED_HOST_TIMEOUT_MS }
     this.#timeout ??= afterNoProgress(this.#connection, timeout, () => {
       this.#onLost(`no response within ${FEED_HOST_TIMEOUT_MS} ms`)
       this.#connection.close('dropQueued')
     })
   }
+
   #send(message: ToHost): void {
     this.#connection.send(encodeToHost(message))
   }
@@ -173,10 +200,12 @@ class RemoteRecordLog implements TrimmableLog {
   #onMessage(message: FromHost): void {
     this.#timeout?.cancel()
     this.#timeout = undefined
+
     this.#deliver(message)
-    this.#awaitResponse()
+    this.#armTimeout()
   }
 
+  /** Passes a message to the tail or the pending request with its id. */
   #deliver(message: FromHost): void {
     const tail = this.#tails.get(message.id)
     if (tail !== undefined) {
@@ -185,15 +214,18 @@ class RemoteRecordLog implements TrimmableLog {
       tail.wake()
       return
     }
+
     const pending = this.#pending.get(message.id)
     this.#pending.delete(message.id)
     if (message.kind === 'failed') pending?.fail(new Fault(message.code, message.message))
     else pending?.settle(message)
   }
 
+  /** Fails all pending requests and tails, and makes later calls fail too. */
   #onLost(cause: unknown): void {
     if (this.#lost !== undefined) return
     this.#timeout?.cancel()
+
     const reason = cause === undefined ? 'the host closed it' : messageOf(cause)
     this.#lost = new Fault(
       'feed/lost',
@@ -201,18 +233,11 @@ class RemoteRecordLog implements TrimmableLog {
       {},
       { cause },
     )
+
     for (const { kind, fail } of this.#pending.values()) {
-      if (kind !== 'append') fail(this.#lost)
-      else
-        fail(
-          new Fault(
-            'feed/append-unknown',
-            'connection lost during an append: read the feed back to check whether it was written',
-            {},
-            { cause },
-          ),
-        )
+      fail(kind === 'append' ? appendUnknown(cause) : this.#lost)
     }
+
     this.#pending.clear()
     for (const tail of this.#tails.values()) {
       tail.failure = this.#lost
@@ -221,8 +246,20 @@ class RemoteRecordLog implements TrimmableLog {
   }
 }
 
+/** Returns the error for an append that the host may or may not have written. */
+function appendUnknown(cause: unknown): Fault {
+  return new Fault(
+    'feed/append-unknown',
+    'connection lost during an append: read the feed back to check whether it was written',
+    {},
+    { cause },
+  )
+}
+
+/** Any `ToHost` message, before it is given an id. */
 type HostRequest = ToHost extends infer M ? (M extends ToHost ? Omit<M, 'id'> : never) : never
 
+/** Returns the total size of records, which is what a tail's flow control counts. */
 export function bytesOf(records: readonly LogRecord[]): number {
   return records.reduce((sum, { bytes }) => sum + bytes.length, 0)
 }

@@ -25,6 +25,7 @@ export function encodeDelta({ accounts, slots, cleared, codes, preimages }: Delt
         slotHashes: slots.hashes,
         clearedHashes: cleared,
       }
+
   return toBinary(
     DeltaSectionSchema,
     create(DeltaSectionSchema, {
@@ -40,10 +41,15 @@ export function encodeDelta({ accounts, slots, cleared, codes, preimages }: Delt
   )
 }
 
-/** @throws Fault codec/malformed, chain/delta */
+/**
+ * Decodes and validates a decompressed delta section.
+ *
+ * @throws Fault codec/malformed, chain/delta
+ */
 export function decodeDelta(bytes: Uint8Array): Delta {
   const message = fromBinary(DeltaSectionSchema, bytes)
   fixed(message.codeHashes, 32 * message.codes.length, 'code hashes')
+
   const preimages = preimagesIn(message)
   const delta: Delta = {
     accounts: {
@@ -64,6 +70,7 @@ export function decodeDelta(bytes: Uint8Array): Delta {
     codes: message.codes.map((code, i) => ({ hash: message.codeHashes.subarray(32 * i, 32 * i + 32), code })),
     ...(preimages && { preimages }),
   }
+
   checkDelta(delta)
   return delta
 }
@@ -72,6 +79,7 @@ export function decodeDelta(bytes: Uint8Array): Delta {
 function preimagesIn(message: DeltaSection): DeltaPreimages | undefined {
   const { accountAddresses: addresses, slotAddresses, slotKeys, cleared } = message
   const hashed = [message.accountHashes, message.slotAccountHashes, message.slotHashes, message.clearedHashes]
+
   if (hashed.every(isEmpty)) return { addresses, slotAddresses, slotKeys, cleared }
   if ([addresses, slotAddresses, slotKeys, cleared].every(isEmpty)) return undefined
   throw malformed('the delta has both plain and hashed keys')
@@ -84,15 +92,19 @@ function isEmpty({ length }: Uint8Array): boolean {
 /** Hashes each key of a column. A run of equal keys, such as the address of an account's slots, is hashed once. */
 function hashColumn(keys: Uint8Array, width: number): Uint8Array {
   if (keys.length % width !== 0) throw malformed(`a column of the delta is not a multiple of ${width} bytes`)
+
   const hashes = new Uint8Array((keys.length / width) * 32)
   const key = new Uint8Array(width)
   let hash: Uint8Array | undefined
   for (let from = 0, to = 0; from < keys.length; from += width, to += 32) {
+    // Copy the next key, and discard the previous hash if any byte differs.
     for (let k = 0; k < width; k++) {
       if (key[k] !== keys[from + k]) hash = undefined
       key[k] = keys[from + k] as number
     }
-    hashes.set((hash ??= transientKeccak256(key)), to)
+
+    hash ??= transientKeccak256(key)
+    hashes.set(hash, to)
   }
   return hashes
 }

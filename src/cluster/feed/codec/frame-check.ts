@@ -18,6 +18,7 @@ export type VerifyMode = 'digest' | 'strict'
 /** The frame's identity from its feed records. */
 type ExpectedFrame = Omit<CompleteFrame, 'producer'>
 
+/** The result of `checkFrame`. */
 export type FrameVerdict =
   | { readonly kind: 'good'; readonly frame: Frame }
   | { readonly kind: 'bad'; readonly reason: string }
@@ -37,17 +38,20 @@ export function checkFrame(
   const digest = frameDigestOf(bytes)
   if (digest !== expected.frameDigest)
     return bad(`its bytes have the digest ${digest}, not ${expected.frameDigest}`)
+
   let frame: Frame
   try {
     frame = decodeFrame(bytes, compress, 'covered')
   } catch (error) {
     return bad(messageOf(error)) // any error means a bad frame, because the bytes come from another process
   }
+
   const reason =
     findIdentityMismatch(frame, expected) ?? (verify === 'strict' ? findRootMismatch(frame) : undefined)
   return reason === undefined ? { kind: 'good', frame } : bad(reason)
 }
 
+/** Describes how a frame's block, parent or delta differs from its feed records, or returns undefined if none does. */
 function findIdentityMismatch(
   { block: { header }, deltaHash }: Frame,
   expected: ExpectedFrame,
@@ -56,9 +60,8 @@ function findIdentityMismatch(
     return `it contains block ${header.number} ${header.hash}`
   if (header.parentHash !== expected.parent)
     return `its parent is ${header.parentHash}, not ${expected.parent}`
-  return toHex(deltaHash) === expected.deltaHash
-    ? undefined
-    : 'its delta differs from the one in the feed records'
+  if (toHex(deltaHash) !== expected.deltaHash) return 'its delta differs from the one in the feed records'
+  return undefined
 }
 
 /**

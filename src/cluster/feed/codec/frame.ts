@@ -46,8 +46,9 @@ export const PART_BYTES_MAX = 900_000
 /** Encodes a frame as protobuf, compressing and hashing each section separately (docs/internals/feed.md §2). */
 export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
   const { block, receipts, delta, before } = frame
-  const encoded = frame.encodedReceipts ?? receipts.map(encodeReceipt)
+  const encodedReceipts = frame.encodedReceipts ?? receipts.map(encodeReceipt)
   const pack = (raw: Uint8Array) => packSection(raw, compressor) as never
+
   return toBinary(
     FrameSchema,
     create(FrameSchema, {
@@ -56,26 +57,8 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
       source: enumValue(SOURCES, frame.source),
       level: enumValue(LEVELS, frame.level),
       sendersClaimed: frame.senders === 'claimed',
-      transactions: pack(
-        toBinary(
-          TransactionsSectionSchema,
-          create(TransactionsSectionSchema, {
-            raw: concatBytes(...block.transactions.map(({ raw }) => raw)),
-            lengths: block.transactions.map(({ raw }) => raw.length),
-            hashes: concatBytes(...block.transactions.map(({ hash }) => hash)),
-            senders: concatBytes(...block.senders),
-          }),
-        ),
-      ),
-      receipts: pack(
-        toBinary(
-          ReceiptsSectionSchema,
-          create(ReceiptsSectionSchema, {
-            encoded: concatBytes(...encoded),
-            lengths: encoded.map(({ length }) => length),
-          }),
-        ),
-      ),
+      transactions: pack(encodeTransactions(block)),
+      receipts: pack(encodeReceipts(encodedReceipts)),
       delta: pack(encodeDelta(delta)),
       ommers: block.ommers.map(({ rlp }) => rlp),
       ...(block.withdrawals && { withdrawals: withdrawalFields(block.withdrawals) as never }),
@@ -105,25 +88,21 @@ export function encodeBlockFrame(frame: BlockFrame, compressor: Compressor): Uin
  */
 export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: DigestMode = 'check'): Frame {
   const message = parse(bytes)
+
   const delta = decodeDelta(openSection(message.delta, 'delta', compressor, digests))
   const hash = deltaHash(delta)
   if (!equalBytes(hash, message.deltaHash))
     throw malformed(`the delta hashes to ${toHex(hash)}, not to ${toHex(message.deltaHash)}`)
+
   const { transactions, senders } = decodeTransactions(message, compressor, digests)
-  const receiptsSection = fromBinary(
-    ReceiptsSectionSchema,
-    openSection(message.receipts, 'receipts', compressor, digests),
-  )
-  const receipts = splitByLengths(receiptsSection.encoded, receiptsSection.lengths, 'receipts').map(
-    (raw) =>
-      // A master that knows the rules has computed the receipts, but they may be of a fork that this release lacks.
-      (message.withoutRules ? undefined : unlessFault(() => decodeReceipt(raw))) ?? decodeAnyReceipt(raw),
-  )
+  const receipts = decodeReceipts(message, compressor, digests)
   if (receipts.length !== transactions.length)
     throw malformed(`${transactions.length} transactions and ${receipts.length} receipts`)
+
   if (message.clientJson && !message.withoutRules) throw malformed("a block with rules has the node's JSON")
   const clientJson =
     message.clientJson && openSection(message.clientJson, "node's fields", compressor, digests)
+
   return {
     block: {
       header: headerFromRlp(message.header),
@@ -147,6 +126,7 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
   }
 }
 
+/** Returns `bytes`, and throws if they are not valid RLP. */
 function checkedRlp(bytes: Uint8Array): Uint8Array {
   decodeRlp(bytes)
   return bytes
@@ -183,7 +163,7 @@ export function splitFrame(
   }))
 }
 
-/** keccak-256 of an encoded frame. */
+/** Returns the Keccak-256 hash of an encoded frame. */
 export function frameDigestOf(bytes: Uint8Array): Hex {
   return toHex(keccak256(bytes))
 }
@@ -196,6 +176,19 @@ function parse(bytes: Uint8Array): FrameMessage {
   }
 }
 
+function encodeTransactions({ transactions, senders }: Frame['block']): Uint8Array {
+  return toBinary(
+    TransactionsSectionSchema,
+    create(TransactionsSectionSchema, {
+      raw: concatBytes(...transactions.map(({ raw }) => raw)),
+      lengths: transactions.map(({ raw }) => raw.length),
+      hashes: concatBytes(...transactions.map(({ hash }) => hash)),
+      senders: concatBytes(...senders),
+    }),
+  )
+}
+
+/** Decodes a frame's transactions and their senders, and checks the transaction hashes. */
 function decodeTransactions(
   message: FrameMessage,
   compressor: Compressor,
@@ -210,24 +203,63 @@ function decodeTransactions(
   )
   fixed(section.senders, 20 * transactions.length, 'senders')
   fixed(section.hashes, 32 * transactions.length, 'transaction hashes')
+
   for (const [i, transaction] of transactions.entries()) {
     const hash = section.hashes.subarray(32 * i, 32 * i + 32)
     if (equalBytes(transaction.hash, hash)) continue
-    if (message.withoutRules ? hasMessage(transaction) : !isOpaque(transaction))
-      throw malformed(`transaction ${i} does not have the hash in the frame`)
+
+    // Adopt the hash in the frame only for a type whose hash a chain may compute differently.
+    const isHashKnown = message.withoutRules ? hasMessage(transaction) : !isOpaque(transaction)
+    if (isHashKnown) throw malformed(`transaction ${i} does not have the hash in the frame`)
     transactions[i] = { ...transaction, hash }
   }
+
   return { transactions, senders: transactions.map((_, i) => section.senders.subarray(20 * i, 20 * i + 20)) }
 }
 
+function encodeReceipts(encoded: readonly Uint8Array[]): Uint8Array {
+  return toBinary(
+    ReceiptsSectionSchema,
+    create(ReceiptsSectionSchema, {
+      encoded: concatBytes(...encoded),
+      lengths: encoded.map(({ length }) => length),
+    }),
+  )
+}
+
+function decodeReceipts(
+  message: FrameMessage,
+  compressor: Compressor,
+  digests: DigestMode,
+): Frame['receipts'] {
+  const section = fromBinary(
+    ReceiptsSectionSchema,
+    openSection(message.receipts, 'receipts', compressor, digests),
+  )
+
+  return splitByLengths(section.encoded, section.lengths, 'receipts').map((raw) => {
+    if (message.withoutRules) return decodeAnyReceipt(raw)
+
+    // Fall back to the lenient decoder, because the master may know a fork that this release does not.
+    return unlessFault(() => decodeReceipt(raw)) ?? decodeAnyReceipt(raw)
+  })
+}
+
+/** Splits `bytes` into consecutive views of the given lengths, which must cover them exactly. */
 function splitByLengths(bytes: Uint8Array, lengths: readonly number[], what: string): Uint8Array[] {
   let at = 0
-  const pieces = lengths.map((length) => bytes.subarray(at, (at += length)))
+  const pieces = lengths.map((length) => {
+    const from = at
+    at += length
+    return bytes.subarray(from, at)
+  })
+
   if (at !== bytes.length)
     throw malformed(`the ${what} are ${bytes.length} bytes, but their lengths add up to ${at}`)
   return pieces
 }
 
+/** Encodes the `before` section, which has the values that the delta replaces. */
 function encodeBefore({ exists, nonces, balances, codeHashes, slotValues }: ValuesBefore): Uint8Array {
   return toBinary(
     BeforeSectionSchema,
@@ -241,6 +273,7 @@ function encodeBefore({ exists, nonces, balances, codeHashes, slotValues }: Valu
   )
 }
 
+/** Decodes the `before` section, and checks that its rows match those of `delta`. */
 function decodeBefore(bytes: Uint8Array, delta: Delta): ValuesBefore {
   const message = fromBinary(BeforeSectionSchema, bytes)
   const before: ValuesBefore = {
@@ -250,11 +283,13 @@ function decodeBefore(bytes: Uint8Array, delta: Delta): ValuesBefore {
     codeHashes: message.accountCodeHashes,
     slotValues: message.slotValues,
   }
+
   const problem = beforeProblem(before, delta)
   if (problem !== undefined) throw malformed(`the state values before the block are invalid: ${problem}`)
   return before
 }
 
+/** Converts withdrawals to the columns of their protobuf message. */
 function withdrawalFields(withdrawals: readonly Withdrawal[]): object {
   return {
     indexes: withdrawals.map(({ index }) => index),
@@ -268,6 +303,7 @@ function decodeWithdrawals({ indexes, validatorIndexes, addresses, amounts }: Wi
   if (validatorIndexes.length !== indexes.length || amounts.length !== indexes.length)
     throw malformed('the columns of withdrawals have different lengths')
   fixed(addresses, 20 * indexes.length, 'withdrawal addresses')
+
   return indexes.map((index, i) => ({
     index,
     validatorIndex: validatorIndexes[i] as bigint,

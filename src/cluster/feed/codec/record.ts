@@ -48,19 +48,26 @@ import { FORK_KEY, type ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import { CLIENT_SETTINGS } from '#ethereum/chain/client-settings.ts'
 import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 
-/** On the wire, a record's kind is the name of its body field. */
+/**
+ * The kinds of record that this release knows. On the wire, a record's kind is the name of its body field.
+ */
 const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
   fields.map(({ localName }) => localName),
 )
 
 /** Maximum number of parts in one frame. At 900 KB each, they hold three full sections. */
 const PARTS_MAX = 4_096
-/** BLOCKHASH reads this far back. */
+/** Maximum number of ancestor hashes with a start block, which is as far back as BLOCKHASH reads. */
 const HASHES_BELOW_MAX = 256
-/** The reserved field of `ClusterSettings` that held the master quorum. Release 0.2.0 writes 1 for none. */
+/**
+ * Number of the reserved field of `ClusterSettings` that held the master quorum. Release 0.2.0 writes 1 in it
+ * to mean that there is no quorum.
+ */
 const QUORUM_FIELD = 1
 
 type BodyMessage = RecordMessage['body']
+/** The message of one kind of body. */
+type BodyValue<Kind extends BodyMessage['case']> = Extract<BodyMessage, { case: Kind }>['value']
 
 /** Encodes a feed record as a protobuf `Record` message (docs/internals/feed.md §1). */
 export function encodeRecord(record: FeedRecord): Uint8Array {
@@ -88,6 +95,7 @@ export function encodeRecord(record: FeedRecord): Uint8Array {
 export function decodeRecord(bytes: Uint8Array): FeedRecord {
   const message = parse(bytes)
   const { schema } = message
+
   if (schema < RECORD_VERSIONS_READ.from) {
     throw new Fault(
       'codec/old-schema',
@@ -102,6 +110,7 @@ export function decodeRecord(bytes: Uint8Array): FeedRecord {
       { schema },
     )
   }
+
   return {
     schema,
     cluster: message.cluster,
@@ -153,6 +162,7 @@ function encodeBody(body: RecordBody): { case: NonNullable<BodyMessage['case']>;
   }
 }
 
+/** Decodes a record's body, after checking that this release knows its kind and that the body is of that kind. */
 function decodeBody({ kind, body }: RecordMessage): RecordBody {
   if (kind === 'fence') throw removedFeature('a fence')
   if (!KINDS.includes(kind)) {
@@ -163,9 +173,11 @@ function decodeBody({ kind, body }: RecordMessage): RecordBody {
     )
   }
   if (body.case !== kind) throw malformed(`its kind is ${kind}, but its body is ${body.case ?? 'missing'}`)
+
   return decodeKnown(body)
 }
 
+/** Returns the error for a feed that uses a feature of an earlier release, which has since been removed. */
 function removedFeature(what: string): Fault {
   return new Fault(
     'codec/old-schema',
@@ -175,66 +187,14 @@ function removedFeature(what: string): Fault {
 
 function decodeKnown(body: BodyMessage): RecordBody {
   switch (body.case) {
-    case 'generation': {
-      const { value } = body
-      if (value.settings?.$unknown?.some(({ no, data }) => no === QUORUM_FIELD && data[0] !== 1))
-        throw removedFeature('a master quorum')
-      return {
-        kind: 'generation',
-        chainId: bigintFrom(value.chainId),
-        genesisHash: hash(value.genesisHash, 'genesis hash'),
-        generation: value.generation,
-        ...(value.networkId !== 0n && { networkId: value.networkId }),
-        base: ref(value.base, 'base'),
-        baseHeader: value.baseHeader,
-        baseStateRoot: digest(value.baseStateRoot, 'base state root'),
-        settings: {
-          ...(value.settings?.allowRewind && { allowRewind: true }),
-          ...traceFormatField(value.settings?.traceFormat),
-        },
-        ...(value.startBlock && { startBlock: decodeStartBlock(value.startBlock) }),
-      }
-    }
+    case 'generation':
+      return decodeGeneration(body.value)
     case 'framePart':
       return decodePart(body.value)
-    case 'headEvent': {
-      const { value } = body
-      return {
-        kind: 'headEvent',
-        head: ref(value.head, 'head'),
-        ...decodeFinality(value),
-        ...(value.receivedAtMs > 0n && { receivedAtMs: Number(value.receivedAtMs) }),
-        ...(value.previousHead.length > 0 && {
-          previousHead: digest(value.previousHead, 'previous head') as BlockHash,
-        }),
-        ...decodeOptional(value, ['suggestedTip']),
-        ...(value.claims.length > 0 && { claims: value.claims.map((claim) => hash(claim, 'a claim')) }),
-      }
-    }
-    case 'heartbeat': {
-      const { value } = body
-      return {
-        kind: 'heartbeat',
-        phase: enumName(PHASES, value.phase, 'phase'),
-        head: ref(value.head, 'head'),
-        client: {
-          id: value.clientId,
-          version: value.clientVersion,
-          ...(value.clientEnode !== '' && { enode: value.clientEnode }),
-        },
-        ...(value.forks.length > 0 && { forks: value.forks.slice(-ANNOUNCED_FORKS_MAX).map(decodeFork) }),
-        ...(value.startBlockNumber !== undefined && {
-          startBlockNumber: number(value.startBlockNumber, 'start block'),
-        }),
-        ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
-        ...decodeOptional(value, ['suggestedTip', 'stoppedAt']),
-        ...(value.settings && { settings: decodeOptional(value.settings, CLIENT_SETTINGS) }),
-        ...traceFormatField(value.traceFormat),
-        ...(value.rules && { rules: decodeRules(value.rules) }),
-        ...(value.usesClaims && { usesClaims: true }),
-        ...(value.healing && { healing: true }),
-      }
-    }
+    case 'headEvent':
+      return decodeHeadEvent(body.value)
+    case 'heartbeat':
+      return decodeHeartbeat(body.value)
     case 'maintenanceLease': {
       const { lease, clientId, reason, minOtherClients: others, alarmAfterMs, override } = body.value
       return {
@@ -272,6 +232,27 @@ function encodeGeneration(body: Generation): object {
       traceFormat: body.settings.traceFormat ?? '',
     },
     ...(body.startBlock && { startBlock: encodeStartBlock(body.startBlock) }),
+  }
+}
+
+function decodeGeneration(value: BodyValue<'generation'>): Generation {
+  const hasQuorum = value.settings?.$unknown?.some(({ no, data }) => no === QUORUM_FIELD && data[0] !== 1)
+  if (hasQuorum) throw removedFeature('a master quorum')
+
+  return {
+    kind: 'generation',
+    chainId: bigintFrom(value.chainId),
+    genesisHash: hash(value.genesisHash, 'genesis hash'),
+    generation: value.generation,
+    ...(value.networkId !== 0n && { networkId: value.networkId }),
+    base: ref(value.base, 'base'),
+    baseHeader: value.baseHeader,
+    baseStateRoot: digest(value.baseStateRoot, 'base state root'),
+    settings: {
+      ...(value.settings?.allowRewind && { allowRewind: true }),
+      ...traceFormatField(value.settings?.traceFormat),
+    },
+    ...(value.startBlock && { startBlock: decodeStartBlock(value.startBlock) }),
   }
 }
 
@@ -326,9 +307,10 @@ function encodePart(body: FramePart): object {
   }
 }
 
-function decodePart(value: Extract<BodyMessage, { case: 'framePart' }>['value']): FramePart {
+function decodePart(value: BodyValue<'framePart'>): FramePart {
   const { index, count } = value
   if (count < 1 || count > PARTS_MAX || index >= count) throw malformed(`part ${index} of ${count}`)
+
   return {
     kind: 'framePart',
     block: ref(value.block, 'block'),
@@ -353,6 +335,20 @@ function encodeHeadEvent(body: HeadEvent): object {
   }
 }
 
+function decodeHeadEvent(value: BodyValue<'headEvent'>): HeadEvent {
+  return {
+    kind: 'headEvent',
+    head: ref(value.head, 'head'),
+    ...decodeFinality(value),
+    ...(value.receivedAtMs > 0n && { receivedAtMs: Number(value.receivedAtMs) }),
+    ...(value.previousHead.length > 0 && {
+      previousHead: digest(value.previousHead, 'previous head') as BlockHash,
+    }),
+    ...decodeOptional(value, ['suggestedTip']),
+    ...(value.claims.length > 0 && { claims: value.claims.map((claim) => hash(claim, 'a claim')) }),
+  }
+}
+
 /** Encodes the safe and finalized heads. A node without finality reports neither. */
 function finalityFields({ safe, finalized }: Pick<HeadEvent, 'safe' | 'finalized'>): object {
   return { ...(safe && { safe: refFields(safe) }), ...(finalized && { finalized: refFields(finalized) }) }
@@ -365,24 +361,30 @@ function decodeFinality({ safe, finalized }: Pick<HeadEventMessage, 'safe' | 'fi
   }
 }
 
-/** Converts those of the named `optional uint64` fields that are set. */
+/** Encodes the named properties of `from` as `optional uint64` fields, and omits any that is undefined. */
 function encodeOptional<Name extends string>(
   from: Partial<Record<Name, number>>,
   names: readonly Name[],
 ): object {
-  return Object.fromEntries(
-    names.flatMap((name) => (from[name] === undefined ? [] : [[name, BigInt(from[name])]])),
-  )
+  const fields: Partial<Record<Name, bigint>> = {}
+  for (const name of names) {
+    const value = from[name]
+    if (value !== undefined) fields[name] = BigInt(value)
+  }
+  return fields
 }
 
+/** Decodes the named `optional uint64` fields of `from`, and omits any that is not set. */
 function decodeOptional<Name extends string>(
   from: Partial<Record<Name, bigint | undefined>>,
   names: readonly Name[],
 ): Partial<Record<Name, number>> {
-  const entries = names.flatMap((name) =>
-    from[name] === undefined ? [] : [[name, number(from[name], name)]],
-  )
-  return Object.fromEntries(entries)
+  const values: Partial<Record<Name, number>> = {}
+  for (const name of names) {
+    const field = from[name]
+    if (field !== undefined) values[name] = number(field, name)
+  }
+  return values
 }
 
 function encodeHeartbeat(body: Heartbeat): object {
@@ -400,17 +402,31 @@ function encodeHeartbeat(body: Heartbeat): object {
     ...(body.rules && { rules: encodeRules(body.rules) }),
     usesClaims: body.usesClaims === true,
     healing: body.healing === true,
-    forks: (body.forks ?? []).map(({ key, at, blob, value = '', isTrusted }) => ({
-      key,
-      activation: BigInt(at),
-      value,
-      ...(isTrusted !== undefined && { trusted: isTrusted }),
-      ...(blob && {
-        blobTarget: blob.target,
-        blobMax: blob.max,
-        blobBaseFeeUpdateFraction: blob.baseFeeUpdateFraction,
-      }),
-    })),
+    forks: (body.forks ?? []).map(encodeFork),
+  }
+}
+
+function decodeHeartbeat(value: BodyValue<'heartbeat'>): Heartbeat {
+  return {
+    kind: 'heartbeat',
+    phase: enumName(PHASES, value.phase, 'phase'),
+    head: ref(value.head, 'head'),
+    client: {
+      id: value.clientId,
+      version: value.clientVersion,
+      ...(value.clientEnode !== '' && { enode: value.clientEnode }),
+    },
+    ...(value.forks.length > 0 && { forks: value.forks.slice(-ANNOUNCED_FORKS_MAX).map(decodeFork) }),
+    ...(value.startBlockNumber !== undefined && {
+      startBlockNumber: number(value.startBlockNumber, 'start block'),
+    }),
+    ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
+    ...decodeOptional(value, ['suggestedTip', 'stoppedAt']),
+    ...(value.settings && { settings: decodeOptional(value.settings, CLIENT_SETTINGS) }),
+    ...traceFormatField(value.traceFormat),
+    ...(value.rules && { rules: decodeRules(value.rules) }),
+    ...(value.usesClaims && { usesClaims: true }),
+    ...(value.healing && { healing: true }),
   }
 }
 
@@ -429,11 +445,13 @@ function encodeRules({ proven, failed, doubted, matched, isUntrusted }: RulesRec
 function decodeRules(message: RulesMessage): RulesRecord {
   const { proven, failed, failedRules: rules, failedTrustedAt, doubted } = message
   if (doubted.length > DOUBTED_FORKS_MAX) throw malformed('heartbeat contains too many unknown forks')
+
   const point = (block: PointMessage): ChainPoint => ({
     number: number(block.number, 'number'),
     timestamp: number(block.timestamp, 'timestamp'),
   })
   const withdrawn = decodeOptional({ trustedAt: failedTrustedAt }, ['trustedAt'])
+
   return {
     ...(proven && { proven: { ...point(proven), rules: message.provenRules } }),
     ...(failed && { failed: { ...point(failed), rules, ...withdrawn } }),
@@ -443,8 +461,23 @@ function decodeRules(message: RulesMessage): RulesRecord {
   }
 }
 
+function encodeFork({ key, at, blob, value = '', isTrusted }: ScheduledFork): object {
+  return {
+    key,
+    activation: BigInt(at),
+    value,
+    ...(isTrusted !== undefined && { trusted: isTrusted }),
+    ...(blob && {
+      blobTarget: blob.target,
+      blobMax: blob.max,
+      blobBaseFeeUpdateFraction: blob.baseFeeUpdateFraction,
+    }),
+  }
+}
+
 function decodeFork({ key, activation: at, value, trusted, ...blob }: ForkMessage): ScheduledFork {
   if (!FORK_KEY.test(key)) throw malformed('heartbeat contains an invalid fork')
+
   const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
   return {
     key,

@@ -19,11 +19,12 @@ export interface Compressor {
 }
 
 /**
- * Maximum size of a decompressed section, which takes over four gigagas to fill. It is no option, because every reader
- * of a feed must accept the same frames.
+ * Maximum size of a decompressed section, which takes over four gigagas to fill. It is not configurable,
+ * because every reader of a feed must accept the same frames.
  */
 export const SECTION_BYTES_MAX = 1024 * 1024 * 1024
 
+/** Compresses a section, and records the length and digest of its uncompressed bytes. */
 export function packSection(raw: Uint8Array, compressor: Compressor): Omit<Section, '$typeName'> {
   return {
     codec: compressor.codec,
@@ -51,11 +52,13 @@ export function openSection(
   digests: DigestMode,
 ): Uint8Array {
   if (section === undefined) throw malformed(`the frame has no section for ${what}`)
+
   const { codec, rawLength } = section
   if (codec !== 'zstd' && codec !== 'stored')
     throw malformed(`the ${what} are compressed with "${codec}", an unknown codec`)
   if (rawLength > SECTION_BYTES_MAX)
     throw malformed(`the ${what} have ${rawLength} bytes, more than the limit of ${SECTION_BYTES_MAX}`)
+
   const raw = compressor.decompress(codec, section.data, rawLength)
   if (digests === 'check' && !equalBytes(keccak256(raw), section.digest))
     throw malformed(`the ${what} do not have the digest in the frame`)

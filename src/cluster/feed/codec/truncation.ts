@@ -1,15 +1,20 @@
 /**
- * Detects a feed that has lost its tail, and spaces the checkpoints from which its readers recover
- * (docs/decisions/0094). Such a feed reuses positions. No two records have the same bytes, so a reader whose last
- * record is still in its place has all earlier ones in common with the feed too.
+ * Detects that a feed has lost its newest records, and decides when readers save the checkpoints from which
+ * they recover (docs/decisions/0094).
+ *
+ * After such a loss, new records reuse the positions of the lost ones. No two records have the same bytes, so
+ * if the last record that a reader has read is still at its position, the feed also has all the earlier ones.
  */
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 
-/** The distance between the newest checkpoints. It doubles with each slot. */
+/** The number of records between two checkpoints in slot 0. The interval doubles with each further slot. */
 const CHECKPOINT_RECORDS = 128
-/** The oldest checkpoint is at least 65,536 records back, which is about eight hours with two masters. */
+/**
+ * The slots in which a reader keeps its checkpoints. With 11 of them, the oldest checkpoint is at least
+ * 65,536 records back, which is about eight hours with two masters.
+ */
 export const CHECKPOINT_SLOTS: readonly number[] = Array.from({ length: 11 }, (_, slot) => slot)
 
 /** Identifies a record that was read. */
@@ -23,28 +28,38 @@ export function digestOf(bytes: Uint8Array): Hex {
   return toHex(keccak256(bytes))
 }
 
-/** Returns true if the feed ends before a record, or has another one in its place. A trimmed record is not lost. */
+/**
+ * Returns true if the feed now ends before the given record, or has a different record at its position. A
+ * record that retention has trimmed does not count as lost.
+ */
 export async function hasLost(feed: RecordLog, { position, digest }: RecordRef): Promise<boolean> {
   const { first, next } = await feed.bounds()
   if (position < first) return false
+
   const [record] = position < next ? await feed.read(position, { maxBytes: 1 }) : []
   return record === undefined || digestOf(record.bytes) !== digest
 }
 
-/** Returns the newest checkpoint from which the feed can be read on. */
+/**
+ * Returns the newest checkpoint from which a reader can resume: its record is not lost, and the next record
+ * has not been trimmed. Returns undefined if there is none.
+ */
 export async function lastCommon<T extends RecordRef>(
   feed: RecordLog,
   checkpoints: readonly T[],
 ): Promise<T | undefined> {
   const { first } = await feed.bounds()
-  for (const checkpoint of checkpoints.toSorted((a, b) => b.position - a.position))
-    if (checkpoint.position + 1 >= first && !(await hasLost(feed, checkpoint))) return checkpoint
+  for (const checkpoint of checkpoints.toSorted((a, b) => b.position - a.position)) {
+    const isNextRetained = checkpoint.position + 1 >= first
+    if (isNextRetained && !(await hasLost(feed, checkpoint))) return checkpoint
+  }
   return undefined
 }
 
 /**
- * Returns the slot to overwrite with a checkpoint when a reader has advanced between two positions, if any. As in the
- * Tower of Hanoi backup rotation, each slot is used half as often as the one before it.
+ * Returns the slot in which to save a checkpoint after a reader has advanced from position `from` to `to`, or
+ * undefined if no checkpoint is due. As in the Tower of Hanoi backup rotation, each slot is used half as
+ * often as the one before it.
  */
 export function checkpointSlot(from: number, to: number): number | undefined {
   const periodOf = (position: number, slot: number): number =>

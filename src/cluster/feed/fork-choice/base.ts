@@ -10,11 +10,13 @@ import type { FeedState } from './machine-state.ts'
 import { othersServe } from './ranking.ts'
 import { BlockTree } from './tree.ts'
 
+/** All that the fork choice machine knows once it has read the generation record. */
 export interface MachineState {
   readonly state: FeedState
   readonly tree: BlockTree
 }
 
+/** Returns the state at the beginning of a feed, from its generation record. */
 export function initialState(
   { cluster, schema }: FeedRecord,
   { base, genesisHash, startBlock, settings }: Generation,
@@ -38,43 +40,52 @@ export function initialState(
 }
 
 /**
- * Checks whether `producer` may skip blocks with a rebase. It may only if no peers are serving, because a
- * master that is merely behind its peers must use their frames.
+ * Checks whether `producer` may skip blocks with a rebase. The feed must be attached, and no other master may
+ * be serving, because a master that is merely behind the others must use their frames.
  */
 export function mayRebase(state: FeedState, producer: string): boolean {
   return state.startBlockNumber !== null && !othersServe(state, producer)
 }
 
 /**
- * Applies a rebase record. Several masters may write one for the same gap. The first one moves the head, so
- * the rest are ignored.
+ * Applies a rebase record, or returns no effects if the record does not qualify. Several masters may write
+ * one for the same gap. The first moves the head, so the later ones no longer match it and are ignored.
  */
 export function applyRebase({ state, tree }: MachineState, producer: string, rebase: Rebase): FeedEffect[] {
   const { after, base, startBlock } = rebase
   if (!mayRebase(state, producer) || !sameBlock(after, state.head) || base.number <= state.highest) return []
+
   Object.assign(state, finalityAt(base, startBlock, state))
   state.head = base
   state.floor = base
   state.startBlockNumber = base.number
   state.highest = base.number
   state.leader = undefined
+
+  // Discard what is known about the frames and head events before the gap.
   state.firstFrames = []
   delete state.healingTo
   for (const each of state.producers.values())
     Object.assign(each, { event: undefined, unfinished: undefined })
   tree.restart(base)
+
   return [{ kind: 'rebased', rebase }]
 }
 
 type Finality = Pick<FeedState, 'safe' | 'finalized'>
 
-/** Returns the node's safe and finalized heads, or the previous ones if those are higher. */
+/**
+ * Returns the safe and finalized heads at a new base. They are those of the node, capped at the base, unless
+ * the previous ones are higher.
+ */
 function finalityAt(base: BlockRef, startBlock: StartBlock | undefined, before: Finality): Finality {
-  // The node may have advanced while its master read the safe and finalized heads. The base is then below
-  // them, so it is safe or finalized too.
+  // Cap the heads at the base, because the node may have advanced while its master read them. A base below a
+  // safe or finalized block is itself safe or finalized.
   const upToBase = (block: BlockRef): BlockRef => (block.number < base.number ? block : base)
   const finalized = higher(before.finalized, upToBase(startBlock?.finalized ?? before.finalized))
   const safe = higher(before.safe, upToBase(startBlock?.safe ?? before.safe))
+
+  // Raise the safe head to the finalized one, unless the chain has no safe blocks at all, as on Polygon.
   const hasSafe = startBlock?.safe !== undefined || safe.number > 0
   return { safe: hasSafe ? higher(finalized, safe) : safe, finalized }
 }

@@ -39,7 +39,10 @@ export type FeedEffect =
       readonly join: BlockRef
       readonly undo: readonly BlockRef[]
       readonly apply: readonly BlockRef[]
-      /** Set if the node made the same move in one step, so that the blocks between were not its heads. */
+      /**
+       * Set if the node went from `from` to `to` in one step, so that the blocks in between were never its
+       * head.
+       */
       readonly isDirect?: true
     }
   /** The safe or finalized block changed. */
@@ -51,7 +54,7 @@ export type FeedEffect =
    * local state is stale.
    */
   | { readonly kind: 'rebased'; readonly rebase: Rebase }
-  /** An operator should look at this. */
+  /** Something is wrong that an operator should investigate. */
   | { readonly kind: 'alarm'; readonly alarm: Alarm }
 
 export type Alarm =
@@ -72,10 +75,12 @@ export type Alarm =
 
 /** Two masters derived different deltas for one block. One of the masters or its node is wrong. */
 export interface Mismatch {
+  /** The producer of the later frame, whose delta differs from the accepted one. */
   readonly producer: string
   readonly block: BlockRef
   readonly level: Level
   /** The producer of the first complete frame, which is the accepted one. */
   readonly against: string
+  /** The level of the accepted frame. */
   readonly levelAgainst: Level
 }

@@ -6,8 +6,8 @@
 /** The minimum grace period. It also applies before the first read-back. */
 export const GRACE_MS_MIN = 50
 /**
- * The maximum grace period, in block times. It bounds the delay after a claimant fails, and masters do not wait
- * for one that is slower.
+ * The maximum grace period, in block times. It bounds the delay after the master that claimed a block has
+ * failed. A claimant that takes longer than this is not waited for.
  */
 const BLOCK_TIMES_MAX = 0.5
 /** Number of recent appends whose read-back times are sampled. */
@@ -26,13 +26,16 @@ export class ReadBackTimes {
   add(elapsedMs: number): void {
     this.#newestMs.push(elapsedMs)
     if (this.#newestMs.length > SAMPLES_MAX) this.#newestMs.shift()
+
     const ascending = this.#newestMs.toSorted((a, b) => a - b)
     this.#p99Ms = ascending[Math.ceil(PERCENTILE * ascending.length) - 1] ?? 0
   }
+
   /** Returns the p99 read-back time, or 0 before the first read-back. */
   p99Ms(): number {
     return this.#p99Ms
   }
+
   /**
    * Returns the grace period g of docs/internals/fork-choice.md: twice the p99, capped at half a block time, and at
    * least `GRACE_MS_MIN`.
@@ -40,7 +43,7 @@ export class ReadBackTimes {
    * @param blockTimeMs undefined while the block time is unknown
    */
   graceMs(blockTimeMs: number | undefined): number {
-    const most = BLOCK_TIMES_MAX * (blockTimeMs ?? Number.POSITIVE_INFINITY)
-    return Math.max(GRACE_MS_MIN, Math.min(2 * this.p99Ms(), most))
+    const maxMs = BLOCK_TIMES_MAX * (blockTimeMs ?? Number.POSITIVE_INFINITY)
+    return Math.max(GRACE_MS_MIN, Math.min(2 * this.p99Ms(), maxMs))
   }
 }

@@ -15,7 +15,10 @@ import { type BlockTree, sideBlocksRetainedAbove, RETAINED_BLOCKS, type Joined }
  * Counting heartbeats makes the decision independent of clocks.
  */
 export const DOWN_AFTER_HEARTBEATS = 3
-/** Rule 4d: a branch this far above the highest head so far wins, from any producer. */
+/**
+ * Rule 4d: a branch wins if it is this many blocks above the highest head so far, whichever producer reports
+ * it.
+ */
 const CLEARLY_AHEAD = 2
 
 /**
@@ -28,20 +31,24 @@ export function evaluateHeadEvent(
   id: string,
   event: StoredHeadEvent,
 ): FeedEffect[] | undefined {
-  // Below the start block there are no frames to distinguish an ancestor of H from another branch, so the
-  // block counts as an ancestor.
+  // Ignore a head below the start block as if it were an ancestor of H, because the feed has no frames there
+  // that could tell an ancestor from another branch.
   if (event.head.number < (state.startBlockNumber ?? 0)) return [] // 2
+
   const path = tree.pathDown(event.head)
   if (path.kind === 'broken') {
-    if (path.missing.number > sideBlocksRetainedAbove(state.floor.number, state.highest)) return undefined
-    return isBelowFinal(state, path.missing)
-      ? conflict(state, tree, id, event)
-      : alarm({ code: 'ancestorPruned', producer: id, head: event.head })
+    const mayStillArrive = path.missing.number > sideBlocksRetainedAbove(state.floor.number, state.highest)
+    if (mayStillArrive) return undefined
+    if (isCutOffByFloor(state, path.missing)) return conflict(state, tree, id, event)
+    return alarm({ code: 'ancestorPruned', producer: id, head: event.head })
   }
-  if (path.at.number < state.floor.number && path.blocks.length > 0) return conflict(state, tree, id, event) // 1
+
+  const isCanonical = path.blocks.length === 0
+  if (!isCanonical && path.at.number < state.floor.number) return conflict(state, tree, id, event) // 1
+
   const effects: FeedEffect[] = []
-  if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isRewind(state, id, event))
-    effects.push(move(state, tree, id, event, path))
+  const movesHead = isCanonical ? isRewind(state, id, event) : wins(state, tree, id, event, path)
+  if (movesHead) effects.push(move(state, tree, id, event, path))
   effects.push(...updateFinality(state, tree, id, event)) // even if the head did not move
   return effects
 }
@@ -53,13 +60,14 @@ export function evaluateHeadEvent(
 export function isLeaderDown({ leader: id, producers }: FeedState): boolean {
   const leader = id === undefined ? undefined : producers.get(id)
   if (leader?.phase !== 'serving') return true
+
   return [...producers.values()].some(
-    ({ lastHeartbeats: [thirdLast], lastHeartbeats }) =>
-      lastHeartbeats.length === DOWN_AFTER_HEARTBEATS && (thirdLast as number) > leader.lastPosition,
+    ({ lastHeartbeats }) =>
+      lastHeartbeats.length === DOWN_AFTER_HEARTBEATS && (lastHeartbeats[0] as number) > leader.lastPosition,
   )
 }
 
-/** Lists the masters that follow a connected node, and are not silent. */
+/** Lists the masters whose phase is `serving` and that are not silent. */
 export function servingProducers(state: FeedState): [string, ProducerState][] {
   return [...state.producers].filter(
     ([id, producer]) => producer.phase === 'serving' && !isSilent(state, id, producer),
@@ -76,7 +84,8 @@ export function isSilent({ producers }: FeedState, id: string, { lastPosition }:
   )
 }
 
-function isBelowFinal(state: FeedState, missing: BlockRef): boolean {
+/** Checks whether a missing block cannot be in the tree because it is at or below F, and not because it is too old. */
+function isCutOffByFloor(state: FeedState, missing: BlockRef): boolean {
   return missing.number <= state.floor.number && missing.number > state.highest - RETAINED_BLOCKS
 }
 
@@ -104,8 +113,8 @@ function alarm(what: Alarm): FeedEffect[] {
 }
 
 /**
- * Rule 2: a user has rewound the leader's node to an ancestor of H, which only dev nodes allow. That
- * block's children must still be retained, or the head could never leave it.
+ * Rule 2: checks whether a user has rewound the leader's node to an ancestor of H, which only dev nodes
+ * allow. That block's children must still be retained, or the head could never advance from it again.
  */
 function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): boolean {
   if (!state.allowRewind || id !== state.leader) return false
@@ -115,6 +124,7 @@ function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): bool
   )
 }
 
+/** Rules 3 and 4: checks whether H moves to X, which is not canonical. */
 function wins(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent, path: Joined): boolean {
   const { head } = event
   if (sameBlock(path.at, state.head)) return true // 3
@@ -126,7 +136,10 @@ function wins(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEv
   )
 }
 
-/** Rule 4a: the event's finalized block is above F and not on H's chain, and X descends from it. */
+/**
+ * Rule 4a: checks that the event's finalized block is above F and not on H's chain, and that X descends from
+ * it.
+ */
 function finalizesAnother(
   state: FeedState,
   tree: BlockTree,
@@ -138,6 +151,7 @@ function finalizesAnother(
   return path.blocks.some((block) => sameBlock(block, finalized))
 }
 
+/** Moves H to X, and makes the event's producer the leader. */
 function move(
   state: FeedState,
   tree: BlockTree,
@@ -150,6 +164,7 @@ function move(
   state.head = event.head
   state.highest = Math.max(state.highest, event.head.number)
   state.leader = id
+
   return {
     kind: 'headMoved',
     from,
@@ -162,27 +177,40 @@ function move(
   }
 }
 
+/** Updates the safe and finalized heads and the floor from an event, and returns an effect if either head changed. */
 function updateFinality(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent): FeedEffect[] {
   const { safe, finalized } = state
-  // Nodes are trusted for blocks below the base, for which the feed has no frames, and for those below the floor that
-  // a restored tree may lack. The safe and finalized heads are below the floor only while the floor is the base.
+
+  // Assume that a block is canonical if it is too old to be looked up in the tree reliably. The feed has no
+  // frames below the base, and a restored tree may lack old blocks below the floor. The cluster's own safe
+  // and finalized heads are below the floor only while the floor is the base.
   const knownFrom = Math.max(state.startBlockNumber ?? 0, state.highest - RETAINED_BLOCKS + 1)
-  const onChain = (ref: BlockRef | undefined): ref is BlockRef =>
-    ref !== undefined &&
-    (ref.number < Math.min(knownFrom, state.floor.number) ||
-      (tree.isCanonical(ref) && ref.number <= state.head.number))
-  const isSafeOnChain = onChain(safe) // before the floor can rise above it
+  const onChain = (ref: BlockRef | undefined): ref is BlockRef => {
+    if (ref === undefined) return false
+    if (ref.number < Math.min(knownFrom, state.floor.number)) return true
+    return tree.isCanonical(ref) && ref.number <= state.head.number
+  }
+
+  // Check the old safe block first, because the floor may now rise above it.
+  const isSafeOnChain = onChain(safe)
   if (onChain(event.finalized) && event.finalized.number > state.finalized.number) {
     state.finalized = event.finalized
     if (state.finalized.number > state.floor.number) state.floor = state.finalized
   }
-  // The safe block was canonical when the tree pruned it, and no reorg reaches that deep.
-  const isSafeTooDeep = safe.number <= state.head.number && tree.hasForgotten(safe.number)
-  if (!isSafeTooDeep && !isSafeOnChain) state.safe = onChain(event.safe) ? event.safe : state.finalized
-  else if (onChain(event.safe) && movesSafe(state, id, event.head, event.safe)) state.safe = event.safe
-  // bor finalizes blocks, but never has a safe one.
+
+  // Replace a safe block that a reorg has removed. One that the tree has merely pruned stays, because it was canonical
+  // then, and no reorg reaches that deep.
+  const isSafePruned = safe.number <= state.head.number && tree.hasForgotten(safe.number)
+  if (!isSafePruned && !isSafeOnChain) {
+    state.safe = onChain(event.safe) ? event.safe : state.finalized
+  } else if (onChain(event.safe) && movesSafe(state, id, event.head, event.safe)) {
+    state.safe = event.safe
+  }
+
+  // Raise the safe head to the finalized one, unless the chain has no safe blocks at all, as on Polygon.
   const hasSafe = event.safe !== undefined || safe.number > 0
   if (hasSafe && state.safe.number < state.finalized.number) state.safe = state.finalized
+
   if (sameBlock(safe, state.safe) && sameBlock(finalized, state.finalized)) return []
   return [{ kind: 'finalityMoved', safe: state.safe, finalized: state.finalized }]
 }
@@ -190,22 +218,27 @@ function updateFinality(state: FeedState, tree: BlockTree, id: string, event: St
 /** Checks whether the canonical safe block that a producer reports with `head` replaces the cluster's. */
 function movesSafe(state: FeedState, id: string, head: BlockRef, safe: BlockRef): boolean {
   if (safe.number === state.safe.number) return false
+
   const serving = new Map(servingProducers(state))
   if (safe.number > state.safe.number) {
-    // Each heartbeat repeats the last event of an absent node, whose safe block may have been withdrawn since.
+    // Accept a higher safe block from a master that is not serving only if no master is serving and its head
+    // is H. Each of its heartbeats re-evaluates its last event, whose safe block may have been withdrawn
+    // since.
     const { phase = 'serving' } = state.producers.get(id) ?? {}
     return phase === 'serving' || (serving.size === 0 && sameBlock(head, state.head))
   }
-  // A node that has not reached the safe block cannot have withdrawn it.
+
+  // Lower the safe head only if no serving master reports a higher one. Ignore a node whose head is below the cluster's
+  // safe block, because that node is behind, and has not withdrawn the block.
   if (!serving.has(id) || head.number < state.safe.number) return false
   return [...serving.values()].every(({ event }) => (event?.event.safe?.number ?? 0) <= safe.number)
 }
 
 /** Returns the producers whose latest event has not been evaluated yet, in feed order. */
 export function parkedEvents(state: FeedState): [string, NonNullable<ProducerState['event']>][] {
-  return [...state.producers]
-    .flatMap(([id, { event }]): [string, NonNullable<ProducerState['event']>][] =>
-      event && !event.judged ? [[id, event]] : [],
-    )
-    .toSorted(([, a], [, b]) => a.position - b.position)
+  const parked: [string, NonNullable<ProducerState['event']>][] = []
+  for (const [id, { event }] of state.producers) {
+    if (event && !event.judged) parked.push([id, event])
+  }
+  return parked.toSorted(([, a], [, b]) => a.position - b.position)
 }

@@ -9,7 +9,7 @@ import type { CompleteFrame } from './effects.ts'
 import type { FeedState } from './machine-state.ts'
 import { type BlockTree, sideBlocksRetainedAbove } from './tree.ts'
 
-/** Checks whether a frame can join the tree without breaking the invariant. */
+/** Checks whether a frame can join the tree without giving an ordinary frame a parent of level `healing`. */
 export function fitsParent(
   state: FeedState,
   tree: BlockTree,
@@ -17,11 +17,18 @@ export function fitsParent(
 ): boolean {
   const { healingTo = Number.NEGATIVE_INFINITY, floor, highest } = state
   const hasParent = tree.hasCompleteFrame({ number: block.number - 1, hash: parent })
+
   if (isHealFrame(level)) {
     if (state.startBlockNumber === null || !hasParent) return false
-    return level === 'healed' || tree.side().every((side) => side.parent !== block.hash)
+    if (level === 'healed') return true
+
+    // Refuse a `healing` frame if a child of its block has arrived first.
+    return tree.side().every((side) => side.parent !== block.hash)
   }
+
+  // An ordinary frame always fits once the children of all `healing` blocks are too old to be kept.
   if (healingTo < sideBlocksRetainedAbove(floor.number, highest)) return true
-  // A parent that is still missing might be needed for healing.
+
+  // Until then, require a parent above all `healing` blocks. It must be present, or it might yet arrive as `healing`.
   return hasParent && block.number - 1 > healingTo
 }

@@ -23,16 +23,19 @@ const KEPT_MAX = 64
  */
 export const FORGOTTEN_AFTER_HEARTBEATS = 86_400
 
+/** A lease that was granted, and has not ended yet. */
 export interface OpenLease {
   readonly id: bigint
+  /** The id of the master that requested the lease. */
   readonly holder: string
+  /** The id of the node under maintenance. */
   readonly client: string
   readonly reason: string
-  /** Position of its record. */
+  /** The feed position of the request. */
   readonly position: number
   /** Number of other nodes that must serve during the lease. */
   readonly others: number
-  /** After this time an alarm is raised. The lease stays open. */
+  /** How long the lease may last before an alarm is raised. It stays open after that. */
   readonly alarmAfterMs: number
 }
 
@@ -43,11 +46,14 @@ export type LeaseEffect =
   /** Fewer other nodes serve than the open lease requires. */
   | { readonly kind: 'tooFewClients'; readonly lease: OpenLease; readonly serving: number }
 
+/** What a master's records have reported so far. */
 interface Master {
+  /** The id of its node. */
   client: string
   phase: Phase | undefined
   head: number
   lastPosition: number
+  /** Positions of its last three heartbeats, ascending. */
   lastHeartbeats: number[]
   /** Logical time of its latest record. It advances with the heartbeats of the fastest master. */
   seenAt: number
@@ -57,7 +63,9 @@ interface Master {
 export interface LeasesState {
   readonly masters: readonly (readonly [string, Readonly<Master>])[]
   readonly open: readonly OpenLease[]
+  /** The open leases for which an alarm was raised because too few nodes serve. */
   readonly alone: readonly bigint[]
+  /** The ids of the latest requests that were granted or rejected, oldest first. */
   readonly judged: readonly bigint[]
 }
 
@@ -69,6 +77,7 @@ export class Leases {
   readonly #open = new Map<bigint, OpenLease>()
   /** Open leases for which an alarm was raised because too few nodes serve. */
   readonly #alone = new Set<bigint>()
+  /** The ids of the latest requests that were granted or rejected, oldest first. */
   readonly #judged: bigint[] = []
 
   /** @param state the state of an earlier instance; undefined at the beginning of a feed */
@@ -98,6 +107,7 @@ export class Leases {
     const master = this.#master(id)
     master.lastPosition = position
     this.#advanceTime(master, body.kind === 'heartbeat' ? 1 : 0)
+
     switch (body.kind) {
       case 'heartbeat':
         master.phase = body.phase
@@ -112,6 +122,7 @@ export class Leases {
         master.client = body.client
         break
     }
+
     return [...this.#effectsOf(position, record, highest), ...this.#checkRedundancy(highest)]
   }
 
@@ -124,7 +135,10 @@ export class Leases {
     return [...this.#open.values()]
   }
 
-  /** Returns, for each master, why its node is not serving at the head. `why` is undefined if it is serving. */
+  /**
+   * Returns, for each master, why its node is not serving at the head. `reason` is undefined if it is
+   * serving.
+   */
   clientStatuses(
     highest: number,
   ): { readonly master: string; readonly client: string; readonly reason: string | undefined }[] {
@@ -135,12 +149,17 @@ export class Leases {
     }))
   }
 
-  /** Returns the reason why the node of `holder` may not stall now, or undefined if it may. */
+  /**
+   * Returns why the master `holder` may not have a lease for its node `client` now, or undefined if it may.
+   *
+   * @param others the number of other nodes that must be serving
+   */
   rejectionReason(holder: string, client: string, others: number, highest: number): string | undefined {
     const [open] = this.open()
     if (open !== undefined)
       return `${open.holder} is under maintenance since position ${open.position} (${open.reason}): try again when that maintenance has ended`
     if (this.#otherServingClients(client, highest).size >= others) return undefined
+
     const absent = this.clientStatuses(highest)
       .filter((one) => one.master !== holder && one.client !== client && one.reason !== undefined)
       .map(({ master, reason }) => `${master} ${reason}`)
@@ -149,35 +168,38 @@ export class Leases {
       : `${absent.join('; ')}: try again later`
   }
 
+  /** Decides a request, or ends the leases that a release or a heartbeat ends. */
   #effectsOf(position: number, { producer, body }: FeedRecord, highest: number): LeaseEffect[] {
     switch (body.kind) {
       case 'maintenanceLease':
         return this.#decide(position, producer, body, highest)
       case 'maintenanceRelease': {
         const lease = this.#open.get(body.lease)
-        return lease === undefined
-          ? []
-          : [this.#end(lease, lease.holder === producer ? 'release' : 'operator')]
+        if (lease === undefined) return []
+        return [this.#end(lease, lease.holder === producer ? 'release' : 'operator')]
       }
       case 'heartbeat':
-        return body.phase !== 'serving'
-          ? []
-          : this.open()
-              .filter(({ holder }) => holder === producer)
-              .map((lease) => this.#end(lease, 'serving'))
+        if (body.phase !== 'serving') return []
+        return this.open()
+          .filter(({ holder }) => holder === producer)
+          .map((lease) => this.#end(lease, 'serving'))
       default:
         return []
     }
   }
 
+  /** Grants or rejects a request for a lease. */
   #decide(position: number, holder: string, request: MaintenanceLease, highest: number): LeaseEffect[] {
     const { lease: id, client, reason, others, alarmAfterMs, override } = request
-    // A master retries an append whose outcome is unknown. Only the first record counts.
+
+    // Ignore a repeated request, because a master retries an append whose outcome is unknown.
     if (this.#judged.includes(id)) return []
     this.#judged.push(id)
     if (this.#judged.length > KEPT_MAX) this.#judged.shift()
+
     const explanation = override ? undefined : this.rejectionReason(holder, client, others, highest)
     if (explanation !== undefined) return [{ kind: 'rejected', id, holder, reason: explanation }]
+
     const lease = { id, holder, client, reason, position, others, alarmAfterMs }
     this.#open.set(id, lease)
     return [{ kind: 'granted', lease }]
@@ -211,12 +233,14 @@ export class Leases {
     )
   }
 
+  /** Raises an alarm, once per occurrence, for each open lease during which too few other nodes are serving. */
   #checkRedundancy(highest: number): LeaseEffect[] {
     const effects: LeaseEffect[] = []
     for (const lease of this.#open.values()) {
       const serving = this.#otherServingClients(lease.client, highest).size
-      if (serving >= lease.others) this.#alone.delete(lease.id)
-      else if (!this.#alone.has(lease.id)) {
+      if (serving >= lease.others) {
+        this.#alone.delete(lease.id)
+      } else if (!this.#alone.has(lease.id)) {
         this.#alone.add(lease.id)
         effects.push({ kind: 'tooFewClients', lease, serving })
       }
@@ -230,22 +254,26 @@ export class Leases {
     return { kind: 'ended', lease, by }
   }
 
+  /** Brings a master's logical time up to date, and forgets the masters that have been silent for too long. */
   #advanceTime(master: Master, heartbeats: number): void {
     master.seenAt += heartbeats
     for (const { seenAt } of this.#masters.values()) master.seenAt = Math.max(master.seenAt, seenAt)
+
     for (const [id, { seenAt }] of this.#masters)
       if (master.seenAt - seenAt > FORGOTTEN_AFTER_HEARTBEATS) this.#masters.delete(id)
   }
 
+  /** Returns the entry of a master, and adds one if necessary. At the limit, the master silent longest is evicted. */
   #master(id: string): Master {
     const known = this.#masters.get(id)
     if (known !== undefined) return known
+
     if (this.#masters.size >= KEPT_MAX) {
-      const [[oldest]] = [...this.#masters].toSorted(([, a], [, b]) => a.lastPosition - b.lastPosition) as [
-        [string, Master],
-      ]
-      this.#masters.delete(oldest)
+      const byAge = [...this.#masters].toSorted(([, a], [, b]) => a.lastPosition - b.lastPosition)
+      const [oldestId] = byAge[0] as [string, Master]
+      this.#masters.delete(oldestId)
     }
+
     const master: Master = {
       client: id,
       phase: undefined,

@@ -20,7 +20,7 @@ export type StoredHeadEvent = Omit<HeadEvent, 'kind'>
 export interface ProducerState {
   epoch: number
   incarnation: bigint
-  /** True once a record from another incarnation of this epoch has been reported. */
+  /** True once the alarm `duplicateId` has been raised for a second incarnation in this epoch. */
   twinReported: boolean
   /** Position of its newest record. */
   lastPosition: number
@@ -28,8 +28,12 @@ export interface ProducerState {
   lastHeartbeats: number[]
   /** The phase in its latest heartbeat. */
   phase: Phase | undefined
-  /** Its newest head event, with the position of its record. */
+  /**
+   * Its newest head event, with the position of its record. `judged` is false until the event has been
+   * evaluated.
+   */
   event: { readonly position: number; readonly event: StoredHeadEvent; judged: boolean } | undefined
+  /** The frame that it is in the middle of publishing, with the number of parts received. */
   unfinished: (Omit<FramePart, 'kind' | 'index' | 'bytes'> & { received: number }) | undefined
 }
 
@@ -47,17 +51,19 @@ export interface FeedState {
   startBlockNumber: number | null
   /** True if the head may be rewound, as configured in the feed's settings. */
   allowRewind: boolean
-  /** The highest schema of all records. Masters write it. */
+  /** The highest schema of all records so far, which is the one that masters write. */
   schema: number
   head: BlockRef
   /** The safe and finalized heads reported by the nodes. They may be below the base of the feed. */
   safe: BlockRef
   finalized: BlockRef
-  /** No block up to this one is ever undone: the base, then finalized blocks. */
+  /** The block at or below which nothing is ever undone. It is the base until a higher block is finalized. */
   floor: BlockRef
+  /** The producer whose head event last moved the head. */
   leader: string | undefined
   /** The highest number that the head ever had. */
   highest: number
+  /** When, and from how high, the head and the safe block were lowered. Undefined if they never were. */
   rollbacks?: Rollbacks
   readonly producers: Map<string, ProducerState>
   /**
@@ -77,13 +83,15 @@ export interface StoredState {
 
 /** Serialises the fork-choice state and its side blocks. */
 export function encodeState({ state, side }: StoredState): Uint8Array {
-  // Written field by field, because the order of an object's keys must not depend on its history.
+  // List the fields explicitly, so that the order of the keys does not depend on the order in which they were
+  // set.
   const producers = [...state.producers].map(([id, producer]) => {
     const { epoch, incarnation, twinReported, lastPosition, lastHeartbeats, phase, event, unfinished } =
       producer
     const written = { epoch, incarnation: String(incarnation), twinReported, lastPosition, lastHeartbeats }
     return [id, { ...written, phase, event, unfinished }]
   })
+
   const {
     cluster,
     startBlockNumber,
@@ -110,6 +118,7 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     leader,
     highest,
   }
+
   const { mismatch, healingTo, rollbacks } = state
   return utf8(JSON.stringify({ ...heads, mismatch, healingTo, rollbacks, producers, firstFrames, side }))
 }
@@ -122,12 +131,15 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
 export function decodeState(bytes: Uint8Array): StoredState {
   try {
     const { version, producers, side, agree, fenced, ...rest } = JSON.parse(fromUtf8(bytes))
+
+    // Reject other versions, and the fields `agree` and `fenced` of features that have been removed.
     if (version !== VERSION)
       throw new Error(`it has version ${version}, but this release reads version ${VERSION}`)
     if (agree > 1 || fenced?.length > 0)
       throw new Error('its feed has a master quorum or a fence, and must be replaced by a new generation')
+
     const state: FeedState = {
-      // JSON omits undefined fields.
+      // Restore the fields that JSON omits when they are undefined.
       leader: undefined,
       ...rest,
       producers: new Map(

@@ -24,17 +24,24 @@ import { BlockTree, type SideBlock } from './tree.ts'
 import { NO_ROLLBACKS, type Rollbacks } from '#ethereum/chain/block/decided-head.ts'
 
 /**
- * A cluster has only a few masters. Above this limit, the producer that has been silent longest is evicted.
+ * Maximum number of tracked producers, far more than a cluster has masters. Above it, the producer that has
+ * been silent longest is evicted.
  */
 const PRODUCERS_MAX = 64
 
 /** What fork choice has decided. */
 export interface FeedHeads {
   readonly head: BlockRef
-  /** As reported by the nodes, or block 0 until one reports them. They may be below the base of the feed. */
+  /**
+   * The safe and finalized heads as reported by the nodes, or block 0 until a node reports them. They may be
+   * below the base of the feed.
+   */
   readonly safe: BlockRef
   readonly finalized: BlockRef
-  /** No block up to this one is ever undone: the base of the feed, then the finalized block. */
+  /**
+   * The block at or below which nothing is ever undone. It is the base of the feed until a higher block is
+   * finalized.
+   */
   readonly floor: BlockRef
 }
 
@@ -44,14 +51,18 @@ export interface FeedMachine {
    * @throws Fault feed/foreign
    */
   step(position: number, record: FeedRecord): FeedEffect[]
+
   /** Returns the current heads, or undefined before the generation record. */
   heads(): FeedHeads | undefined
+  /** Returns when, and from how high, the head and the safe block were lowered. */
   rollbacks(): Rollbacks
+  /** Returns the producer whose head event last moved the head, if any. */
   leader(): string | undefined
   /** The schema that masters write: the highest on the feed. Undefined until the generation record. */
   schema(): number | undefined
   /**
-   * The masters by rank, from the viewpoint of master `id`, which is missing while the feed has no record of it.
+   * Returns the masters by rank, from the viewpoint of master `id`. That master is not listed until the feed
+   * has a record from it.
    *
    * @param hasRules returns whether a master has trusted rules
    */
@@ -113,6 +124,7 @@ export function restoreFeedMachine(bytes: Uint8Array, canonical: readonly BlockR
     canonical.at(-1)?.hash === state.head.hash,
     'the canonical chain must end at the head of the restored state',
   )
+
   const tree = new BlockTree(
     canonical.filter(({ number }) => number >= (state.startBlockNumber ?? 0)),
     side,
@@ -123,6 +135,7 @@ export function restoreFeedMachine(bytes: Uint8Array, canonical: readonly BlockR
 
 function machine(restored: MachineState | undefined): FeedMachine {
   let current = restored
+
   return {
     step(position, record) {
       if (current === undefined) {
@@ -130,9 +143,11 @@ function machine(restored: MachineState | undefined): FeedMachine {
         current = adopted.current
         return [adopted.effect, ...applyRecord(current, position, record)]
       }
+
       const { state, tree } = current
       if (record.cluster !== state.cluster) {
-        // Only the first generation record counts. This one lost the race, and its cluster does not exist.
+        // Ignore a second generation record. Its master lost the race to create the feed, so its cluster does
+        // not exist.
         if (record.body.kind === 'generation') return []
         throw new Fault(
           'feed/foreign',
@@ -140,13 +155,10 @@ function machine(restored: MachineState | undefined): FeedMachine {
           { position },
         )
       }
+
       const before = { head: state.head, safe: state.safe }
       const effects = applyRecord(current, position, record).concat(prune(state, tree))
-      for (const tag of ['head', 'safe'] as const)
-        if (state[tag].number < before[tag].number) {
-          const from = Math.max(before[tag].number, state.rollbacks?.[`${tag}From`] ?? 0)
-          state.rollbacks = { ...NO_ROLLBACKS, ...state.rollbacks, [tag]: position, [`${tag}From`]: from }
-        }
+      recordRollbacks(state, before, position)
       return effects
     },
     heads() {
@@ -170,12 +182,13 @@ function machine(restored: MachineState | undefined): FeedMachine {
     healingTo: () => current?.state.healingTo ?? -1,
     firstFrame: (hash) => current?.state.firstFrames.find((first) => first.hash === hash),
     hasCompleteFrame: (block) => current?.tree.hasCompleteFrame(block) === true,
-    unfinished: () =>
-      new Map(
-        [...(current?.state.producers ?? [])].flatMap(([id, { unfinished }]) =>
-          unfinished ? [[id, unfinished.received] as const] : [],
-        ),
-      ),
+    unfinished() {
+      const received = new Map<string, number>()
+      for (const [id, { unfinished }] of current?.state.producers ?? []) {
+        if (unfinished) received.set(id, unfinished.received)
+      }
+      return received
+    },
     side: () => current?.tree.side() ?? [],
     canonical: () => current?.tree.canonical() ?? [],
     encode: () => {
@@ -186,6 +199,17 @@ function machine(restored: MachineState | undefined): FeedMachine {
   }
 }
 
+/** Updates `state.rollbacks` if the record at `position` has lowered the head or the safe block. */
+function recordRollbacks(state: FeedState, before: Pick<FeedState, 'head' | 'safe'>, position: number): void {
+  for (const tag of ['head', 'safe'] as const) {
+    if (state[tag].number >= before[tag].number) continue
+
+    const from = Math.max(before[tag].number, state.rollbacks?.[`${tag}From`] ?? 0)
+    state.rollbacks = { ...NO_ROLLBACKS, ...state.rollbacks, [tag]: position, [`${tag}From`]: from }
+  }
+}
+
+/** Creates the initial state from the first record of a feed. @throws Fault feed/foreign */
 function adopt(record: FeedRecord): { current: MachineState; effect: FeedEffect } {
   const { body, cluster } = record
   if (body.kind !== 'generation') {
@@ -197,12 +221,15 @@ function adopt(record: FeedRecord): { current: MachineState; effect: FeedEffect 
   return { current: initialState(record, body), effect: { kind: 'adopted', cluster, generation: body } }
 }
 
+/** Applies one of this cluster's records to the state, and returns the effects. */
 function applyRecord({ state, tree }: MachineState, position: number, record: FeedRecord): FeedEffect[] {
   const { producer: id, body } = record
   state.schema = Math.max(state.schema, record.schema)
   if (body.kind === 'schemaRaise') return []
+
   const { producer, effects } = resolveProducer(state, record)
   if (producer === undefined) return effects
+
   producer.lastPosition = position
   switch (body.kind) {
     case 'framePart': {
@@ -218,6 +245,7 @@ function applyRecord({ state, tree }: MachineState, position: number, record: Fe
     case 'heartbeat':
       producer.phase = body.phase
       producer.lastHeartbeats = [...producer.lastHeartbeats.slice(1 - DOWN_AFTER_HEARTBEATS), position]
+
       return [...effects, ...evaluateLatest(state, tree, id, producer)]
     case 'rebase':
       return [...effects, ...applyRebase({ state, tree }, id, body)]
@@ -240,11 +268,14 @@ function resolveProducer(
   const known = state.producers.get(id)
   if (known === undefined) return addProducer(state, record)
   if (epoch < known.epoch) return { effects: [] }
+
   if (epoch > known.epoch) {
     Object.assign(known, { epoch, incarnation, twinReported: false })
     return { producer: known, effects: dropUnfinished(id, known) }
   }
   if (incarnation === known.incarnation) return { producer: known, effects: [] }
+
+  // A second process uses this id in the same epoch. Drop its records, and raise the alarm once.
   if (known.twinReported) return { effects: [] }
   known.twinReported = true
   return { effects: [alarm({ code: 'duplicateId', producer: id, epoch })] }
@@ -257,13 +288,19 @@ function addProducer(
 ): { producer: ProducerState; effects: FeedEffect[] } {
   const effects: FeedEffect[] = []
   if (state.producers.size >= PRODUCERS_MAX) {
-    const [silent] = [...state.producers]
+    const [oldest] = [...state.producers]
       .filter(([each]) => each !== state.leader)
       .toSorted(([, a], [, b]) => a.lastPosition - b.lastPosition)
-    assert(silent !== undefined, 'a producer other than the leader must exist')
-    state.producers.delete(silent[0])
-    effects.push(...dropUnfinished(...silent), alarm({ code: 'producerEvicted', producer: silent[0] }))
+    assert(oldest !== undefined, 'a producer other than the leader must exist')
+
+    const [evictedId, evicted] = oldest
+    state.producers.delete(evictedId)
+    effects.push(
+      ...dropUnfinished(evictedId, evicted),
+      alarm({ code: 'producerEvicted', producer: evictedId }),
+    )
   }
+
   const producer: ProducerState = {
     epoch,
     incarnation,
@@ -282,6 +319,7 @@ function alarm(what: Alarm): FeedEffect {
   return { kind: 'alarm', alarm: what }
 }
 
+/** Evaluates a producer's latest head event, if it has one. The event stays parked while frames are missing. */
 function evaluateLatest(
   state: FeedState,
   tree: BlockTree,
@@ -290,14 +328,17 @@ function evaluateLatest(
 ): FeedEffect[] {
   const { event } = producer
   if (event === undefined) return []
-  const again = event.judged
+
+  const wasEvaluated = event.judged
   const effects = evaluateHeadEvent(state, tree, id, event.event)
   if (effects === undefined) return []
   event.judged = true
-  // An alarm is raised only when the event is first evaluated, not at each heartbeat.
-  return again ? effects.filter(({ kind }) => kind !== 'alarm') : effects
+
+  // Raise an alarm only when the event is first evaluated, and not again at each heartbeat.
+  return wasEvaluated ? effects.filter(({ kind }) => kind !== 'alarm') : effects
 }
 
+/** Retries the head events that were waiting for a missing frame. */
 function evaluateParked(state: FeedState, tree: BlockTree): FeedEffect[] {
   return parkedEvents(state).flatMap(([id, event]) => {
     const effects = evaluateHeadEvent(state, tree, id, event.event)
@@ -313,6 +354,7 @@ function prune(state: FeedState, tree: BlockTree): FeedEffect[] {
     if (producer.unfinished !== undefined && producer.unfinished.block.number <= state.floor.number)
       effects.push(...dropUnfinished(id, producer))
   }
+
   const blocks = tree.prune(state.floor.number, state.highest)
   return blocks.length === 0 ? effects : [...effects, { kind: 'sideDropped', blocks }]
 }

@@ -1,15 +1,17 @@
 /**
- * Detects that two masters have derived different changes for one block (decision 103). Honest masters derive the same
- * delta, whatever their nodes and sources are, and a master publishes its frame if the feed has only other deltas.
+ * Detects that two masters have derived different changes for one block (decision 103). Correct masters
+ * derive the same delta, whatever their nodes and sources are. A master whose delta differs from those on the
+ * feed publishes its own frame too, which exposes the mismatch.
  *
- * A mismatch decides nothing, because the first complete frame wins. It is a part of the fork choice state so that
- * every reader of the feed reports it, also after a restart, until a new generation replaces the feed.
+ * A mismatch does not affect fork choice, because the first complete frame wins. It is kept in the fork
+ * choice state so that every reader of the feed reports it, even after a restart, until a new generation
+ * replaces the feed.
  */
 import { isHealFrame } from '#ethereum/chain/block/frame.ts'
 import type { CompleteFrame, FeedEffect, Mismatch } from './effects.ts'
 import type { FeedState } from './machine-state.ts'
 
-/** Number of blocks to compare. Masters derive the same block within a few blocks of each other. */
+/** Number of recent blocks whose frames are compared. Masters are normally only a few blocks apart. */
 const COMPARED_BLOCKS = 32
 
 /** Records the delta hash of a block's first complete frame. */
@@ -29,8 +31,11 @@ export function detectMismatch(
 ): FeedEffect[] {
   const first = state.firstFrames.find(({ hash }) => hash === block.hash)
   if (first === undefined || first.deltaHash === deltaHash || state.mismatch !== undefined) return []
-  // A dev node changes its state without a block, and masters may divide a gap's difference in different ways.
+
+  // Allow the deltas to differ on a dev node, which can change its state without a block, and while a gap is healed,
+  // because masters may divide the gap's changes among its blocks in different ways.
   if (state.allowRewind || isHealFrame(level) || isHealFrame(first.level)) return []
+
   state.mismatch = { block, producer, level, against: first.producer, levelAgainst: first.level }
   return [{ kind: 'alarm', alarm: { code: 'mismatch', ...state.mismatch } }]
 }

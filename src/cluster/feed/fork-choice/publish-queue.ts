@@ -2,11 +2,12 @@
  * A master's queue of frames and head events, and the rules that let masters publish each block only once
  * (docs/internals/fork-choice.md).
  *
- * Every master proves every block, and claims it shortly before the proof is due. The first claimant has rank 0
- * for that block (`claims.ts`) and publishes immediately, and rank r after r grace periods. A master
- * skips a frame only after reading back a complete frame of the same block with the same delta, so no block
- * is lost if a master dies mid-frame. The queue's order is the feed's order: parents precede children, and a
- * head follows its frame. Time, rank and the set of complete frames are passed in as arguments.
+ * Every master proves every block, and claims it shortly before the proof is due. The first claimant has rank
+ * 0 for that block (`claims.ts`) and publishes immediately. A master of rank r publishes after r grace
+ * periods. A master skips a frame only after reading back a complete frame of the same block with the same
+ * delta, so no block is lost if a master dies mid-frame. The queue's order is the feed's order: parents
+ * precede children, and a head follows its frame. Time, rank and the set of complete frames are passed in as
+ * arguments.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Level } from '#ethereum/chain/block/frame.ts'
@@ -26,13 +27,14 @@ export const APPEND_BYTES_MAX = 8 * 1024 * 1024
  */
 const UNCONFIRMED_MAX = 1_024
 /**
- * A master sends heartbeats more often than this. A longer pause between two decisions means that the process
- * was suspended and its view of the feed is stale.
+ * A pause between two publishing decisions that is longer than this means that the process was suspended, and
+ * that its view of the feed is stale. A running master decides at least once per heartbeat, which is more
+ * often.
  */
 export const SUSPENDED_AFTER_MS = 1_500
 /**
- * After this many consecutive reads that each took `SUSPENDED_AFTER_MS`, the feed counts as slow: another
- * read would be no fresher.
+ * Number of consecutive reads slower than `SUSPENDED_AFTER_MS` after which the master blames the feed rather
+ * than a suspension. It then stops rereading, because another read would be no fresher.
  */
 const SLOW_READS_MAX = 2
 /**
@@ -40,7 +42,9 @@ const SLOW_READS_MAX = 2
  * earlier claim, a master that proves slowly would hold up a faster one.
  */
 const CLAIM_LEAD_MS = 50
-/** A proof is expected after the shortest of this many recent proving times. */
+/**
+ * Number of recent proving times that are kept. The next proof is expected to take as long as the shortest.
+ */
 const PROVING_TIMES_MAX = 8
 
 type FrameKey = Pick<ProvenFrame, 'block' | 'deltaHash'>
@@ -54,7 +58,7 @@ export interface ProvenFrame {
   readonly bytes: Uint8Array
 }
 
-/** What decides a master's turn to publish a frame. */
+/** The properties of a frame on which a master's rank for it depends. */
 export type Candidate = Pick<ProvenFrame, 'block' | 'level' | 'withoutRules'>
 
 /** A master's rank for one frame. */
@@ -72,8 +76,8 @@ export type QueueItem<F extends ProvenFrame> =
 export interface PublishContext {
   readonly nowMs: number
   /**
-   * Returns the master's turn. Undefined while the feed has no record from this master, because the other
-   * masters cannot take it into account yet.
+   * Returns the master's rank for a frame. It is undefined while the feed has no record from this master,
+   * because the other masters cannot take it into account yet.
    */
   readonly turn: (frame: Candidate) => Turn | undefined
   readonly graceMs: number
@@ -82,7 +86,7 @@ export interface PublishContext {
    * because no master could publish.
    */
   readonly openSinceMs: number
-  /** See {@link CompleteFrames.needs}. */
+  /** Checks whether the feed still lacks this frame. See {@link CompleteFrames.needs}. */
   readonly needs: (block: BlockRef, deltaHash: Hex) => boolean
 }
 
@@ -108,27 +112,41 @@ export class PublishQueue<F extends ProvenFrame> {
   #appending = 0
   /** Frames that were appended but not read back yet. */
   #unconfirmed: FrameKey[] = []
+
+  /** The node's latest head, safe and finalized blocks. */
   #head: BlockRef | undefined
   #safe: BlockRef | undefined
   #finalized: BlockRef | undefined
+
+  /** When the last read to the end of the feed began. */
   #caughtUpMs = Number.NEGATIVE_INFINITY
-  /** Time of the last call to `next`, and time of the last call that came after a long pause. */
+  /** When `next` was last called. */
   #polledMs: number | undefined
+  /** When the process last resumed after a suspension. */
   #resumedMs = Number.NEGATIVE_INFINITY
+  /** The number of consecutive reads of the feed that took longer than `SUSPENDED_AFTER_MS`. */
   #slowReads = 0
+
   /** The block that is being proven. */
   #proving: { readonly block: BlockRef; readonly sinceMs: number } | undefined
   #provingTimesMs: number[] = []
-  /** The next frame is assumed to be of the same kind as the last one. */
+  /**
+   * The properties of the last proven frame. A block that is claimed before its proof is assumed to have the
+   * same.
+   */
   #lastKind: Omit<Candidate, 'block'> = { level: 'root' }
-  /** The last head event that was sent. Claims repeat it, because older releases reject a new kind of record. */
+  /**
+   * The last head event that was sent. A claim is sent as a copy of it, because older releases would reject a
+   * new kind of record.
+   */
   #sentHead: HeadEvent | undefined
   /** The claims that were sent for unpublished blocks, and when each was acknowledged. */
   #claims: { readonly block: BlockRef; appendedMs?: number }[] = []
 
   /** Reports that the master has begun to fetch and prove the node's new head. */
   expectFrame(block: BlockRef, nowMs: number): void {
-    // The last proof gave no frame, so the others should not wait for an early claim of the next.
+    // Forget the proving times if the last proof produced no frame. The next block is then not claimed before
+    // it is proven, so other masters do not wait for a frame that may not come.
     if (this.#proving !== undefined) this.#provingTimesMs = []
     this.#proving = { block, sinceMs: nowMs }
   }
@@ -136,15 +154,16 @@ export class PublishQueue<F extends ProvenFrame> {
   /** Adds a proven block. Parents must come before children. */
   addFrame(frame: F, nowMs: number): void {
     const { block, level, withoutRules } = frame
-    if (this.#proving?.block.hash === block.hash)
-      this.#provingTimesMs = [...this.#provingTimesMs, nowMs - this.#proving.sinceMs].slice(
-        -PROVING_TIMES_MAX,
-      )
+    if (this.#proving?.block.hash === block.hash) {
+      const provingMs = nowMs - this.#proving.sinceMs
+      this.#provingTimesMs = [...this.#provingTimesMs, provingMs].slice(-PROVING_TIMES_MAX)
+    }
     this.#proving = undefined
     this.#lastKind = { level, withoutRules }
-    const known = this.#items.some((item) => item.kind === 'frame' && sameFrame(item.frame, frame))
-    if (!known && !this.#unconfirmed.some((unconfirmed) => sameFrame(unconfirmed, frame)))
-      this.#items.push({ kind: 'frame', frame, provenMs: nowMs })
+
+    const isQueued = this.#items.some((item) => item.kind === 'frame' && sameFrame(item.frame, frame))
+    if (isQueued || this.#unconfirmed.some((unconfirmed) => sameFrame(unconfirmed, frame))) return
+    this.#items.push({ kind: 'frame', frame, provenMs: nowMs })
   }
 
   /** Reports a new head of the node. Its block must already be proven, by this process or an earlier one. */
@@ -154,6 +173,8 @@ export class PublishQueue<F extends ProvenFrame> {
       ...(this.#safe && { safe: this.#safe }),
       ...(this.#finalized && { finalized: this.#finalized }),
     }
+
+    // Replace the last item if it is an unsent event for the same head.
     const last = this.#items.at(-1)
     const replaced = last?.kind === 'head' && this.#isUnsent(last) && sameBlock(last.event.head, head)
     if (replaced) this.#items.pop()
@@ -165,6 +186,7 @@ export class PublishQueue<F extends ProvenFrame> {
     const newSafe = safe ?? this.#safe
     const newFinalized = finalized ?? this.#finalized
     if (newSafe?.hash === this.#safe?.hash && newFinalized?.hash === this.#finalized?.hash) return
+
     this.#safe = newSafe
     this.#finalized = newFinalized
     if (this.#head !== undefined) this.addHead(this.#head)
@@ -176,6 +198,7 @@ export class PublishQueue<F extends ProvenFrame> {
    */
   dropPublished({ needs }: PublishContext): number {
     assert(this.#appending === 0, 'frames must not be dropped during an append')
+
     const before = this.#items.length
     this.#items = this.#items.filter(
       (item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),
@@ -187,12 +210,11 @@ export class PublishQueue<F extends ProvenFrame> {
   /** Decides the next action. Call `dropPublished` first. */
   next(context: PublishContext): PublishAction<F> {
     assert(this.#appending === 0, 'only one append may be in flight')
-    const { nowMs, openSinceMs } = context
-    const isLate = nowMs - (this.#polledMs ?? openSinceMs) > SUSPENDED_AFTER_MS
-    this.#slowReads = isLate && this.#caughtUpMs === this.#polledMs ? this.#slowReads + 1 : 0
-    if (isLate && this.#slowReads < SLOW_READS_MAX) this.#resumedMs = nowMs
-    this.#polledMs = nowMs
+    const { nowMs } = context
+    this.#detectSuspension(context)
     for (const claim of this.#claims) claim.appendedMs ??= nowMs
+
+    // Take items from the front of the queue, up to the first frame that must wait or that does not fit.
     const items: QueueItem<F>[] = []
     let bytes = 0
     let hold: PublishAction<F> | undefined
@@ -201,30 +223,39 @@ export class PublishQueue<F extends ProvenFrame> {
         hold = this.#hold(item.frame, item.provenMs, context)
         bytes += item.frame.bytes.length
         if (hold !== undefined || (bytes > APPEND_BYTES_MAX && items.length > 0)) break
-      } else this.#sentHead = item.event
+      } else {
+        this.#sentHead = item.event
+      }
       items.push(item)
     }
     this.#appending = items.length
     if (items.length === 0 && hold?.kind === 'catchUp') return hold
+
     items.push(...this.#claim(context))
     if (items.length > 0) return { kind: 'append', items }
+
+    // There is nothing to append, so wait for the first frame or the next claim, whichever is due earlier.
     const claimMs = this.#claimDueMs()
-    const isClaimNext = claimMs > nowMs && claimMs < (hold?.kind === 'wait' ? hold.untilMs : Infinity)
-    return isClaimNext ? { kind: 'wait', untilMs: claimMs } : (hold ?? { kind: 'nothing' })
+    const frameMs = hold?.kind === 'wait' ? hold.untilMs : Infinity
+    if (claimMs > nowMs && claimMs < frameMs) return { kind: 'wait', untilMs: claimMs }
+    return hold ?? { kind: 'nothing' }
   }
 
+  /** Reports that the feed has acknowledged the append. Its frames are remembered until they are read back. */
   appended(): void {
     const sent = this.#items.splice(0, this.#appending)
     this.#appending = 0
+
     for (const item of sent) {
       if (item.kind !== 'frame') continue
       const { block, deltaHash } = item.frame
       this.#unconfirmed = [...this.#unconfirmed.slice(1 - UNCONFIRMED_MAX), { block, deltaHash }]
     }
   }
+
   /**
-   * Call this after an append of unknown outcome, or after reconnecting to the feed. From then on only
-   * records that are read back count.
+   * Reports an append of unknown outcome, or a reconnection to the feed. The queue forgets what it has sent,
+   * and from then on relies only on the records that are read back.
    */
   lost(): void {
     this.#appending = 0
@@ -232,6 +263,7 @@ export class PublishQueue<F extends ProvenFrame> {
     this.#claims = []
     this.#sentHead = undefined
   }
+
   /** Reports that the feed was read to its end, in a read that began at `startedMs`. */
   caughtUp(startedMs: number): void {
     this.#caughtUpMs = startedMs
@@ -240,10 +272,21 @@ export class PublishQueue<F extends ProvenFrame> {
   isEmpty(): boolean {
     return this.#items.length === 0
   }
+
   /** True while the queue is full. The master then proves no more blocks. */
   isFull(): boolean {
     const frames = this.#items.filter(({ kind }) => kind === 'frame').length
     return frames >= FRAMES_MAX || this.#items.length >= ITEMS_MAX
+  }
+
+  /** Sets `#resumedMs` if the time since the last decision shows that the process was suspended. */
+  #detectSuspension({ nowMs, openSinceMs }: PublishContext): void {
+    const isLate = nowMs - (this.#polledMs ?? openSinceMs) > SUSPENDED_AFTER_MS
+    const wasReading = this.#caughtUpMs === this.#polledMs
+    this.#slowReads = isLate && wasReading ? this.#slowReads + 1 : 0
+
+    if (isLate && this.#slowReads < SLOW_READS_MAX) this.#resumedMs = nowMs
+    this.#polledMs = nowMs
   }
 
   /** Returns the action that must precede publishing a frame, or undefined if it may be published now. */
@@ -251,38 +294,50 @@ export class PublishQueue<F extends ProvenFrame> {
     const { nowMs, graceMs, openSinceMs } = context
     const turn = context.turn(frame)
     if (turn === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
-    // Even the leader waits for its claim to be read back, but not forever.
+
+    // While the block is unclaimed, even the leader waits for its own claim to be read back, for one extra
+    // grace period.
     const rank = turn.isClaimable && this.#sentHead !== undefined ? turn.rank + 1 : turn.rank
     const claimedMs = this.#claims.find(({ block }) => sameBlock(block, frame.block))?.appendedMs ?? provenMs
     const graceOverMs =
       rank === 0 ? Number.NEGATIVE_INFINITY : Math.max(provenMs, claimedMs, openSinceMs) + rank * graceMs
-    // A process that was suspended still has its old rank, but other masters may have published the blocks
-    // since.
+
+    // Read the feed to its end after the grace period, and also after a suspension, during which other masters may have
+    // published the block.
     const dueMs = Math.max(graceOverMs, this.#resumedMs)
     if (nowMs < dueMs) return { kind: 'wait', untilMs: dueMs }
     return this.#caughtUpMs < dueMs ? { kind: 'catchUp' } : undefined
   }
+
   /** Returns a head event with the claims that are due, if there are any, and marks them as sent. */
   #claim({ nowMs, turn }: PublishContext): QueueItem<F>[] {
     if (this.#sentHead === undefined) return []
+
+    // Collect the frames that stay in the queue, and the block that is being proven if its claim is due.
     const due = this.#items
       .slice(this.#appending)
-      .flatMap((item): Candidate[] => (item.kind === 'frame' ? [item.frame] : []))
+      .filter((item) => item.kind === 'frame')
+      .map((item): Candidate => item.frame)
     if (this.#proving && nowMs >= this.#claimDueMs())
       due.push({ ...this.#lastKind, block: this.#proving.block })
+
+    // Forget the claims of all other blocks, and find the blocks that still need a claim.
     this.#claims = this.#claims.filter((claim) => due.some(({ block }) => sameBlock(block, claim.block)))
     const unclaimed = due.filter(
       (frame) => !this.#claims.some(({ block }) => sameBlock(block, frame.block)) && turn(frame)?.isClaimable,
     )
     if (unclaimed.length === 0) return []
+
     this.#claims.push(...unclaimed.map(({ block }) => ({ block })))
     const claims = unclaimed.map(({ block }) => block.hash)
     return [{ kind: 'head', event: { ...this.#sentHead, claims } }]
   }
+
   /** Returns when to claim the block that is being proven. Infinity if there is none, or no proving time is known. */
   #claimDueMs(): number {
     return (this.#proving?.sinceMs ?? Infinity) + Math.min(...this.#provingTimesMs) - CLAIM_LEAD_MS
   }
+
   #isUnsent(item: QueueItem<F>): boolean {
     return this.#items.indexOf(item) >= this.#appending
   }

@@ -1,7 +1,7 @@
 /**
- * Ranks masters in the order in which they publish an unclaimed block (docs/internals/fork-choice.md). The ranking depends only on
- * the feed, so masters that have read the same records agree. If one master has read further than another,
- * both may publish; readers then use the first frame.
+ * Ranks masters in the order in which they publish an unclaimed block (docs/internals/fork-choice.md). The
+ * ranking depends only on the feed, so masters that have read the same records agree. If one master has read
+ * further than another, both may publish; readers then use the first frame.
  */
 import type { FeedState } from './machine-state.ts'
 import { isLeaderDown, isSilent, servingProducers } from './head-selection.ts'
@@ -15,8 +15,10 @@ export function ranking(state: FeedState, self: string): string[] {
   const others = [...state.producers]
     .filter(([id, producer]) => id !== leader && (id === self || !isSilent(state, id, producer)))
     .toSorted(([a, { phase: phaseOfA }], [b, { phase: phaseOfB }]) => {
-      const byPhase = Number(phaseOfB === 'serving') - Number(phaseOfA === 'serving')
-      return byPhase !== 0 ? byPhase : a < b ? -1 : 1
+      const isAServing = phaseOfA === 'serving'
+      const isBServing = phaseOfB === 'serving'
+      if (isAServing !== isBServing) return isAServing ? -1 : 1
+      return a < b ? -1 : 1
     })
     .map(([id]) => id)
   return leader === undefined ? others : [leader, ...others]
@@ -29,8 +31,9 @@ export function ranking(state: FeedState, self: string): string[] {
 export function publishingOrder(state: FeedState, self: string, hasRules: (id: string) => boolean): string[] {
   const ranked = ranking(state, self)
   if (ranked[0] === undefined || hasRules(ranked[0])) return ranked
-  const isPreferred = (id: string) => Number(hasRules(id) && state.producers.get(id)?.phase === 'serving')
-  return ranked.toSorted((a, b) => isPreferred(b) - isPreferred(a))
+
+  const isPreferred = (id: string) => hasRules(id) && state.producers.get(id)?.phase === 'serving'
+  return [...ranked.filter(isPreferred), ...ranked.filter((id) => !isPreferred(id))]
 }
 
 /** Checks whether a master other than `self` is serving. Silent masters do not count. */

@@ -33,6 +33,7 @@ export interface SideBlock {
   readonly parent: BlockHash
 }
 
+/** The result of following a block's parents down to the canonical chain. */
 export type Path =
   /** `blocks` are non-canonical, newest first; `at` is their canonical ancestor. */
   | { readonly kind: 'joined'; readonly at: BlockRef; readonly blocks: readonly BlockRef[] }
@@ -57,20 +58,25 @@ export class BlockTree {
   isCanonical({ number, hash }: BlockRef): boolean {
     return this.#canonical.get(number) === hash
   }
+
   /** Checks whether a canonical block has been pruned. `number` must be at or below the head. */
   hasForgotten(number: number): boolean {
     return !this.#canonical.has(number)
   }
+
   hasCompleteFrame(block: BlockRef): boolean {
     return this.#side.has(block.hash) || this.isCanonical(block)
   }
+
   /** Returns the retained part of the canonical chain, ascending, the head last. */
   canonical(): BlockRef[] {
     return [...this.#canonical].map(([number, hash]) => ({ number, hash }))
   }
+
   side(): readonly SideBlock[] {
     return [...this.#side.values()]
   }
+
   add(block: SideBlock): void {
     this.#side.set(block.block.hash, block)
   }
@@ -89,8 +95,8 @@ export class BlockTree {
   }
 
   /**
-   * Makes `blocks` (newest first) canonical above `join`; returns the undone blocks, newest first. They are
-   * side blocks now.
+   * Makes a path the canonical chain, in place of the blocks from its canonical ancestor up to `head`.
+   * Returns those undone blocks, newest first, which become side blocks.
    */
   switchTo({ at: join, blocks }: Joined, head: BlockRef): BlockRef[] {
     const undone: BlockRef[] = []
@@ -102,6 +108,7 @@ export class BlockTree {
       this.#side.set(hash, { block: { number, hash }, parent })
       this.#canonical.delete(number)
     }
+
     for (const { number, hash } of blocks.toReversed()) {
       this.#side.delete(hash)
       this.#canonical.set(number, hash)
@@ -123,6 +130,7 @@ export class BlockTree {
       .filter(({ block }) => block.number <= above)
       .map(({ block }) => block)
     for (const { hash } of dropped) this.#side.delete(hash)
+
     const from = canonicalRetainedFrom(floorNumber, highest)
     for (const number of this.#canonical.keys()) {
       if (number >= from) break

@@ -27,7 +27,7 @@ const SCHEME = 'kafka://'
 const FORM = /^kafka:\/\/([^/?#@]+)\/([A-Za-z0-9_-]+)(?:\?generation=([1-9][0-9]{0,8}))?$/
 const BROKER = /^(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]):([0-9]{1,5})$/
 const PORT_MAX = 65_535
-/** Kafka's limit. */
+/** Kafka's limit on the length of a topic's name. */
 const TOPIC_CHARACTERS_MAX = 249
 
 /** Checks whether a feed address starts with `kafka://`. It does not validate the rest. */
@@ -44,6 +44,7 @@ export function parseKafkaAddress(address: string): KafkaAddress {
   const [, brokers, cluster, generation] = FORM.exec(address) ?? []
   if (brokers === undefined || cluster === undefined)
     throw invalidAddress(address, 'expected kafka://HOST:PORT[,HOST:PORT…]/CLUSTER[?generation=N]')
+
   const list = brokers.split(',')
   for (const broker of list) {
     const port = Number(BROKER.exec(broker)?.[1] ?? 0)

@@ -1,6 +1,6 @@
 /**
- * A Kafka broker at one address. It requests the broker's view of a topic, which also serves as the heartbeat: it measures the
- * round trip and keeps the broker's row in the table of peers.
+ * A Kafka broker at one address. Its main request fetches the broker's view of a topic. That request doubles
+ * as a heartbeat, which measures the round trip and keeps the broker's row in the table of peers up to date.
  */
 import { createResolver, type Resolve } from '#base/io/node/net/resolver.ts'
 import type { PeerId, PeerTable } from '#cluster/net/peers.ts'
@@ -9,8 +9,12 @@ import type { KafkaSecurity } from './address.ts'
 import { BrokerConnection, type Response } from './connection.ts'
 import { faultOf, kafkaCodes } from './faults.ts'
 
-/** Errors that come with a complete response. */
+/**
+ * Error codes that only describe the state of a topic. The metadata response that comes with them is still
+ * usable.
+ */
 const TOPIC_STATES = ['UNKNOWN_TOPIC_OR_PARTITION', 'LEADER_NOT_AVAILABLE', 'REPLICA_NOT_AVAILABLE']
+/** Matches the empty or all-zero UUID that a broker reports if it does not support topic IDs. */
 const NO_TOPIC_ID = /^[0-]*$/
 
 /** A topic and its first partition. Brokers are identified by their node IDs. */
@@ -18,7 +22,7 @@ export interface KafkaTopic {
   /** The topic's UUID, or its name before Kafka 2.8. */
   readonly id: string
   readonly partitions: number
-  /** Negative if there is none. */
+  /** The partition's leader, or a negative number if it has none. */
   readonly leader: number
   /** Increases with each election. */
   readonly leaderEpoch: number
@@ -37,7 +41,10 @@ export interface BrokerView {
 export interface BrokerDeps {
   /** Receives a row for each broker. */
   readonly peers?: PeerTable | undefined
-  /** Pass one that outlives the client, so that its addresses are still known when a feed is reopened without DNS. */
+  /**
+   * Resolves the brokers' names. Pass one that outlives the `KafkaClient`, so that a feed can be reopened
+   * from cached addresses while DNS is down.
+   */
   readonly resolver?: Resolve | undefined
 }
 
@@ -47,10 +54,12 @@ export class Broker {
   readonly #security: KafkaSecurity
   readonly #peers: PeerTable | undefined
   readonly #resolver: Resolve
+
   #peer: PeerId
   #connection: BrokerConnection | undefined
-  /** Set while the connection is in the table of peers. */
+  /** Removes the connection from the table of peers. Undefined while it is not listed. */
   #unlist: ReturnType<PeerTable['add']> | undefined
+  /** True once the current connection has received a response. */
   #isEstablished = false
   #isClosed = false
 
@@ -82,11 +91,14 @@ export class Broker {
         this.#connection = this.connect()
         this.#disconnected()
       }
+
+      // Do not measure the first request of a connection, because its time includes connecting.
       const connection = this.#connection
       const isSample = this.#isEstablished
       const startMs = performance.now()
       const view = viewOf(await requestMetadata(connection, topic))
       if (isSample) this.roundTrip.add(performance.now() - startMs)
+
       if (!connection.isClosed()) this.#connected(connection, view)
       return view
     } catch (error) {
@@ -103,9 +115,11 @@ export class Broker {
     this.#disconnected()
   }
 
+  /** Adds a connection to the table of peers after its first response, under the broker's node ID if that is known. */
   #connected(connection: BrokerConnection, { addresses }: BrokerView): void {
     if (this.#isEstablished) return
     this.#isEstablished = true
+
     const id = [...addresses].find(([, address]) => address === this.address)?.[0]
     if (id !== undefined) this.#peer = { ...this.#peer, name: `broker ${id}` }
     this.#unlist = this.#peers?.add(this.#peer, connection)
@@ -118,6 +132,7 @@ export class Broker {
   }
 }
 
+/** Requests a topic's metadata without creating the topic. A missing topic or leader is not an error. */
 async function requestMetadata(connection: BrokerConnection, topic: string): Promise<Response<'Metadata'>> {
   try {
     return await connection.request('Metadata', () => [[topic], false, false])

@@ -6,12 +6,18 @@ import type { KafkaLogOptions } from './record-log.ts'
 import { inspectTopic } from './topic.ts'
 
 export interface KafkaCheck {
-  /** The addresses of the feed, and those that the topic's brokers advertise or, without a topic, all brokers. */
+  /**
+   * The result for each bootstrap address, and for each address that a broker of the topic advertises. If
+   * there is no topic, all advertised addresses are checked.
+   */
   readonly brokers: readonly ({ readonly address: string } & (
     | { readonly roundTripMs: number }
     | { readonly error: string }
   ))[]
-  /** The brokers that have been seen alive, under whatever addresses. */
+  /**
+   * The number of distinct brokers that have been seen alive. One broker may appear under several addresses
+   * above.
+   */
   readonly brokerCount: number
   /** Undefined if no master has created the topic yet, or if too few brokers respond. */
   readonly topic: KafkaTopic | undefined
@@ -26,9 +32,11 @@ export async function checkKafka(
   options: Omit<KafkaLogOptions, 'mayCreate' | 'warn' | 'peers' | 'resolver'>,
 ): Promise<KafkaCheck> {
   const client = openKafkaClient(options.brokers, options)
+
   const checkTopic = async (): Promise<Omit<KafkaCheck, 'brokers' | 'brokerCount'>> => {
     const topic = await client.topic(options.topic)
     if (topic === undefined) return { topic, problem: undefined, warnings: [] }
+
     const { problem, warnings } = await inspectTopic(client, topic, options)
     const lagging = topic.replicas.filter((id) => !topic.inSync.includes(id))
     return { topic, problem, warnings: [...warnings, ...lagging.map((id) => `broker ${id} is not in sync`)] }
@@ -38,11 +46,13 @@ export async function checkKafka(
     problem: messageOf(error),
     warnings: [],
   }))
+
   const brokers = await Promise.all(
     client.retain(found.topic?.replicas ?? client.brokerIds()).map(async (broker) => {
       const { address } = broker
       try {
-        await broker.view(options.topic) // connects
+        // Send two requests, because the first one connects, and only the second measures the round trip.
+        await broker.view(options.topic)
         await broker.view(options.topic)
         return { address, roundTripMs: broker.roundTrip.minMs() ?? 0 }
       } catch (error) {
@@ -50,6 +60,7 @@ export async function checkKafka(
       }
     }),
   )
+
   await client.close()
   return { ...found, brokers, brokerCount: client.brokerCount() }
 }

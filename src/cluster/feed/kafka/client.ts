@@ -1,6 +1,7 @@
 /**
- * The brokers of a Kafka cluster, and the requests that find and manage a topic. It depends on no single broker: it asks all
- * addresses at once, and of several views of a partition it takes the one with the highest leader epoch.
+ * The brokers of a Kafka cluster, and the requests that find and manage a topic. The client depends on no
+ * single broker. It queries all addresses at once, and if their views of a partition differ, it uses the one
+ * with the highest leader epoch.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { KafkaSecurity } from './address.ts'
@@ -10,6 +11,7 @@ import { faultOf, kafkaCodes, reasonOf } from './faults.ts'
 
 /** How long a broker may take to create or delete a topic, or to trim it. */
 export const ADMIN_WAIT_MS = 5_000
+/** The resource type of a topic in a DescribeConfigs request. */
 const TOPIC_RESOURCE = 2
 
 /** Creates a client, which connects on first use. The caller must close it. */
@@ -21,10 +23,13 @@ export function openKafkaClient(
   return new KafkaClient(brokers, (address) => new Broker(address, security, deps))
 }
 
-/** Every request may throw the Faults feed/lost and feed/rejected. */
+/**
+ * Connects to the brokers of one Kafka cluster. Every request may throw the Faults feed/lost and
+ * feed/rejected.
+ */
 export class KafkaClient {
   readonly bootstrap: readonly string[]
-  /** Names the brokers in errors. */
+  /** The bootstrap addresses as one string, for error messages. */
   readonly where: string
   readonly #createBroker: (address: string) => Broker
   readonly #brokers = new Map<string, Broker>()
@@ -38,7 +43,10 @@ export class KafkaClient {
     this.#createBroker = createBroker
   }
 
-  /** Returns the topic as a majority of its replicas know it, or undefined if no broker does. */
+  /**
+   * Returns the newest view of a topic among a majority of its replicas, or undefined if no broker has the
+   * topic.
+   */
   async topic(name: string): Promise<KafkaTopic | undefined> {
     return (await this.#find(name)).view.topic
   }
@@ -48,11 +56,12 @@ export class KafkaClient {
     return this.#addresses.size
   }
 
-  /** Returns the IDs of those brokers. */
+  /** Returns the node IDs of the brokers that have been seen alive. */
   brokerIds(): number[] {
     return [...this.#addresses.keys()]
   }
 
+  /** Returns the configuration of a topic, by the name of each setting. */
   async settings(topic: string): Promise<ReadonlyMap<string, string>> {
     const resource = { resourceType: TOPIC_RESOURCE, resourceName: topic, configurationKeys: null } as const
     const { broker } = await this.#find(topic)
@@ -70,6 +79,7 @@ export class KafkaClient {
   async create(name: string, replicas: number, settings: Readonly<Record<string, string>>): Promise<boolean> {
     const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
     const topic = { name, numPartitions: 1, replicationFactor: replicas, assignments: [], configs }
+
     return this.#once(await this.#controller(name), `create topic ${name}`, async (connection) => {
       try {
         await connection.request('CreateTopics', () => [[topic], ADMIN_WAIT_MS, false], ADMIN_WAIT_MS)
@@ -105,14 +115,17 @@ export class KafkaClient {
     return [...wanted].map((address) => this.#at(address))
   }
 
-  /** Returns one broker's view of a topic, and notes the addresses in it. */
+  /** Returns one broker's view of a topic, and remembers the advertised addresses in it. */
   async view(broker: Broker, topic: string): Promise<BrokerView> {
     const view = await broker.view(topic)
     for (const [id, address] of view.addresses) this.#addresses.set(id, address)
     return view
   }
 
-  /** Asks the brokers with these IDs at once, and returns the first `needed` views. */
+  /**
+   * Queries the brokers with these IDs at once, and returns the first `needed` views. Rejects with
+   * `feed/lost` as soon as too many have failed.
+   */
   quorum(topic: string, ids: readonly number[], needed: number): Promise<readonly Reported[]> {
     const { promise, resolve, reject } = Promise.withResolvers<readonly Reported[]>()
     const reports: Reported[] = []
@@ -120,8 +133,11 @@ export class KafkaClient {
     const ask = async (id: number): Promise<void> => {
       const broker = this.broker(id)
       if (broker === undefined) throw new Error('it is down')
-      if (reports.push({ broker, view: await this.view(broker, topic) }) === needed) resolve([...reports])
+
+      reports.push({ broker, view: await this.view(broker, topic) })
+      if (reports.length === needed) resolve([...reports])
     }
+
     if (needed <= 0) return Promise.resolve([])
     for (const id of ids)
       ask(id).catch((error: unknown) => {
@@ -138,10 +154,12 @@ export class KafkaClient {
     for (const broker of this.#brokers.values()) broker.close()
   }
 
+  /** Returns the view with the highest leader epoch among a majority of the topic's replicas, and its broker. */
   async #find(name: string): Promise<Reported> {
     const first = await this.#first(name)
     const { id, replicas = [] } = first.view.topic ?? {}
-    // Of two replicas, either may be the only one left.
+
+    // Require no majority of one or two replicas, because the topic must stay usable when one of two is down.
     const majority = replicas.length > 2 ? Math.floor(replicas.length / 2) + 1 : 0
     const epochOf = ({ view: { topic } }: Reported): number =>
       topic?.id === id ? (topic?.leaderEpoch ?? -1) : -1
@@ -149,7 +167,10 @@ export class KafkaClient {
     return reports.reduce((best, report) => (epochOf(report) > epochOf(best) ? report : best), first)
   }
 
-  /** Returns the first view of a bootstrap broker that has the topic. If none has it, returns any view. */
+  /**
+   * Returns the first view from a bootstrap broker that has the topic. If none has it, returns any broker's
+   * view.
+   */
   async #first(name: string): Promise<Reported> {
     let without: Reported | undefined
     const ask = async (address: string): Promise<Reported> => {
@@ -159,6 +180,7 @@ export class KafkaClient {
       without ??= report
       throw new Error('no such topic')
     }
+
     try {
       return await Promise.any(this.bootstrap.map(ask))
     } catch (error) {
@@ -167,7 +189,10 @@ export class KafkaClient {
     }
   }
 
-  /** With KRaft, a view names a random live broker, which forwards requests to the real controller. */
+  /**
+   * Returns the broker to which to send requests that create or delete a topic. With KRaft this is a random
+   * live broker, which forwards them to the real controller.
+   */
   async #controller(topic: string): Promise<Broker> {
     const ask = async (address: string): Promise<Broker> =>
       this.broker((await this.view(this.#at(address), topic)).controller) ?? this.#at(address)
@@ -176,6 +201,7 @@ export class KafkaClient {
     })
   }
 
+  /** Sends a request on a connection of its own, and closes that afterwards. `what` describes the request in errors. */
   async #once<T>(
     broker: Broker,
     what: string,
@@ -192,6 +218,7 @@ export class KafkaClient {
     }
   }
 
+  /** Returns the broker at an address, and creates it on first use. */
   #at(address: string): Broker {
     const broker = this.#brokers.get(address) ?? this.#createBroker(address)
     this.#brokers.set(address, broker)
@@ -200,6 +227,7 @@ export class KafkaClient {
   }
 }
 
+/** A view, and the broker that reported it. */
 interface Reported {
   readonly broker: Broker
   readonly view: BrokerView

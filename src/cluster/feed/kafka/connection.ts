@@ -1,6 +1,7 @@
 /**
- * One connection to a Kafka broker. The client library provides TLS, SASL and the wire format. Its producer, consumer and
- * admin clients are not used, because they trust the first broker that accepts a connection (decision 11).
+ * One connection to a Kafka broker. The client library provides TLS, SASL and the wire format. Its producer,
+ * consumer and admin clients are not used, because they trust the first broker that accepts a connection
+ * (decision 11).
  *
  * A connection is never reopened. It fails, with all its requests, when the broker stays silent while one is pending.
  */
@@ -13,15 +14,24 @@ import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import type { KafkaSecurity } from './address.ts'
 import { kafkaLimits } from './limits.ts'
 
-/** Silence is counted in checks, so that a pause of this process is not mistaken for a pause of the broker. */
+/**
+ * Interval at which a connection is checked for silence. Silence is measured by counting checks rather than
+ * by the clock, so that a pause of this process is not mistaken for a pause of the broker.
+ */
 const CHECK_MS = 250
 const SILENT_MS_MIN = kafkaLimits.kafkaSilenceTimeoutMs.value
-/** Connecting takes several round trips without a byte of a response. */
+/**
+ * How many round-trip timeouts of silence are tolerated on a slow path. Connecting takes several round trips
+ * before the first byte of a response.
+ */
 const SILENT_TIMEOUTS = 4
-/** The library's own timeouts ignore both pauses and progress, so they are only a last resort. */
+/**
+ * The timeout given to the library. It is only a last resort, because the library's timeouts account for
+ * neither pauses of this process nor a response that is still arriving.
+ */
 const LIBRARY_TIMEOUT_MS = 600_000
 
-/** The requests that a feed needs. The library gives all versions of one the same signature. */
+/** The requests that a feed needs. In the library, all versions of a request have the same signature. */
 interface Apis {
   Metadata: typeof kafka.metadataV12.api
   Produce: typeof kafka.produceV11.api
@@ -43,6 +53,7 @@ export interface ConnectionDeps {
   readonly resolver: Resolve
 }
 
+/** A request that has not received its response yet. */
 interface Pending {
   readonly name: keyof Apis
   readonly waitMs: number
@@ -54,37 +65,43 @@ export class BrokerConnection {
   readonly #connection: kafka.Connection
   readonly #versions: Promise<kafka.apiVersionsV1.ApiVersionsResponse>
   readonly #pending = new Set<Pending>()
+  /** The timer that checks for silence. */
   readonly #checks: NodeJS.Timeout
+
   /** Undefined until the broker's name is resolved. */
   #socket: Socket | undefined
   #bytesRead = 0
   #silentMs = 0
   #failure: Error | undefined
 
-  /** Starts to connect to `address`, a `host:port` whose name is resolved anew. */
+  /** Starts to connect to `address`, a `host:port`. The host name is resolved again for each connection. */
   constructor(
     address: string,
     { tlsAuthorities, sasl }: KafkaSecurity,
     { roundTrip, resolver }: ConnectionDeps,
   ) {
     this.roundTrip = roundTrip
+
     const colon = address.lastIndexOf(':')
     const host = address.slice(0, colon).replace(/^\[|\]$/g, '')
     const connection = new kafka.Connection('drover', {
       connectTimeout: LIBRARY_TIMEOUT_MS,
       requestTimeout: LIBRARY_TIMEOUT_MS,
       ...(tlsAuthorities !== undefined && { tls: tlsAuthorities === '' ? {} : { ca: tlsAuthorities } }),
-      // The certificate is checked against this name, and hosted brokers route by it (SNI).
+      // Pass the host name for TLS, because the certificate is checked against it, and hosted brokers route
+      // by it (SNI).
       ...(tlsAuthorities !== undefined && !isIP(host) && { tlsServerName: host }),
       ...(sasl !== undefined && { sasl: { ...sasl } }),
     })
     this.#connection = connection
     this.#checks = setInterval(() => this.#check(), CHECK_MS).unref()
+
     connection.on('error', (error) => this.close(error))
     connection.on('close', () => {
       this.close(new Error('the broker closed the connection'))
       connection.close(() => {}) // cancels its timer for SASL reauthentication
     })
+
     this.#versions = this.#open(host, Number(address.slice(colon + 1)), resolver)
     this.#versions.catch((error: Error) => this.close(error))
   }
@@ -98,6 +115,7 @@ export class BrokerConnection {
     return this.#silentMs
   }
 
+  /** Returns true if the broker has been silent for more than half of the minimum timeout. */
   isSilent(): boolean {
     return this.#silentMs > SILENT_MS_MIN / 2
   }
@@ -115,6 +133,7 @@ export class BrokerConnection {
     waitMs = 0,
   ): Promise<Response<Name>> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
+
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
     const pending = { name, waitMs, reject }
     this.#pending.add(pending)
@@ -128,14 +147,17 @@ export class BrokerConnection {
     this.#failure = reason
     clearInterval(this.#checks)
     for (const { reject } of this.#pending) reject(reason)
+
     const socket = this.#socket
-    // After an ordinary close the kernel keeps retransmitting, and the append could land after newer ones.
+    // Reset the connection if an append is in flight. After an ordinary close the kernel keeps
+    // retransmitting, and the append could land after newer ones.
     const isAppending = [...this.#pending].some(({ name }) => name === 'Produce')
     if (isAppending && this.#connection.isConnected() && !(socket instanceof TLSSocket))
       socket?.resetAndDestroy()
     else socket?.destroy(reason)
   }
 
+  /** Connects, and returns the versions of each request that the broker supports. */
   async #open(
     host: string,
     port: number,
@@ -143,18 +165,24 @@ export class BrokerConnection {
   ): Promise<kafka.apiVersionsV1.ApiVersionsResponse> {
     const ip = isIP(host) ? host : await this.#findAddress(host, port, resolver)
     if (this.#failure !== undefined) throw this.#failure
+
     const connected = this.#connection.connect(ip, port)
     this.#socket = this.#connection.socket
     await connected
     return kafka.apiVersionsV1.api.async(this.#connection, 'drover', '1')
   }
 
-  /** Returns an IP address of a name that accepts connections. The library cannot be given a resolver. */
+  /**
+   * Resolves a host name to an IP address. If it has several, returns one that accepts a connection. This is
+   * done here because the library cannot be given a resolver.
+   */
   async #findAddress(host: string, port: number, resolver: Resolve): Promise<string> {
     const addresses = await resolver(host)
     if (this.#failure !== undefined) throw this.#failure
     if (addresses.length === 1 && addresses[0] !== undefined) return addresses[0].address
-    const socket = (this.#socket = connect({ host, port, ...lookupOptions(async () => addresses) }))
+
+    const socket = connect({ host, port, ...lookupOptions(async () => addresses) })
+    this.#socket = socket
     await once(socket, 'connect')
     const ip = socket.remoteAddress
     socket.destroy()
@@ -165,6 +193,8 @@ export class BrokerConnection {
   async #send(name: keyof Apis, argumentsFor: (version: number) => readonly unknown[]): Promise<unknown> {
     const offered = (await this.#versions).apiKeys.find((api) => api.name === name)
     if (this.#failure !== undefined) throw this.#failure
+
+    // Look for the newest version that the library exports too, under a name such as `fetchV17`.
     const modules = kafka as unknown as Record<string, { api: AnyApi } | undefined>
     for (let version = offered?.maxVersion ?? -1; version >= (offered?.minVersion ?? 0); version--) {
       const api = modules[`${name.charAt(0).toLowerCase()}${name.slice(1)}V${version}`]?.api
@@ -173,14 +203,17 @@ export class BrokerConnection {
     throw new Error(`the broker supports no known version of ${name}`)
   }
 
+  /** Measures the silence, and closes the connection if it has lasted longer than the pending requests allow. */
   #check(): void {
     const bytesRead = this.#socket?.bytesRead ?? 0
     const isWaiting = this.#pending.size > 0 && bytesRead === this.#bytesRead
     this.#bytesRead = bytesRead
     this.#silentMs = isWaiting ? this.#silentMs + CHECK_MS : 0
+
     const waitMs = Math.max(0, ...[...this.#pending].map((pending) => pending.waitMs))
     const limitMs = waitMs + Math.max(SILENT_MS_MIN, SILENT_TIMEOUTS * this.roundTrip.timeoutMs())
     if (this.#silentMs <= limitMs) return
+
     const from = this.#socket === undefined ? ' from DNS' : ''
     this.close(new Error(`no response${from} within ${Math.round(limitMs)} ms`))
   }

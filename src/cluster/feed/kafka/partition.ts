@@ -1,9 +1,10 @@
 /**
  * The one partition of a feed's topic: sends requests to its leader, and follows that leader from broker to broker.
  *
- * A leader that is cut off from the other brokers does not know that it was replaced, and keeps responding with a log that no
- * longer grows. Every replica of the partition is therefore probed. As soon as one reports a higher leader epoch, or the
- * leader stops responding, all requests in flight fail. Nothing is retried, and the next request goes to the new leader.
+ * A leader that is cut off from the other brokers does not know that it was replaced, and keeps responding
+ * with a log that no longer grows. Every replica of the partition is therefore probed. As soon as one reports
+ * a higher leader epoch, or the leader stops responding, all requests in flight fail. Nothing is retried, and
+ * the next request goes to the new leader.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { LogBounds } from '#base/io/record-log/record-log.ts'
@@ -17,14 +18,20 @@ const PROBE_INTERVAL_MS = 500
 const APPEND_MS = kafkaLimits.kafkaAppendTimeoutMs.value
 /** Time for a broker to read old records from its disk. */
 const DISK_READ_MS = 2_000
+
+// Values from Kafka's wire protocol.
 const PARTITION = 0
+/** The `acks` of an append that waits for all in-sync replicas. */
 const ALL_IN_SYNC = -1
+/** The timestamps with which ListOffsets requests the first offset and the next one. */
 const EARLIEST = -2n
 const LATEST = -1n
+/** The replica ID with which an ordinary consumer identifies itself. */
 const NOT_A_REPLICA = -1
 const READ_UNCOMMITTED = 0
 /** The session ID and epoch of a fetch that belongs to no session. */
 const NO_SESSION = [0, -1] as const
+/** From this version on, Fetch identifies a topic by its UUID instead of its name. */
 const FETCH_BY_ID_VERSION = 13
 /** Attribute of a control batch, which holds a transaction's markers and no records. */
 const CONTROL = 0x20
@@ -40,22 +47,28 @@ export interface KafkaValue {
   readonly headers: ReadonlyMap<Buffer, Buffer>
 }
 
-/** A broker handles the requests of a connection one at a time, so those that may wait get a connection each. */
+/**
+ * The name of one connection to the leader. A broker handles the requests of a connection one at a time, so
+ * each kind of request that may wait uses a channel of its own.
+ */
 export type Channel = string | symbol
 
 export class KafkaPartition {
+  /** The topic's UUID. */
   readonly id: string
   readonly #name: string
   readonly #client: KafkaClient
   readonly #minInSync: number
+
   readonly #connections = new Map<Channel, BrokerConnection>()
+  /** The brokers to which a probe is in flight. */
   readonly #probing = new Set<Broker>()
   readonly #probes: NodeJS.Timeout
   #topic: KafkaTopic
-  /** Why no request can succeed any more. */
+  /** The error with which every request fails once the partition is closed or its topic was replaced. */
   #ended: Error | undefined
 
-  /** Takes over `client`, and closes it with itself. */
+  /** Takes ownership of `client`, which `close` closes too. */
   constructor(
     name: string,
     { topic, minInSync }: { readonly topic: KafkaTopic; readonly minInSync: number },
@@ -72,12 +85,14 @@ export class KafkaPartition {
   /**
    * Returns the first retained position, and a position after every record that was readable when this call began.
    *
-   * A new leader refuses to name an end until it has caught up with its predecessor's (KIP-207). A replaced one is exposed by
-   * the other replicas: a record of a later epoch needs `min.insync.replicas` brokers, and enough are asked to include one.
+   * Two things keep the end from being stale. A new leader refuses to report one until it has caught up with
+   * its predecessor's (KIP-207). A leader that has been replaced is detected by querying the followers: a
+   * record of a later epoch is on at least `min.insync.replicas` brokers, and enough followers are queried to
+   * include one of them.
    */
   async offsets(): Promise<LogBounds> {
     const { leader, leaderEpoch, replicas } = this.#topic
-    const at = async (timestamp: bigint): Promise<number> => {
+    const offsetAt = async (timestamp: bigint): Promise<number> => {
       const partitions = [{ partitionIndex: PARTITION, currentLeaderEpoch: leaderEpoch, timestamp }]
       const { topics } = await this.#request('requests', `get offsets of topic ${this.#name}`, (connection) =>
         connection.request('ListOffsets', () => [
@@ -88,14 +103,17 @@ export class KafkaPartition {
       )
       return Number(topics[0]?.partitions[0]?.offset ?? 0)
     }
+
     const followers = replicas.filter((id) => id !== leader)
-    // With a minimum of one, any replica can go on alone, and none may be waited for.
+    // Wait for no follower if `min.insync.replicas` is 1, because the topic must then work with a single live
+    // replica.
     const needed = this.#minInSync > 1 ? replicas.length - this.#minInSync : 0
     const [first, next, reports] = await Promise.all([
-      at(EARLIEST),
-      at(LATEST),
+      offsetAt(EARLIEST),
+      offsetAt(LATEST),
       this.#client.quorum(this.#name, followers, needed),
     ])
+
     for (const { broker, view } of reports) this.#onView(broker, view)
     if (this.#topic.leaderEpoch !== leaderEpoch)
       throw new Fault('feed/lost', `the leader of ${this.#name} at ${this.#client.where} has changed`)
@@ -114,6 +132,7 @@ export class KafkaPartition {
       value: Buffer.from(value.buffer, value.byteOffset, value.byteLength),
       headers: new Map(headers),
     }))
+
     try {
       const { responses } = await this.#connection('appends').request(
         'Produce',
@@ -155,12 +174,13 @@ export class KafkaPartition {
         waitMs + DISK_READ_MS,
       ),
     )
+
     const out: KafkaRecord[] = []
     for (const batch of responses[0]?.partitions[0]?.records ?? []) {
       if ((batch.attributes & CONTROL) !== 0) continue
       for (const { offsetDelta, value, headers } of batch.records) {
         const position = Number(batch.firstOffset) + offsetDelta
-        // The batch that contains `from` may start at an earlier position.
+        // Skip earlier records, because the batch that contains `from` may start before it.
         if (position >= from) out.push({ position, value: value ?? new Uint8Array(), headers })
       }
     }
@@ -213,16 +233,19 @@ export class KafkaPartition {
     }
   }
 
+  /** Returns a channel's connection to the leader, and opens one if necessary. */
   #connection(channel: Channel): BrokerConnection {
     if (this.#ended !== undefined) throw this.#ended
     const open = this.#connections.get(channel)
     if (open?.isClosed() === false) return open
+
     const connection = this.#client.broker(this.#topic.leader)?.connect()
     if (connection === undefined) throw new Error('the topic has no leader')
     this.#connections.set(channel, connection)
     return connection
   }
 
+  /** Probes the replicas and bootstrap brokers, and fails the requests in flight if the leader does not respond. */
   #probeAll(): void {
     for (const broker of this.#client.retain(this.#topic.replicas)) {
       if (this.#probing.has(broker)) continue
@@ -240,10 +263,11 @@ export class KafkaPartition {
     }
   }
 
+  /** Handles a broker's view, which may show a new leader or a new topic of the same name. */
   #onView(broker: Broker, { topic }: BrokerView): void {
     if (topic === undefined) return
     if (topic.id !== this.id) {
-      // Appends name their topic, so they would go to the new one.
+      // Stop for good, because appends identify the topic by name, and would go to the new topic.
       if (this.#isLeader(broker)) this.#end(new Error('the topic was deleted and created again'))
     } else if (topic.leaderEpoch > this.#topic.leaderEpoch) {
       this.#topic = topic

@@ -23,7 +23,7 @@ import { equalBytes } from '#base/lib/bytes.ts'
 const FETCH_BYTES_MAX = 8 << 20
 /** How long a broker holds a fetch open while there are no new records. */
 const FETCH_WAIT_MS = 1_000
-/** For reads of existing records: the broker responds immediately. */
+/** The wait of a fetch for existing records, to which the broker responds immediately. */
 const NO_WAIT_MS = 0
 
 export interface KafkaLogOptions extends KafkaSecurity, TopicOptions, BrokerDeps {
@@ -47,6 +47,7 @@ export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<Trim
 
 class KafkaLog implements TrimmableLog {
   readonly #partition: KafkaPartition
+  /** The record with the highest position that was read so far, with which `#checkNewestRead` detects lost records. */
   #newestRead: KafkaRecord | undefined
 
   constructor(partition: KafkaPartition) {
@@ -67,11 +68,14 @@ class KafkaLog implements TrimmableLog {
     const limits = { maxBytes: Math.min(maxBytes, FETCH_BYTES_MAX), waitMs: NO_WAIT_MS }
     const fetch = () => this.#fetchInRange(from, true, () => this.#fetch('reads', from, limits))
     let fetched = await fetch()
-    // A new leader withholds the newest records until it has caught up, but `bounds` fails until then.
+
+    // Fetch again if the record should exist. A new leader withholds the newest records until it has caught up, and
+    // `bounds` succeeds only after that.
     if (fetched.length === 0 && from < (await this.bounds()).next) fetched = await fetch()
+
+    // Apply the size limit here, because Kafka returns whole batches, which may exceed `maxBytes`.
     const out: LogRecord[] = []
     let bytes = 0
-    // Kafka returns whole batches, which may exceed `maxBytes`.
     for (const record of fetched) {
       bytes += record.value.length
       if (bytes > maxBytes && out.length > 0) break
@@ -90,6 +94,7 @@ class KafkaLog implements TrimmableLog {
         )
         const fetched = (await orAborted(fetching, signal)) ?? []
         if (fetched.length === 0) continue
+
         next = (fetched.at(-1) as KafkaRecord).position + 1
         yield fetched.map(verifyChecksum)
       }
@@ -114,7 +119,10 @@ class KafkaLog implements TrimmableLog {
     return this.bounds()
   }
 
-  /** One segment for the whole partition: Kafka trims at any position and hides its own segment files. */
+  /**
+   * Returns the whole partition as one segment, because Kafka trims at any position and hides its own segment
+   * files.
+   */
   async segments(): Promise<readonly LogSegment[]> {
     const [bounds, bytes] = await Promise.all([this.bounds(), this.#partition.bytes()])
     return [{ ...bounds, bytes, startedMs: undefined }]
@@ -133,7 +141,8 @@ class KafkaLog implements TrimmableLog {
   }
 
   /**
-   * Connects a channel, and checks that no broker has restarted without its newest records between two requests.
+   * Checks, before a channel connects, that the newest record read so far is still on the feed. A broker may
+   * have restarted since the last request, and lost its newest records.
    *
    * @throws Fault feed/lost, upon which the caller opens a new log and compares it with what it has read
    */
@@ -142,9 +151,11 @@ class KafkaLog implements TrimmableLog {
     const { position, value } = this.#newestRead
     const { first, next } = await this.bounds()
     if (position < first) return
+
     const limits = { maxBytes: 1, waitMs: NO_WAIT_MS }
     const [found] = position < next ? await this.#partition.fetch(channel, position, limits) : []
     if (found !== undefined && equalBytes(found.value, value)) return
+
     this.#partition.release(channel)
     throw new Fault('feed/lost', `the brokers have lost the record at position ${position}`, { position })
   }
@@ -152,6 +163,8 @@ class KafkaLog implements TrimmableLog {
   /**
    * Runs a fetch and classifies an "out of range" error, which Kafka reports both past the end and before the
    * first retained record.
+   *
+   * @param mayBeBeyond return no records, instead of failing, if `from` is past the end
    */
   async #fetchInRange(
     from: number,
@@ -187,7 +200,8 @@ export function outOfRangeFault(from: number, { first, next }: LogBounds): Fault
       `the feed no longer has position ${from}: it starts at ${first}, and older records were deleted`,
       detail,
     )
-  // The leader has changed between the fetch and the request for the bounds.
+
+  // The position is in range now, so the leader must have changed between the fetch and the request for the bounds.
   return new Fault(
     'feed/lost',
     `a broker that is behind the leader does not have position ${from} yet`,

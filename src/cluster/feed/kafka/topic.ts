@@ -10,20 +10,29 @@ import { BATCH_BYTES_MAX } from './limits.ts'
 import { KafkaPartition } from './partition.ts'
 import { kafkaCodes } from './faults.ts'
 
-/** One batch holds a part of a frame or several small records. */
+/**
+ * The `max.message.bytes` of a new topic. It limits one batch, which holds a part of a frame or several small
+ * records.
+ */
 const MESSAGE_BYTES = 8 << 20
 const REPLICAS_WANTED = 3
 /** How long to poll for a topic that was just created. */
 const NEW_TOPIC_WAIT_MS = 10_000
 const POLL_INTERVAL_MS = 100
 
+/** A requirement on one setting of the topic. */
 interface Rule {
   readonly setting: string
+  /** The value that a new topic is given. */
   readonly wanted: string
+  /** Checks whether the value of an existing topic is acceptable. */
   readonly holds: (value: string) => boolean
-  /** Ignored for a topic that may delete old records. */
+  /** Set if the rule does not apply when the operator allows the topic to delete old records. */
   readonly isRetention?: true
-  /** What a topic without the setting risks. It is then accepted with a warning. */
+  /**
+   * What can happen to a topic without the setting. A rule with a risk is optional, and breaking it only
+   * causes a warning.
+   */
   readonly risk?: string
 }
 
@@ -35,8 +44,8 @@ const ALWAYS: readonly Rule[] = [
   { setting: 'cleanup.policy', wanted: 'delete', holds: (value) => value === 'delete' },
   { setting: 'retention.ms', wanted: '-1', holds: (value) => value === '-1', isRetention: true },
   { setting: 'retention.bytes', wanted: '-1', holds: (value) => value === '-1', isRetention: true },
-  // Brokers reject records whose timestamp is an hour ahead. With LogAppendTime a master's wrong clock does
-  // no harm.
+  // Let the broker set the timestamps, so that a master's wrong clock does no harm. Brokers reject records
+  // whose timestamp is an hour ahead.
   {
     setting: 'message.timestamp.type',
     wanted: 'LogAppendTime',
@@ -47,7 +56,8 @@ const ALWAYS: readonly Rule[] = [
     wanted: String(MESSAGE_BYTES),
     holds: (value) => Number(value) > BATCH_BYTES_MAX,
   },
-  // By default, brokers acknowledge a record before they sync it. Some managed ones do not offer this setting.
+  // Sync every record to disk, which by default happens only after it is acknowledged. Some managed brokers
+  // do not offer this setting.
   {
     setting: 'flush.messages',
     wanted: '1',
@@ -55,13 +65,17 @@ const ALWAYS: readonly Rule[] = [
     risk: 'a power cut can lose acknowledged records',
   },
 ]
-/** Ensures that a broker that missed an acknowledged record never becomes the leader. */
+/**
+ * Further settings for two replicas. They ensure that a broker that missed an acknowledged record never
+ * becomes the leader.
+ */
 const TWO_REPLICAS: readonly Rule[] = [
   { setting: 'unclean.leader.election.enable', wanted: 'false', holds: (value) => value === 'false' },
 ]
 /**
- * With three replicas, an acknowledged record also survives the loss of one broker. With two, this setting
- * would require both brokers to be up at all times.
+ * Further settings for three or more replicas, with which an acknowledged record also survives the loss of
+ * one broker. With only two replicas, `min.insync.replicas=2` would require both brokers to be up at all
+ * times.
  */
 const THREE_REPLICAS: readonly Rule[] = [
   { setting: 'min.insync.replicas', wanted: '2', holds: (value) => Number(value) >= 2 },
@@ -74,7 +88,7 @@ export interface TopicOptions {
   readonly mayCreate: boolean
   /** Accept a topic whose retention deletes old records. */
   readonly allowRetention?: boolean
-  /** Receives a message if the topic could lose records in a power cut, or with a broker. */
+  /** Receives a message if a power cut or the loss of a broker could cost records or stop the feed. */
   readonly warn?: ((message: string) => void) | undefined
 }
 
@@ -87,17 +101,18 @@ export async function openTopic(client: KafkaClient, options: TopicOptions): Pro
   const { topic: name, mayCreate, warn } = options
   const existing = await client.topic(name)
   const topic = existing ?? (mayCreate ? await createTopic(client, name) : undefined)
-  if (topic === undefined || topic.leader < 0)
-    throw new Fault(
-      'feed/topic-missing',
+  if (topic === undefined || topic.leader < 0) {
+    const message =
       topic === undefined
         ? `there is no topic ${name} at ${client.where}: start a master, which creates it`
-        : `the topic ${name} at ${client.where} has no leader: its brokers are down`,
-      { topic: name },
-    )
+        : `the topic ${name} at ${client.where} has no leader: its brokers are down`
+    throw new Fault('feed/topic-missing', message, { topic: name })
+  }
+
   const { problem, warnings, minInSync } = await inspectTopic(client, topic, options)
   if (problem !== undefined) throw new Fault('feed/topic-settings', problem, { topic: name })
   for (const warning of warnings) warn?.(warning)
+
   const partition = new KafkaPartition(name, { topic, minInSync }, client)
   try {
     if (existing === undefined) await untilReadable(partition)
@@ -120,6 +135,7 @@ export async function inspectTopic(
 ): Promise<{ problem: string | undefined; warnings: readonly string[]; minInSync: number }> {
   const settings = await client.settings(name)
   const minInSync = Number(settings.get('min.insync.replicas') ?? 1)
+
   const warnings: string[] = []
   if (replicas < REPLICAS_WANTED && client.brokerCount() >= REPLICAS_WANTED)
     warnings.push(lowReplicationWarning(name, replicas, client.brokerCount()))
@@ -127,10 +143,13 @@ export async function inspectTopic(
     warnings.push(
       `the topic ${name} has min.insync.replicas=${minInSync}, so the loss of any broker stops the feed; set it to 2`,
     )
+
   if (partitions !== 1) {
     const problem = `the topic ${name} has ${partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
     return { problem, warnings, minInSync }
   }
+
+  // An optional setting that is not met causes a warning, and a required one a problem.
   const command = `kafka-configs.sh --bootstrap-server ${client.where} --alter --entity-type topics --entity-name ${name} --add-config`
   const unmet = rulesFor(replicas, allowRetention).filter(
     ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
@@ -140,6 +159,7 @@ export async function inspectTopic(
       warnings.push(
         `the topic ${name} lacks ${setting}=${wanted}, so ${risk}; set it with: ${command} ${setting}=${wanted}`,
       )
+
   const broken = unmet.filter(({ risk }) => risk === undefined)
   if (broken.length === 0) return { problem: undefined, warnings, minInSync }
   const mismatches = broken.map(
@@ -154,22 +174,29 @@ export async function inspectTopic(
 }
 
 /**
- * Creates the topic with as many replicas as the cluster allows, up to three. Only the controller knows that number, because
- * brokers do not list one that is down.
+ * Creates the topic with as many replicas as the cluster allows, up to three, and waits until the brokers
+ * list it. Returns undefined if they do not in time. The number of replicas is found by trying, because
+ * brokers do not list one that is down, and only the controller knows how many there are.
  */
 async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopic | undefined> {
   const fewest = client.bootstrap.length >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
-  for (let replicas = REPLICAS_WANTED; !(await tryCreate(client, name, replicas)); )
-    if (--replicas < fewest)
+  let replicas = REPLICAS_WANTED
+  while (!(await tryCreate(client, name, replicas))) {
+    replicas--
+    if (replicas < fewest)
       throw new Fault(
         'feed/topic-missing',
         `cannot create the topic ${name}: fewer than ${fewest} brokers have ever joined the cluster at ${client.where}. Start the others`,
         { topic: name },
       )
-  // The brokers learn of a new topic one after another.
-  for (const endMs = performance.now() + NEW_TOPIC_WAIT_MS; ; await sleep(POLL_INTERVAL_MS)) {
+  }
+
+  // Poll for the topic, because the brokers learn of a new one only after a delay.
+  const endMs = performance.now() + NEW_TOPIC_WAIT_MS
+  for (;;) {
     const topic = await client.topic(name)
     if (topic !== undefined || performance.now() > endMs) return topic
+    await sleep(POLL_INTERVAL_MS)
   }
 }
 
@@ -190,17 +217,24 @@ async function tryCreate(client: KafkaClient, name: string, replicas: number): P
  * reads until then.
  */
 async function untilReadable(partition: KafkaPartition): Promise<void> {
-  for (const endMs = performance.now() + NEW_TOPIC_WAIT_MS; ; await sleep(POLL_INTERVAL_MS))
+  const endMs = performance.now() + NEW_TOPIC_WAIT_MS
+  for (;;) {
     try {
-      return void (await partition.offsets())
+      await partition.offsets()
+      return
     } catch (error) {
       if (faultCode(error) !== 'feed/lost' || performance.now() > endMs) throw error
     }
+    await sleep(POLL_INTERVAL_MS)
+  }
 }
 
+/** Returns the rules that apply to a topic with this many replicas. */
 function rulesFor(replicas: number, allowRetention: boolean): readonly Rule[] {
-  const more = replicas >= REPLICAS_WANTED ? THREE_REPLICAS : replicas > 1 ? TWO_REPLICAS : []
-  return [...ALWAYS, ...more].filter(({ isRetention }) => !(allowRetention && isRetention))
+  const rules = [...ALWAYS]
+  if (replicas >= REPLICAS_WANTED) rules.push(...THREE_REPLICAS)
+  else if (replicas > 1) rules.push(...TWO_REPLICAS)
+  return rules.filter(({ isRetention }) => !(allowRetention && isRetention))
 }
 
 function wantedOf(rules: readonly Rule[]): Record<string, string> {

@@ -21,14 +21,17 @@ export function addPart(
   const effects: FeedEffect[] = []
   if (!continues(producer, part)) {
     effects.push(...dropUnfinished(id, producer))
-    // The frame's first part is missing, or the block does not need a frame. All parts of this frame are
-    // ignored.
+
+    // Start a new frame only at its first part, and only if the block needs a frame. Otherwise all its parts
+    // are ignored.
     if (part.index !== 0) return effects
     effects.push(...detectMismatch(state, id, part))
     if (!isWanted(state, tree, part)) return effects
+
     const { kind: _kind, index: _index, bytes: _bytes, ...frame } = part
     producer.unfinished = { ...frame, received: 0 }
   }
+
   const frame = producer.unfinished as NonNullable<ProducerState['unfinished']>
   frame.received++
   effects.push({ kind: 'partKept', producer: id, index: part.index })
@@ -36,12 +39,14 @@ export function addPart(
   return effects
 }
 
+/** Discards a producer's unfinished frame, if it has one. */
 export function dropUnfinished(id: string, producer: ProducerState): FeedEffect[] {
   if (producer.unfinished === undefined) return []
   producer.unfinished = undefined
   return [{ kind: 'partsDropped', producer: id }]
 }
 
+/** Checks whether `part` is the next part of the producer's unfinished frame. */
 function continues({ unfinished }: ProducerState, part: FramePart): boolean {
   return (
     unfinished !== undefined &&
@@ -52,6 +57,7 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
   )
 }
 
+/** Checks whether the tree would accept a frame: its block is recent, has no frame yet, and fits its parent. */
 function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 'producer'>): boolean {
   const { block } = frame
   return (
@@ -61,6 +67,7 @@ function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 
   )
 }
 
+/** Adds a frame whose last part has arrived to the tree, or drops it if it is no longer wanted. */
 function complete(
   state: FeedState,
   tree: BlockTree,
@@ -68,10 +75,11 @@ function complete(
   producer: ProducerState,
   unfinished: NonNullable<ProducerState['unfinished']>,
 ): FeedEffect[] {
-  // Since the first part, another producer may have completed its frame, or the block may have been
-  // finalized.
+  // Check again, because another producer may have completed its frame since the first part, or the floor may
+  // have risen.
   if (!isWanted(state, tree, unfinished))
     return [...detectMismatch(state, id, unfinished), ...dropUnfinished(id, producer)]
+
   producer.unfinished = undefined
   const { received: _received, count: _count, ...rest } = unfinished
   const frame: CompleteFrame = { ...rest, producer: id }

@@ -20,12 +20,14 @@ export interface ProducerIncarnation {
   readonly incarnation: bigint
   /** The sequence number of its newest record. */
   sequence: number
+  /** The frame that it is in the middle of publishing, with the number of parts received. */
   unfinished: { readonly digest: Hex; readonly parts: number } | undefined
 }
 
 /** The whole state, as plain data. */
 export interface CompleteFramesState {
   readonly incarnations: readonly (readonly [string, Readonly<ProducerIncarnation>])[]
+  /** The blocks that have a complete frame, each with the hashes of all its published deltas. */
   readonly whole: readonly {
     readonly hash: BlockHash
     readonly number: number
@@ -71,24 +73,32 @@ export class CompleteFrames {
     if (body.kind === 'framePart' && completes(current, body)) this.#add(body)
     return true
   }
+
   /** Forgets all frames, complete or not, because the feed continues at a newer base. */
   restart(): void {
     this.#complete.clear()
     for (const current of this.#incarnations.values()) current.unfinished = undefined
   }
-  /** Forgets the frames of a block, because fork choice has accepted none of them. */
+
+  /**
+   * Forgets the frames of a block, so that one is published again. Call it if fork choice has accepted none
+   * of them.
+   */
   forget(hash: BlockHash): void {
     this.#complete.delete(hash)
   }
-  /** Forgets the incarnations of all other producers. */
+
+  /** Forgets the incarnations of the producers for which `isKept` returns false. */
   keepProducers(isKept: (producer: string) => boolean): void {
     for (const producer of this.#incarnations.keys())
       if (!isKept(producer)) this.#incarnations.delete(producer)
   }
+
   /** Updates the cluster's head and the block below which nothing is undone, as decided by fork choice. */
   setHeads(heads: { readonly head: BlockRef; readonly floor: BlockRef }): void {
     this.#settledNumber = Math.max(heads.floor.number, heads.head.number - REMEMBERED_BLOCKS)
-    // Only occasionally, because this walks over all remembered blocks.
+
+    // Drop old blocks only once many have accumulated, because it takes a pass over all of them.
     if (this.#complete.size <= 2 * REMEMBERED_BLOCKS) return
     for (const [hash, { number }] of this.#complete)
       if (number < this.#settledNumber) this.#complete.delete(hash)
@@ -102,14 +112,20 @@ export class CompleteFrames {
     const known = this.#complete.get(hash)
     return known === undefined ? number > this.#settledNumber : !known.deltas.has(deltaHash)
   }
+
   /** Returns the number up to which all canonical blocks have a complete frame. */
   settledNumber(): number {
     return this.#settledNumber
   }
+
   incarnationOf(producer: string): Readonly<ProducerIncarnation> | undefined {
     return this.#incarnations.get(producer)
   }
 
+  /**
+   * Returns the entry of a record's producer, updated from the record. Returns undefined if the record is from an older
+   * epoch, or from a second process with the same id.
+   */
   #resolveIncarnation({
     producer,
     epoch,
@@ -122,10 +138,12 @@ export class CompleteFrames {
       this.#incarnations.set(producer, fresh)
       return fresh
     }
+
     if (epoch < known.epoch || incarnation !== known.incarnation) return undefined
     known.sequence = sequence
     return known
   }
+
   #add({ block, deltaHash }: FramePart): void {
     const known = this.#complete.get(block.hash)
     if (known === undefined)

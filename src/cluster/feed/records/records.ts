@@ -1,6 +1,6 @@
 /**
- * Types of the feed's records (docs/internals/fork-choice.md). `cluster/feed/codec/record.ts` and `proto/drover/feed/v1/`
- * define their encoding.
+ * Types of the feed's records (docs/internals/fork-choice.md). `cluster/feed/codec/record.ts` and
+ * `proto/drover/feed/v1/` define their encoding.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Level } from '#ethereum/chain/block/frame.ts'
@@ -19,7 +19,7 @@ export type FeedRecord = Envelope & { readonly body: RecordBody }
 export interface Envelope {
   /** Version of the record's bytes. Masters write the highest one that is on their feed. */
   readonly schema: number
-  /** Chosen when the cluster is created. */
+  /** The cluster's id, which is chosen when the cluster is created. */
   readonly cluster: string
   readonly producer: string
   readonly epoch: number
@@ -94,7 +94,7 @@ export interface Rebase {
   readonly kind: 'rebase'
   /** The cluster's head before the gap. The record counts only while this is the head. */
   readonly after: BlockRef
-  /** As in {@link Generation}. */
+  /** The new start block and its header, as in {@link Generation}. */
   readonly base: BlockRef
   readonly baseHeader: Uint8Array
   readonly startBlock: StartBlock
@@ -104,7 +104,7 @@ export interface Rebase {
 export interface ClusterSettings {
   /** Set for a dev node. Its user may rewind it to an older block (`evm_revert`), and the head follows. */
   readonly allowRewind?: true
-  /** The format of trace_* at the first master's node. Without one, replicas serve reth's. */
+  /** The format of trace_* at the first master's node. If it is undefined, replicas serve reth's format. */
   readonly traceFormat?: TraceFormat
 }
 
@@ -122,7 +122,7 @@ export interface FramePart {
   readonly bytes: Uint8Array
 }
 
-/** A producer reports its node's head. */
+/** A producer's report of its node's head, safe and finalized blocks. */
 export interface HeadEvent {
   readonly kind: 'headEvent'
   readonly head: BlockRef
@@ -141,6 +141,7 @@ export interface HeadEvent {
 export const PHASES = ['syncing', 'serving', 'maintaining', 'draining'] as const
 export type Phase = (typeof PHASES)[number]
 
+/** A master's periodic report of its phase and its node. Readers also count heartbeats to detect silent masters. */
 export interface Heartbeat {
   readonly kind: 'heartbeat'
   readonly phase: Phase
@@ -153,17 +154,20 @@ export interface Heartbeat {
     /** The address for other nodes (enode://…), as configured at its master. */
     readonly enode?: string
   }
-  /** The forks that the node has scheduled after the feed's first block, and all that need trust. Never empty. */
+  /**
+   * The forks that the node has scheduled after the feed's first block, and all unknown or untested ones. The
+   * field is absent rather than empty.
+   */
   readonly forks?: readonly ScheduledFork[]
   /** The number of a block that this master can neither execute nor prove in another way. */
   readonly stoppedAt?: number
   /** The number of the feed's start block, as far as this master has read. Absent on a feed from genesis. */
   readonly startBlockNumber?: number
-  /** Accompanies `startBlockNumber`, which reflects all records below this position. */
+  /** The position up to which this master has read. `startBlockNumber` reflects all records below it. */
   readonly readTo?: number
-  /** As in `HeadEvent`. */
+  /** The priority fee that the node suggests, in wei per gas. */
   readonly suggestedTip?: number
-  /** Never empty. */
+  /** The node's settings, as far as the master knows them. The field is absent rather than empty. */
   readonly settings?: ClientSettings
   /** The format of the node's trace_*, if it has those methods. */
   readonly traceFormat?: TraceFormat
@@ -174,17 +178,20 @@ export interface Heartbeat {
   readonly healing?: true
 }
 
-/** A master requests a maintenance lease, during which its node may stall. `leases.ts` decides. */
+/**
+ * A master's request for a maintenance lease, during which its node may stall. `fork-choice/leases.ts`
+ * decides it.
+ */
 export interface MaintenanceLease {
   readonly kind: 'maintenanceLease'
-  /** 64 random bits. A record that was appended twice is therefore one lease. */
+  /** The lease's id, 64 random bits. It lets readers recognize a request that was appended twice. */
   readonly lease: bigint
   /** The node's id, as in the producer's heartbeats. */
   readonly client: string
   readonly reason: string
   /** The number of other nodes that must serve at the head during the lease. */
   readonly others: number
-  /** After this time an alarm is raised. A lease never expires. */
+  /** How long the lease may last before an alarm is raised. It never expires. */
   readonly alarmAfterMs: number
   /** Set by an operator: the lease is always granted. */
   readonly override: boolean
@@ -195,7 +202,7 @@ export function formatLeaseId(lease: bigint): string {
   return lease.toString(16).padStart(16, '0')
 }
 
-/** Ends a lease. Sent by the holder, or by an operator through any master. */
+/** Ends a lease. It is sent by the master that has the lease, or by an operator through any master. */
 export interface MaintenanceRelease {
   readonly kind: 'maintenanceRelease'
   readonly lease: bigint

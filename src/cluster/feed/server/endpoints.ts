@@ -13,6 +13,7 @@ export function createFeedHostEndpoints(log: SegmentedLog, meter: ScrapableMeter
   const next = meter.gauge('drover_feed_host_next_position', 'Next append position.')
   const bytes = meter.gauge('drover_feed_host_log_size_bytes', 'Log size, across all segments.')
   const segments = meter.gauge('drover_feed_host_segments', 'Log segments.')
+
   const metrics: RenderMetrics = () => {
     const all = log.segments()
     first.set(log.bounds().first)

@@ -28,7 +28,10 @@ import { feedHostLimits } from './limits.ts'
 export const READ_BYTES_MAX = 8 * 1024 * 1024
 /** Size of one push to a tailing client. */
 const PUSH_BYTES_MAX = 1024 * 1024
-/** Send queue of one connection; disk reads for it pause until the queue drains. */
+/**
+ * Limit on the send queue of one connection. Above it, disk reads for that connection pause until the queue
+ * drains.
+ */
 export const QUEUED_BYTES_MAX = 4 * 1024 * 1024
 /** Outstanding requests per connection; more close it with `feed/overloaded`. */
 const REQUESTS_MAX = 4_096
@@ -37,7 +40,7 @@ const CLIENTS_MAX = feedHostLimits.feedConnectionsMax.value
 const TAILS_PER_CONNECTION_MAX = 16
 
 export interface FeedHostOptions {
-  /** A caller that names another one in its handshake is rejected. */
+  /** The cluster's name. A caller that names a different cluster in its handshake is rejected. */
   readonly cluster?: string | undefined
   readonly listen: ListenAt
   /** The secret of callers that append and read; undefined if all are on this machine. */
@@ -68,6 +71,7 @@ export async function startFeedHost(
     bytes: deps.meter.counter('drover_feed_host_appended_bytes_total', 'Bytes appended to the log.'),
     connections: deps.meter.gauge('drover_feed_host_connections', 'Open client connections.'),
   }
+
   const clients = new Set<Client>()
   const take = (connection: Connection, caller: Caller): void => {
     if (clients.size >= CLIENTS_MAX) {
@@ -78,12 +82,14 @@ export async function startFeedHost(
       connection.close()
       return
     }
+
     const client = new Client(connection, caller, deps, (records, bytes) => {
       metrics.appended.add(records)
       metrics.bytes.add(bytes)
     })
     clients.add(client)
     metrics.connections.set(clients.size)
+
     connection.onLost((cause) => {
       client.end(cause)
       clients.delete(client)
@@ -91,6 +97,7 @@ export async function startFeedHost(
     })
     connection.onMessage((bytes) => client.onMessage(bytes))
   }
+
   const listener = await listenForServices(options.listen, serverIdentityOf(options, deps.log), {
     ...deps,
     take,
@@ -98,6 +105,7 @@ export async function startFeedHost(
   const stopPushing = deps.log.onAppend(() => {
     for (const client of clients) client.push()
   })
+
   return {
     address: listener.address,
     async close() {
@@ -107,6 +115,7 @@ export async function startFeedHost(
   }
 }
 
+/** Returns what the host presents in a handshake: its services with their secrets, and the log's identity. */
 function serverIdentityOf(
   { secret, trimSecret, cluster }: FeedHostOptions,
   log: SegmentedLog,
@@ -120,7 +129,9 @@ function serverIdentityOf(
   }
 }
 
+/** The host's side of a client's `tail` call. */
 interface Tail {
+  /** The position of the next record to send. */
   next: number
   /** Bytes sent and not acknowledged. */
   inFlightBytes: number
@@ -129,12 +140,15 @@ interface Tail {
   mayHaveMore: boolean
 }
 
+/** Serves the requests and tails of one connection. */
 class Client {
   readonly #connection: Connection
   readonly #caller: Caller
   readonly #deps: FeedHostDeps
   readonly #tails = new Map<number, Tail>()
+  /** Is called after each append, for the metrics. */
   readonly #appended: (records: number, bytes: number) => void
+
   #requests = 0
   #sendQueue: Promise<void> = Promise.resolve()
   #ended = false
@@ -158,19 +172,28 @@ class Client {
    */
   onMessage(bytes: Uint8Array): void {
     const message = decodeToHost(bytes)
-    if (message.kind === 'stopTail') this.#tails.delete(message.id)
-    else if (message.kind === 'acknowledge') this.#acknowledge(message.id, message.bytes)
-    else if (this.#requests < REQUESTS_MAX) void this.#handle(message)
-    else
+    if (message.kind === 'stopTail') {
+      this.#tails.delete(message.id)
+      return
+    }
+    if (message.kind === 'acknowledge') {
+      this.#acknowledge(message.id, message.bytes)
+      return
+    }
+
+    if (this.#requests >= REQUESTS_MAX)
       throw new Fault(
         'feed/overloaded',
         `too many concurrent requests: the limit is ${REQUESTS_MAX} per connection`,
       )
+    void this.#handle(message)
   }
 
+  /** Stops serving after the connection was lost, and logs the cause if it was an error of the feed's protocol. */
   end(cause: unknown): void {
     this.#ended = true
     this.#tails.clear()
+
     const { role, name } = this.#caller
     if (faultCode(cause)?.startsWith('feed/') === true)
       this.#deps.logger.warn('disconnected feed client after an error', {
@@ -189,13 +212,15 @@ class Client {
     const { id } = message
     this.#requests++
     try {
-      if (message.kind === 'tail') await this.#startTail(id, message.from)
-      else if (message.kind === 'read')
+      if (message.kind === 'tail') {
+        await this.#startTail(id, message.from)
+      } else if (message.kind === 'read') {
+        // Read inside the send queue, so that records are loaded only once the connection can take them.
         await this.#enqueue(async () => {
           const maxBytes = Math.min(message.maxBytes, READ_BYTES_MAX)
           this.#send({ kind: 'records', id, records: await this.#deps.log.read(message.from, { maxBytes }) })
         })
-      else {
+      } else {
         const response = await this.#responseTo(message)
         await this.#enqueue(async () => this.#send(response))
       }
@@ -242,6 +267,7 @@ class Client {
         'feed/overloaded',
         `too many tails: the limit is ${TAILS_PER_CONNECTION_MAX} per connection`,
       )
+
     const tail = { next: from, inFlightBytes: 0, isPushing: false, mayHaveMore: true }
     this.#tails.set(id, tail)
     await this.#pushTail(id, tail)
@@ -259,15 +285,18 @@ class Client {
     tail.mayHaveMore = true
     if (tail.isPushing) return
     tail.isPushing = true
+
     const isOpen = (): boolean => this.#tails.get(id) === tail
     try {
-      // A push during a read that finds nothing sets the flag again, so no wakeup is lost.
+      // `mayHaveMore` is cleared before each read, so an append during a read that finds nothing sets it
+      // again, and the loop does not miss those records.
       while (tail.mayHaveMore && isOpen() && tail.inFlightBytes < TAIL_WINDOW_BYTES)
         await this.#enqueue(async () => {
           tail.mayHaveMore = false
           const records = await this.#deps.log.read(tail.next, { maxBytes: PUSH_BYTES_MAX })
           if (records.length === 0 || !isOpen()) return
           assert(records[0]?.position === tail.next, 'a tail must not have gaps')
+
           tail.next += records.length
           tail.inFlightBytes += records.reduce((sum, { bytes }) => sum + bytes.length, 0)
           tail.mayHaveMore = true

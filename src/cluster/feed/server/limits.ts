@@ -12,5 +12,5 @@ export const feedHostLimits = {
 
 /** Size of the first segments of a feed that can be trimmed. Later ones grow with the feed. */
 export const SEGMENT_BYTES_MIN = 64 * 1024
-/** Bounds the time to open the log, which reads its last segment. */
+/** Maximum size of a segment. It bounds the time to open the log, which reads its last segment. */
 export const SEGMENT_BYTES_MAX = 64 * 1024 * 1024

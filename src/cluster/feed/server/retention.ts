@@ -47,10 +47,13 @@ export function dropReason(
 ): 'bytes' | 'age' | undefined {
   const [oldest, second] = segments
   if (oldest === undefined || second === undefined) return undefined
+
+  // Count the active segment at the size that it will reach, so that the log never exceeds the limit.
   const finishedBytes = segments.slice(0, -1).reduce((sum, { bytes }) => sum + bytes, 0)
   const totalBytes = finishedBytes + segmentBytesAfter(finishedBytes, sizes)
   if (retainBytes !== undefined && totalBytes > retainBytes) return 'bytes'
-  // Its newest record is no younger than the segment after it.
+
+  // Measure the oldest segment's age from the start of the next one, because all its records were written before that.
   const endedMs = second.startedMs
   const isOld = retainAgeMs !== undefined && endedMs !== undefined && nowMs - endedMs > retainAgeMs
   return isOld ? 'age' : undefined
@@ -72,6 +75,8 @@ export async function runRetention(
 ): Promise<void> {
   const { log, clock, logger } = deps
   const dropped = deps.meter.counter('drover_feed_host_pruned_bytes_total', 'Bytes pruned by retention.')
+
+  // Wake the loop below whenever an append starts a new segment.
   let count = log.segments().length
   let wake = (): void => {}
   const stop = log.onAppend(() => {
@@ -79,13 +84,15 @@ export async function runRetention(
     count = log.segments().length
     wake()
   })
+
   try {
     while (hasRetention(options) && !signal.aborted) {
       try {
-        await check()
+        await dropSegments()
       } catch (error) {
         logger.error('cannot drop oldest feed segment', { error: messageOf(error) })
       }
+
       count = log.segments().length
       const rolled = new Promise<void>((resolve) => (wake = resolve))
       await Promise.race([rolled, clock.sleep(RETENTION_INTERVAL_MS, signal).catch(() => {})])
@@ -94,11 +101,13 @@ export async function runRetention(
     stop()
   }
 
-  async function check(): Promise<void> {
+  /** Drops the oldest segments until the log fits its size limit, but at most one segment for its age. */
+  async function dropSegments(): Promise<void> {
     for (;;) {
       const [oldest, second] = log.segments()
       const reason = dropReason(log.segments(), options, log.nowMs())
       if (reason === undefined || oldest === undefined || second === undefined) return
+
       const { first, next } = await log.trim(second.first)
       dropped.add(oldest.bytes)
       const { bytes, startedMs } = oldest

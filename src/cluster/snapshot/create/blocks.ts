@@ -13,13 +13,17 @@ import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
 import type { LayerDeps } from './layers.ts'
 import { type PinnedBlock, storeMoved } from './pinned-block.ts'
 
-/** A last chunk below this size is rewritten. Otherwise frequent snapshots would leave many small chunks. */
+/**
+ * Size below which the previous snapshot's last chunk is rewritten together with the new blocks, so that
+ * frequent snapshots do not leave many small chunks.
+ */
 const SMALL_BYTES = CHUNK_BYTES_MAX / 4
 
 /**
  * Writes the store's blocks that the chunks of an earlier snapshot of the same chain lack, and returns the
  * combined run. Chunks below a gap that the store cannot fill are left out.
  *
+ * @param before the block chunks of the earlier snapshot
  * @param start the feed's start block. The blocks up to it are history (history.ts).
  */
 export async function writeBlocks(
@@ -29,16 +33,24 @@ export async function writeBlocks(
 ): Promise<Run> {
   const oldest = pinned.read(({ chainFrom }) => Math.max(chainFrom, start + 1))
   const rows = (from: number, to: number): SortedRows => blockRows(pinned, { from, to }, step)
+
+  // Rewrite a small last chunk, provided that the store still has its blocks.
   const last = before.at(-1)
-  const kept = last && last.bytes < SMALL_BYTES && Number(last.first) >= oldest ? before.slice(0, -1) : before
+  const rewritesLast = last !== undefined && last.bytes < SMALL_BYTES && Number(last.first) >= oldest
+  const kept = rewritesLast ? before.slice(0, -1) : before
+
+  // Go through the kept chunks from newest to oldest, and write the blocks that are missing above each.
   const run: Chunk[] = []
   let to = pinned.point.header.number
   for (const chunk of kept.toReversed()) {
     const from = Number(chunk.last) + 1
-    if (from <= to && from < oldest) break
+    const isUnfillableGap = from <= to && from < oldest
+    if (isUnfillableGap) break
     run.unshift(chunk, ...(await repository.writeRun(rows(from, to), 'none')))
     to = Number(chunk.first) - 1
   }
+
+  // Write the store's blocks below the oldest chunk that was kept.
   return [...(await repository.writeRun(rows(oldest, to), 'none')), ...run]
 }
 

@@ -1,6 +1,6 @@
 /**
- * The full check of a new snapshot, which recomputes its state root, and the rule for when it may be left out. A layer
- * that is not checked rests on the masters' proofs of its blocks (docs/internals/snapshots.md).
+ * The full check of a new snapshot, which recomputes its state root, and the rule for when it may be skipped.
+ * A layer without the full check relies on the masters' proofs of its blocks (docs/internals/snapshots.md).
  */
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
@@ -13,8 +13,9 @@ import { Prover, type SavedProver } from '#store/chunks/state-root.ts'
 import type { PinnedBlock } from './pinned-block.ts'
 
 const REMEDY = 'rebuild a replica that takes snapshots (docs/operations/snapshots.md#if-the-check-fails)'
+/** The default for the longest interval between full checks: one week. */
 const CHECK_EVERY_MS = 7 * 86_400_000
-/** Holds the time of the last snapshot that failed the check. */
+/** Name of the object that records when the last snapshot that failed the check was taken. */
 const FAILED = 'trials/failed'
 
 interface CheckDeps extends VerifyDeps {
@@ -24,6 +25,7 @@ interface CheckDeps extends VerifyDeps {
   readonly checkpointAt?: unknown
 }
 
+/** What the repository already contains. */
 export interface Existing {
   /** The snapshots of the same feed, newest first. */
   readonly earlier: readonly Manifest[]
@@ -42,14 +44,21 @@ export async function needsCheck(
 ): Promise<boolean> {
   const [last] = earlier
   const checked = earlier.find(isChecked)
-  // After a withdrawal, replicas and masters must be able to start from the checked one.
-  if (!last || !checked || !blobsOf(checked).every(isStored) || (checkpointAt && !checked.checkpoint))
-    return true
-  // A time far in the future came from a wrong clock.
+  if (!last || !checked) return true
+
+  // Replicas and masters fall back on the last checked snapshot if later ones are withdrawn, so it must be usable.
+  if (!blobsOf(checked).every(isStored)) return true
+  if (checkpointAt && !checked.checkpoint) return true
+
+  // Check if the last check is too old, or if a check has failed recently, because the store that caused the
+  // failure may not have been rebuilt yet. A time far in the future came from a wrong clock, and does not
+  // count as recent.
   const isRecent = (atMs: number): boolean => Math.abs(takenAtMs - atMs) < checkEveryMs
-  // The store that failed may not have been rebuilt yet.
   const failed = await retry(() => repository.first.get(FAILED))
-  if (!isRecent(checked.takenAtMs) || (failed && isRecent(Number(fromUtf8(failed))))) return true
+  if (!isRecent(checked.takenAtMs)) return true
+  if (failed && isRecent(Number(fromUtf8(failed)))) return true
+
+  // Check if the store has applied an unproven block, or has been repaired, since the last snapshot.
   return read((view) => {
     for (let number = last.block.number + 1; number <= point.header.number; number++) {
       const level = view.provenance(number)?.level
@@ -61,7 +70,8 @@ export async function needsCheck(
 }
 
 /**
- * Runs the full check. If it fails and the previous snapshot is wrong too, it withdraws all since the last checked one.
+ * Runs the full check on a new snapshot. If it fails, and the previous snapshot turns out to be wrong too,
+ * withdraws all snapshots since the last checked one.
  *
  * @param earlier the snapshots of the same feed, newest first
  * @throws Fault snapshot/*
@@ -74,15 +84,20 @@ export async function checkDraft(
   const { record, repository, retry } = deps
   const prover = new Prover(draft, saved)
   const [last] = earlier
+
   record.current = () => ({ kind: 'check', draft, prover: prover.save() })
-  const failure = await failureOf(verifySnapshot(draft, { ...deps, prover }, last?.blocks)).finally(
-    () => (record.current = undefined),
-  )
+  const failure = await failureOf(verifySnapshot(draft, { ...deps, prover }, last?.blocks)).finally(() => {
+    record.current = undefined
+  })
   if (failure === undefined) return
+
+  // Record the failure, and find out whether the previous snapshot is wrong too.
   await retry(() => repository.first.put(FAILED, utf8(String(draft.takenAtMs))))
   if (!last || isChecked(last) || !(await failureOf(verifySnapshot(last, deps, last.blocks))))
     throw new Fault('snapshot/unproven', `${failure}. The store that it was taken from is wrong: ${REMEDY}`)
-  const unchecked = earlier.filter((_, i) => !earlier.slice(0, i + 1).some(isChecked))
+
+  const lastChecked = earlier.findIndex(isChecked)
+  const unchecked = lastChecked === -1 ? earlier : earlier.slice(0, lastChecked)
   for (const { id } of unchecked) await retry(() => repository.withdraw(id))
   throw new Fault(
     'snapshot/unproven',
@@ -90,6 +105,7 @@ export async function checkDraft(
   )
 }
 
+/** Awaits a verification, and returns why the snapshot is wrong, or undefined if it passed. Other errors propagate. */
 async function failureOf(check: Promise<unknown>): Promise<string | undefined> {
   try {
     await check

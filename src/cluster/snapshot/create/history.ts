@@ -1,7 +1,8 @@
 /**
- * Writes the history of a snapshot: the blocks up to the start block of its feed. Finalized blocks belong to the
- * chain and not to a feed, so it takes over those of all earlier snapshots, also across a gap or a new generation,
- * without reading them. It then adds the store's blocks that are still missing, and verifies only those.
+ * Writes the history of a snapshot: the blocks up to the start block of its feed. Finalized blocks belong to
+ * the chain and not to a feed, so a snapshot inherits the history of all earlier snapshots without reading
+ * it, even across a gap or a new generation. Only the store's blocks that are still missing are then written
+ * and verified.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -17,7 +18,10 @@ import type { Manifest, Run, Segment } from '#store/chunks/manifest.ts'
 import { blockRows } from './blocks.ts'
 import type { PinnedBlock } from './pinned-block.ts'
 
-/** New segments end at multiples of this, like era files, so a run after a kill writes the same chunks again. */
+/**
+ * The number of blocks in a full segment. Segments are aligned to multiples of it, like era files, so that a
+ * run after a kill produces the same chunks again.
+ */
 const SEGMENT_BLOCKS = 8_192
 
 interface HistoryPlan {
@@ -27,7 +31,9 @@ interface HistoryPlan {
   readonly earlier: readonly Manifest[]
   /** Leaves out the segments that end below the store's oldest block. */
   readonly dropsBlocks: boolean
-  /** No further segment is begun after this long. The next snapshot continues. */
+  /**
+   * The time budget, after which no further segment is begun. The next snapshot writes the remaining ones.
+   */
   readonly budgetMs: number
 }
 
@@ -53,6 +59,8 @@ export async function writeHistory(
   const history = await inherit(pinned, plan, deps)
   const missing = uncovered({ from: pinned.read(({ chainFrom }) => chainFrom), to: plan.upTo }, history)
   const ranges = missing.flatMap(splitIntoSegments)
+
+  // Write the missing segments, newest first, until the budget is used up. At least one is always written.
   const untilMs = clock.nowMs() + plan.budgetMs
   for (const [i, range] of ranges.entries()) {
     if (i > 0 && clock.nowMs() >= untilMs) {
@@ -65,44 +73,56 @@ export async function writeHistory(
   return history.sort((a, b) => a.first - b.first)
 }
 
+/** Returns the segments of earlier snapshots that the new snapshot needs and can reuse. */
 async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps): Promise<Segment[]> {
   const { repository, isStored, log } = deps
   const oldest = pinned.read(({ chainFrom }) => chainFrom)
   const kept: Segment[] = []
   const isNeeded = (from: number, to: number): boolean =>
     from <= plan.upTo && !(plan.dropsBlocks && to < oldest) && uncovered({ from, to }, kept).length > 0
+
   const keepIfSound = async (load: () => Promise<Segment>): Promise<void> => {
     try {
       const segment = await load()
       const { number, hash } = segment.last
-      // A development chain may have been started again under the same id.
-      if ((hashOf(pinned, number) ?? hash) !== hash) return
+
+      // Skip a segment of another chain, because a development chain may have been restarted under the same id.
+      const ownHash = hashOf(pinned, number)
+      if (ownHash !== undefined && ownHash !== hash) return
+
+      // Keep a segment with missing chunks only if the store lacks the blocks to write it again.
       const canRewrite = segment.first >= oldest
-      if ((await chunksOf(segment, repository)).every(isStored) || !canRewrite) kept.push(segment)
+      const isComplete = (await chunksOf(segment, repository)).every(isStored)
+      if (isComplete || !canRewrite) kept.push(segment)
     } catch (error) {
       if (faultCode(error) !== 'snapshot/damaged') throw error
       log.warn('leaving out damaged block history of an earlier snapshot', { reason: messageOf(error) })
     }
   }
+
   const chainId = String(pinned.point.identity.chainId)
   for (const { history = [], blocks } of newestOfEachFeed(plan.earlier, chainId)) {
     for (const segment of history) {
       await deps.step('checking block history', history.indexOf(segment) / history.length)
       if (isNeeded(segment.first, segment.last.number)) await keepIfSound(async () => segment)
     }
-    // These came from a feed that has since been replaced, or has skipped a gap.
+
+    // Turn the snapshot's ordinary blocks into history if they are now at or below the start block. This happens after
+    // their feed has been replaced, or has skipped a gap.
     const run = blocks.filter(({ first, last }) => isNeeded(Number(first), Number(last)))
     for (const part of consecutive(run)) await keepIfSound(() => toSegment(part, deps))
   }
   return kept
 }
 
+/** Makes a segment of existing, consecutive block chunks. It reads the last chunk for the hash of the last block. */
 async function toSegment(run: Run, { repository, compress }: HistoryDeps): Promise<Segment> {
   const chunk = run.at(-1) as Chunk
   const frame = (await framesOf(chunk, repository)).get(Number(chunk.last)) as Uint8Array
   return putSegment(run, refOf(decodeFrame(frame, compress, 'covered').block.header), repository)
 }
 
+/** Writes and verifies a range of the store's blocks as one segment. */
 async function writeSegment(pinned: PinnedBlock, range: Range, deps: HistoryDeps): Promise<Segment> {
   const block = { number: range.to, hash: hashOf(pinned, range.to) as BlockHash }
   const writeTo = async (target: Repository): Promise<Segment> => {
@@ -110,7 +130,8 @@ async function writeSegment(pinned: PinnedBlock, range: Range, deps: HistoryDeps
     await verifyBlocks({ blocks, block }, deps)
     return putSegment(blocks, block, target)
   }
-  // A chunk that a killed run left behind may be damaged.
+
+  // First reuse the chunks that a killed run has left behind. If one of them is damaged, write them all again.
   return writeTo(deps.repository.skipping(deps.isStored)).catch((error: unknown) => {
     if (faultCode(error) !== 'snapshot/damaged') throw error
     return writeTo(deps.repository)
@@ -124,29 +145,39 @@ function hashOf({ read }: PinnedBlock, number: number): BlockHash | undefined {
 /** Returns the parts of a range that no segment covers, newest first. */
 function uncovered(range: Range, segments: readonly Segment[]): Range[] {
   let parts = range.from <= range.to ? [range] : []
-  for (const { first, last } of segments)
-    if (first <= range.to && last.number >= range.from)
-      parts = parts
-        .flatMap(({ from, to }) => [
-          { from: Math.max(from, last.number + 1), to },
-          { from, to: Math.min(to, first - 1) },
-        ])
-        .filter(({ from, to }) => from <= to)
+  for (const { first, last } of segments) {
+    if (first > range.to || last.number < range.from) continue
+
+    // Replace each part with what lies above the segment, and what lies below it.
+    parts = parts
+      .flatMap(({ from, to }) => [
+        { from: Math.max(from, last.number + 1), to },
+        { from, to: Math.min(to, first - 1) },
+      ])
+      .filter(({ from, to }) => from <= to)
+  }
   return parts
 }
 
+/** Splits a range at the multiples of `SEGMENT_BLOCKS`, and returns the parts newest first. */
 function splitIntoSegments(range: Range): Range[] {
   const parts: Range[] = []
-  for (let { to } = range; to >= range.from; to -= 1 + (to % SEGMENT_BLOCKS))
-    parts.push({ from: Math.max(range.from, to - (to % SEGMENT_BLOCKS)), to })
+  let { to } = range
+  while (to >= range.from) {
+    const aligned = to - (to % SEGMENT_BLOCKS)
+    parts.push({ from: Math.max(range.from, aligned), to })
+    to = aligned - 1
+  }
   return parts
 }
 
 /** Splits ascending block chunks wherever blocks are missing between two of them. */
 function consecutive(chunks: Run): Run[] {
   const runs: Chunk[][] = []
-  for (const [i, chunk] of chunks.entries())
-    if (Number(chunks[i - 1]?.last) + 1 === Number(chunk.first)) runs.at(-1)?.push(chunk)
+  for (const [i, chunk] of chunks.entries()) {
+    const followsPrevious = Number(chunks[i - 1]?.last) + 1 === Number(chunk.first)
+    if (followsPrevious) runs.at(-1)?.push(chunk)
     else runs.push([chunk])
+  }
   return runs
 }

@@ -11,7 +11,7 @@ import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import { difference, mergeLayers, type SortedRows } from '#store/chunks/sorted-rows.ts'
 import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
 
-/** Layers above a snapshot's base; beyond it the two newest are merged. */
+/** Maximum number of layers above a snapshot's base. Beyond it, the two newest are merged. */
 const LAYERS_MAX = 3
 
 export interface LayerDeps {
@@ -22,6 +22,7 @@ export interface LayerDeps {
 }
 
 interface WriteDeps extends LayerDeps {
+  /** Whether the chunks of a layer get Bloom filters. By default they do, whereas those of a base never do. */
   readonly filters?: 'filters' | 'none'
   /** Receives the chunks of a new base as they are stored. */
   readonly newBase?: Chunk[]
@@ -39,6 +40,7 @@ export async function writeLayers(
   const { repository, base, step, newBase } = deps
   if (before.length === 0)
     return [await repository.writeRun(withProgress('writing the base layer', state, step), 'none', newBase)]
+
   const compared = withProgress('writing an incremental layer', state, step)
   return addLayer(difference(base.withFallback(repository).state(before), compared), before, deps)
 }
@@ -52,14 +54,13 @@ export async function addLayer(
   const localFirst = base.withFallback(repository)
   const added = await repository.writeRun(changes, filters)
   if (added.length > 0) layers.push(added)
-  if (bytesOf(layers.flat()) > bytesOf(bottom) / 2)
-    return [
-      await repository.writeRun(
-        withProgress('merging layers into a new base', localFirst.state([bottom, ...layers]), step),
-        'none',
-        newBase,
-      ),
-    ]
+
+  // Merge everything into a new base once the layers exceed half the size of the old one.
+  if (bytesOf(layers.flat()) > bytesOf(bottom) / 2) {
+    const merged = withProgress('merging layers into a new base', localFirst.state([bottom, ...layers]), step)
+    return [await repository.writeRun(merged, 'none', newBase)]
+  }
+
   while (shouldMerge(layers)) {
     const merged = mergeLayers(layers.splice(-2).map((run) => localFirst.rows(run)))
     layers.push(await repository.writeRun(withProgress('merging layers', merged, step), filters))
@@ -76,6 +77,7 @@ export async function verifyLayers(
   { before, changes }: { readonly before: readonly Run[]; readonly changes: SortedRows },
   { repository, step }: LayerDeps,
 ): Promise<void> {
+  // Ignore the runs that both snapshots share. The new runs must equal the replaced ones, merged with the changes.
   const rowsOf = (runs: readonly Run[], others: readonly Run[]): SortedRows[] =>
     runs.filter((run) => !others.includes(run)).map((run) => repository.rows(run))
   const expected = withProgress(
@@ -83,6 +85,7 @@ export async function verifyLayers(
     mergeLayers([...rowsOf(before, layers), changes]),
     step,
   )
+
   for await (const [wrong] of difference(mergeLayers(rowsOf(layers, before)), expected))
     if (wrong)
       throw new Fault('snapshot/damaged', `the new layer differs from the store at row ${toHex(wrong.key)}`)
@@ -94,15 +97,20 @@ export function writeTrie(
   before: Manifest['trie'],
   deps: LayerDeps,
 ): Promise<Manifest['trie']> {
-  // A trie's keys show no progress, and are too short for Bloom filters.
+  // Derive the progress from the state's keys, because the trie's keys are not evenly distributed hashes.
   let share = 0
   const step = (): Promise<void> => deps.step('writing the trie', share)
-  const tracked = withProgress('', state.rows, async (_, done) => void (share = done))
+  const tracked = withProgress('', state.rows, async (_, done) => {
+    share = done
+  })
+
+  // Write no Bloom filters, because the trie's keys are too short for them.
   return consumeTrie({ ...state, rows: tracked }, (rows, part) =>
     writeLayers(rows, before?.[part] ?? [], { ...deps, step, filters: 'none' }),
   )
 }
 
+/** Checks whether to merge the two newest layers: there are too many, or the newest exceeds half the one below. */
 function shouldMerge(layers: readonly Run[]): boolean {
   const older = layers.at(-2)
   const newer = layers.at(-1)

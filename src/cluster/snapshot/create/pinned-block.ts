@@ -34,20 +34,23 @@ export function pinHead(store: Pick<Store, 'view'>): PinnedBlock {
     point,
     read: (read) =>
       withView(store, (view) => {
-        // Each transaction of a large reorg leaves complete blocks, so the blocks below its fork point can be
-        // read.
+        // Allow reads during a large reorg, which has a commit plan, but not during a catch-up. Each
+        // transaction of such a reorg leaves complete blocks, so the blocks below its fork point can be read.
         const plan = readPlan(view)
         if (view.catchingUpTo !== undefined && plan === undefined)
           throw storeMoved('replica is in the middle of a catch-up batch')
+
+        // Abort even if the block was reorged out only briefly, because a restored store cannot undo its first block.
         const willBeUndone = plan !== undefined && commonAncestorNumber(plan) < number
-        // A new store cannot undo its first block, even briefly.
         if (willBeUndone || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
           throw storeMoved(`block ${describeBlock(point.header)} was reorged out`)
+
         return read(view)
       }),
   }
 }
 
+/** Returns the join point at the store's head, after checking that the store is fit for a snapshot. */
 function pointOf(view: StoreView): JoinPoint {
   if (view.holds !== 'all')
     throw new Fault(
@@ -60,13 +63,16 @@ function pointOf(view: StoreView): JoinPoint {
     throw notReady('replica is catching up')
   if (readForkChoiceState(view).mismatch !== undefined)
     throw notReady('masters differ about a block, so the state may be wrong: start a new generation')
-  const copied = view.stateSyncMarker()
-  if (view.hasPartialState && !view.baseMarker() && !(copied && isEnd(copied.next)))
+
+  const syncMarker = view.stateSyncMarker()
+  const hasFinishedSync = syncMarker && isEnd(syncMarker.next)
+  if (view.hasPartialState && !view.baseMarker() && !hasFinishedSync)
     throw notReady(
       'replica does not have the full state: let state sync finish (--state sync or --state-from)',
     )
   if (!isTrusted(view.repairMarker()))
     throw notReady("replica's state does not match its state root: wait until it has been repaired")
+
   const point = view.joinPoint()
   if (point === undefined) throw notReady('store has too many non-canonical blocks')
   return point

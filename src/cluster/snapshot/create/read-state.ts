@@ -37,7 +37,7 @@ import { Tag } from '#store/rows/rows.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { storeMoved, type PinnedBlock } from './pinned-block.ts'
 
-/** Rows read per transaction of the replica's store. */
+/** How many rows, packs of synced state, codes and pages of a chunk are read at a time. */
 const ROWS_MAX = 4_096
 const PACKS_MAX = 128
 const CODES_MAX = 64
@@ -50,9 +50,11 @@ type Reads = Pick<KeyValue, 'read'>
 export interface StateDeps {
   /** The tables of the store. */
   readonly kv: Reads
+  /** The database into which state sync has copied the state, if there is one. */
   readonly copy: Reads | undefined
   /** Holds the snapshot that the store is based on. */
   readonly base: Repository
+  /** A temporary database that receives the store's own rows, sorted by hashed key. */
   readonly scratch: KeyValue
   readonly step: ProgressCallback
   readonly rowsMax?: number
@@ -62,15 +64,19 @@ export interface StateDeps {
 export interface StoreState {
   /** The snapshot on which the store is based. */
   readonly baseId: string | undefined
-  /** No key that `ownRows` lacks has changed after this block. */
+  /**
+   * A block number such that every key that has changed since then is in `ownRows`. Infinity if there is
+   * none.
+   */
   readonly unchangedSince: number
   /** Streams the full state, from above the key `after`. */
   rows(after?: Hex): SortedRows
   /** Streams the store's own rows and code. An empty value is a deletion. */
   ownRows(): SortedRows
   /**
-   * Returns a function that streams the layer from the store's base snapshot to this state, with the same rows each
-   * time. Only code and the slots of cleared accounts are looked up there, so a row may repeat the snapshot's value.
+   * Returns a function that streams the changes from the store's base snapshot to this state, with the same
+   * rows at each call. The base is read only to look up code and the slots of cleared accounts, so a row may
+   * repeat the value that the base already has.
    * @throws Fault snapshot/damaged if the replica lacks a chunk
    */
   changes(base: ChunkReader): Promise<() => SortedRows>
@@ -93,6 +99,8 @@ export async function readState(
     hasPartialState: view.hasPartialState,
   }))
   const layers = mark && (await base.manifest(mark.id)).layers
+
+  // Abort any read once the store has pruned the block's state, or has moved to another base.
   const readKept: PinnedBlock['read'] = (use) =>
     read((view) => {
       if (view.historyFrom > number) throw storeMoved(`replica has pruned the state of block ${number}`)
@@ -101,15 +109,19 @@ export async function readState(
         throw storeMoved('replica has rebased onto another snapshot')
       return use(view)
     })
+
   await copyLocalLayer({ number, hasPartialState }, readKept, deps)
   if (!hasPartialState) await addPreimages(readKept, deps)
+
+  // The state beneath the store's own rows comes from its base snapshot, or else from state sync.
   const below = (after: Hex, from: Uint8Array): SortedRows[] => {
     if (layers !== undefined) return [base.state(layers, after)]
     return hasPartialState && copy ? [syncedRows(copy, from), codesIn(copy, from)] : []
   }
+
   return {
     baseId: mark?.id,
-    // A full-state store keeps no row of a deleted key.
+    // For a store with the full state there is no such block, because it keeps no row for a deleted key.
     unchangedSince: readKept((view) =>
       hasPartialState
         ? Math.max(view.baseMarker()?.sweptAt ?? view.first().number, view.lastClearedAt, view.repairedAt)
@@ -125,26 +137,36 @@ export async function readState(
     },
     ownRows: () => mergeLayers([sortedRows(scratch), codesIn(kv)]),
     async changes(chunks) {
-      // The replica keeps adding code, and a rebase deletes none.
+      // List the code that the base lacks, because the store also keeps code that the base has. Do it only
+      // once, because the replica keeps adding code, and each stream must have the same rows.
       const keys: Uint8Array[] = []
-      for await (const rows of withProgress('listing new code', codesIn(kv), deps.step))
-        for (const { key } of rows) if ((chunks(key) ?? failOnMissingChunk()).length === 0) keys.push(key)
+      for await (const rows of withProgress('listing new code', codesIn(kv), deps.step)) {
+        for (const { key } of rows) {
+          const code = chunks(key) ?? failOnMissingChunk()
+          if (code.length === 0) keys.push(key)
+        }
+      }
+
       return () => mergeLayers([clearedSlots(scratch, chunks), sortedRows(scratch), codesAt(kv, keys)])
     },
   }
 }
 
+/** Copies the store's own rows, with their values at block `number`, into the scratch database. */
 async function copyLocalLayer(
   { number, hasPartialState }: { readonly number: number; readonly hasPartialState: boolean },
   read: PinnedBlock['read'],
   { scratch, step, rowsMax = ROWS_MAX }: StateDeps,
 ): Promise<void> {
+  /** The later blocks whose changed keys have been copied. */
   const seen = new Set<BlockHash | undefined>()
-  // A full-state store drops the row of a key that a later block deletes. That block's change list still has
-  // the key.
   const nextRows = (view: StoreView, from: Uint8Array): ReturnType<StoreView['localRows']> => {
+    // A store with the full state drops the row of a key that a later block deletes. To find such keys, first copy all
+    // keys that later blocks have changed, starting at the oldest block that has not been seen yet.
     let later = view.heads.head.number + 1
-    while (!hasPartialState && later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
+    if (!hasPartialState) {
+      while (later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
+    }
     let rows: Row[] = []
     for (; later <= view.heads.head.number; later++) {
       if (rows.length >= ROWS_MAX) return { rows, next: from }
@@ -152,22 +174,29 @@ async function copyLocalLayer(
       const { keys } = view.changedBy(later)
       rows = rows.concat(keys.map((key) => ({ key, value: view.valueAt(number, key) as Uint8Array })))
     }
+
     const local = view.localRows(number, { from, rowsMax })
     return { rows: rows.concat(local.rows), next: local.next }
   }
+
   clearOverlay(scratch)
   for (let next: Uint8Array | undefined = FIRST_ROW; next !== undefined; ) {
     const from: Uint8Array = next
-    const share = from[0] === Tag.cleared ? 0 : fractionBelow(from.slice(1))
-    await step(
-      "reading the replica's state",
-      from[0] === Tag.slot ? ACCOUNTS_SHARE + (1 - ACCOUNTS_SHARE) * share : ACCOUNTS_SHARE * share,
-    )
+    await step("reading the replica's state", progressAt(from))
+
     const page = read((view) => nextRows(view, from))
     for (let at = 0; at < page.rows.length; at += ROWS_MAX)
       scratch.write((tx) => putOverlay(tx, page.rows.slice(at, at + ROWS_MAX)))
     next = page.next
   }
+}
+
+/** Estimates the fraction of the store's rows that precede a key. Accounts come before slots. */
+function progressAt(key: Uint8Array): number {
+  if (key[0] === Tag.cleared) return 0
+
+  const share = fractionBelow(key.slice(1))
+  return key[0] === Tag.slot ? ACCOUNTS_SHARE + (1 - ACCOUNTS_SHARE) * share : ACCOUNTS_SHARE * share
 }
 
 /** Puts the plain key in front of each slot's value, where the store has it. */
@@ -178,8 +207,11 @@ async function addPreimages(
   for (let next: Uint8Array | undefined = FIRST_KEY; next !== undefined; ) {
     const from: Uint8Array = next
     await step('reading the keys of slots', fractionBelow(from))
+
+    // Read one slot more than a batch, which is where the next batch starts.
     const slots = read((view) => view.plainSlots({ from, to: END_KEY, count: rowsMax + 1 }))
-    ;[next] = slots.splice(rowsMax)
+    next = slots.splice(rowsMax)[0]
+
     scratch.write((tx) => {
       for (const { account, slot } of slots.map(splitKey)) {
         const key = concatBytes(account, keccak256(slot))
@@ -199,7 +231,10 @@ async function* withoutCleared(stream: SortedRows, scratch: Reads): SortedRows {
     })
 }
 
-/** Streams a deletion for each slot that the base snapshot has of an account whose storage has been cleared. */
+/**
+ * For each account whose storage has been cleared, streams a deletion of every slot that it has in the base
+ * snapshot.
+ */
 function* clearedSlots(scratch: Reads, base: ChunkReader): SortedRows {
   const clearedFrom = (key: Uint8Array) => reading(scratch, (tx) => tx.seek('cleared', key)?.key.slice())
   for (let account = clearedFrom(FIRST_KEY); account; account = clearedFrom(afterAccount(account))) {
@@ -214,6 +249,7 @@ function* clearedSlots(scratch: Reads, base: ChunkReader): SortedRows {
   }
 }
 
+/** Streams the code with the given keys. */
 function* codesAt(kv: Reads, keys: readonly Uint8Array[]): SortedRows {
   for (const key of keys)
     yield reading(kv, (tx) => [
@@ -225,6 +261,7 @@ function failOnMissingChunk(): never {
   throw new Fault('snapshot/damaged', "a chunk of the replica's snapshot is missing or damaged")
 }
 
+/** Streams the rows of the scratch database, from the key `first` on. */
 function* sortedRows(scratch: Reads, first = FIRST_KEY): SortedRows {
   for (let from: Uint8Array | undefined = first; from !== undefined; )
     yield reading(scratch, (tx) => {
@@ -237,6 +274,7 @@ function* sortedRows(scratch: Reads, first = FIRST_KEY): SortedRows {
     })
 }
 
+/** Streams the rows that state sync has copied, from the key `first` on. */
 function* syncedRows(copy: Reads, first: Uint8Array): SortedRows {
   for (let from = first; !isEnd(from); ) {
     const packed = reading(copy, (tx) => {
@@ -257,6 +295,7 @@ function* codesIn(kv: Reads, first = FIRST_KEY): SortedRows {
       while (from !== undefined && rows.length < CODES_MAX) {
         const hash: Uint8Array | undefined = tx.seek('code', from)?.key.slice(0, HASH_BYTES)
         if (hash) rows.push({ key: codeKey(hash), value: getParts(tx, 'code', hash) as Uint8Array })
+        // Continue above all parts of this code.
         from = hash && concatBytes(hash, Uint8Array.of(0xff))
       }
       return rows

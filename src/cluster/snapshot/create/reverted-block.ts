@@ -1,7 +1,8 @@
 /**
- * Finds out whether the feed has ever reverted a snapshot's block. A restored store cannot undo its first block, even
- * briefly. The snapshot's own store does not always know, because a replica that reads a reorg together with the
- * reorg back undoes nothing.
+ * Finds out whether the feed has ever reverted a snapshot's block. Such a snapshot is unusable even if the
+ * block came back, because a restored store cannot undo its first block. The store that the snapshot is taken
+ * from does not always know, because a replica that reads a reorg and its reversal in one batch undoes
+ * nothing.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -22,6 +23,7 @@ import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 export async function wasReverted(point: JoinPoint, feed: RecordLog): Promise<boolean> {
   const { header, joined } = point
   const machine = restoreFeedMachine(decodeFeedProgress(joined.machine).machine, chainOf(point))
+
   for await (const { position, bytes } of recordsBetween(feed, joined.position, (await feed.bounds()).next)) {
     if ((machine.heads()?.floor.number ?? 0) >= header.number) break
     for (const effect of machine.step(position, decodeRecord(bytes)))
@@ -30,6 +32,7 @@ export async function wasReverted(point: JoinPoint, feed: RecordLog): Promise<bo
   return false
 }
 
+/** Returns the canonical chain that a join point knows, ascending, with its own block last. */
 function chainOf({ header, hashesBelow }: JoinPoint): BlockRef[] {
   const count = hashesBelow.length / HASH_BYTES
   const below = Array.from({ length: count }, (_, i) => ({

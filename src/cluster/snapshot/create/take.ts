@@ -36,17 +36,29 @@ import { notReady, type PinnedBlock, pinHead, readForkChoiceState, storeMoved } 
 import { wasReverted } from './reverted-block.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 
-/** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
+/**
+ * Maximum number of attempts at one snapshot, whose block may be removed by a reorg before it is finalized.
+ */
 const ATTEMPTS_MAX = 20
-/** Of those, how many may fail after so long that much work is lost. A reorg is usually noticed within seconds. */
+/**
+ * Maximum number of attempts that fail only after `LONG_ATTEMPT_MS`, and so waste much work. A reorg is
+ * usually noticed within seconds.
+ */
 const LONG_ATTEMPTS_MAX = 5
 const LONG_ATTEMPT_MS = 600_000
 const POLL_INTERVAL_MS = 200
+/** The number of recent blocks from whose writes the most used chunks are determined. */
 const HOT_BLOCKS = 32
 const HOT_CHUNKS_MAX = 1_024
-/** A smaller state is compared and checked in seconds, so by default every snapshot does that. */
+/**
+ * Size from which a snapshot writes only the changes by default. A smaller state is compared and checked in
+ * full every time, which takes seconds.
+ */
 const LARGE_STATE_BYTES = 16 << 20
-/** The Faults that leave an unfinished snapshot worth continuing. After any other, its chunks may be the cause. */
+/**
+ * Matches the codes of Faults after which the next run may continue the unfinished snapshot. After any other
+ * Fault the progress is discarded, because its chunks may be the cause.
+ */
 const INTERRUPTIONS = /^(snapshot\/(stopped|not-ready|busy)|feed\/|net\/)/
 
 export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
@@ -76,7 +88,7 @@ interface TakeOptions {
   readonly dropsBlocks?: boolean
   /** Whether to include the state trie. */
   readonly trie?: boolean
-  /** The interval between snapshots, of which block history may take half. */
+  /** The interval between snapshots. Writing block history may take up to half of it. */
   readonly everyMs?: number | undefined
   /** The longest interval between full checks. */
   readonly checkEveryMs?: number | undefined
@@ -93,7 +105,9 @@ export async function takeSnapshot(options: TakeOptions, given: TakeDeps): Promi
   const record = new ProgressRecord(await given.retry(() => readUnfinished(given.repository)), given)
   const step: TakeDeps['step'] = (what, share) => record.saveIfDue().then(() => given.step(what, share))
   const deps = { ...given, record, step }
-  for (let attempt = 1, longAttempts = 0; ; attempt++) {
+
+  let longAttempts = 0
+  for (let attempt = 1; ; attempt++) {
     const startMs = deps.clock.nowMs()
     try {
       const snapshot = (await finishCheck(options, deps)) ?? (await takeHead(options, deps))
@@ -107,80 +121,99 @@ export async function takeSnapshot(options: TakeOptions, given: TakeDeps): Promi
         if (code !== undefined && !INTERRUPTIONS.test(code)) await record.discard()
         throw error
       }
+
       record.current = undefined
       deps.log.warn('restarting snapshot', { reason: messageOf(error) })
     }
   }
 }
 
-/** Continues the full check of an interrupted run and publishes its snapshot, unless that is no longer of use. */
+/**
+ * Continues the full check of an interrupted run, and publishes its snapshot. Returns undefined if there is
+ * no such run, or if its snapshot is no longer of use.
+ */
 async function finishCheck(options: TakeOptions, deps: RunDeps): Promise<Manifest | undefined> {
   const { record, repository } = deps
   if (record.earlier?.kind !== 'check') return undefined
   const { draft, prover: saved } = record.earlier
+
   const { found } = await repository.list()
   const earlier = found.filter(({ feed }) => feed === draft.feed)
+
+  // Give up on the draft if it lacks a part that is now required, is from another feed, is outdated, or has
+  // lost chunks.
   const { point, read } = pinHead(deps.store)
   const oldest = Math.max(earlier[0]?.block.number ?? 0, read(readForkChoiceState).startBlockNumber ?? 0)
   const isWanted = (draft.trie || !options.trie) && (draft.checkpoint || !deps.checkpointAt)
   record.earlier = undefined
   if (!isWanted || draft.feed !== point.identity.feed || draft.block.number < oldest) return undefined
   if (!allBlobsOf(draft).every(await repository.inventory())) return undefined
+
   deps.log.info('continuing the check of an unfinished snapshot', { block: draft.block.number })
   await checkDraft(draft, { earlier, saved }, deps).catch((error: unknown) => {
+    // Report a damaged chunk as an abort, so that `takeSnapshot` starts over with a new snapshot.
     throw faultCode(error) === 'snapshot/damaged' ? storeMoved(messageOf(error)) : error
   })
   return publish(draft, found, deps)
 }
 
+/** Takes a new snapshot of the store's current head. */
 async function takeHead(options: TakeOptions, deps: RunDeps): Promise<Manifest> {
+  // Keep the replica from pruning the block's state until the store's rows have been copied.
   await deps.holdHistory(withView(deps.store, ({ prunedTo }) => prunedTo))
   const pinned = pinHead(deps.store)
   const takenAtMs = Math.floor(deps.clock.wallMs())
   const state = await readState(pinned.point.header.number, pinned.read, deps)
   await deps.holdHistory(undefined)
+
   await untilFinalized(pinned, options.waitMs, deps)
   if (deps.feed && (await wasReverted(pinned.point, deps.feed)))
     throw storeMoved(`block ${pinned.point.header.number} was briefly reorged out`)
+
   return write({ ...options, pinned, state, takenAtMs }, deps)
 }
 
+/** Waits until the pinned block is finalized. @throws Fault snapshot/not-ready after `waitMs` */
 async function untilFinalized(
   { point, read }: PinnedBlock,
   waitMs: number,
   { clock, step }: TakeDeps,
 ): Promise<void> {
   const { number } = point.header
-  const left = (): number => number - read(({ heads }) => heads.finalized.number)
-  for (
-    const [untilMs, all] = [clock.nowMs() + waitMs, left()];
-    left() > 0;
-    await clock.sleep(POLL_INTERVAL_MS)
-  ) {
+  const blocksLeft = (): number => number - read(({ heads }) => heads.finalized.number)
+  const untilMs = clock.nowMs() + waitMs
+  const blocksAtStart = blocksLeft()
+
+  while (blocksLeft() > 0) {
     if (clock.nowMs() >= untilMs)
       throw notReady(
         `block ${number} was not finalized within --wait. The replica must be running and its chain must be advancing`,
       )
-    await step(`waiting for block ${number} to be finalized`, 1 - left() / all)
+    await step(`waiting for block ${number} to be finalized`, 1 - blocksLeft() / blocksAtStart)
+    await clock.sleep(POLL_INTERVAL_MS)
   }
 }
 
+/** What was read from the store for one snapshot, with the options for writing it. */
 interface Capture extends TakeOptions {
   readonly pinned: PinnedBlock
   readonly state: StoreState
   readonly takenAtMs: number
 }
 
+/** Writes, verifies and publishes the snapshot of a finalized block. */
 async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   const { pinned, state, takenAtMs, dropsBlocks = false, everyMs = Number.POSITIVE_INFINITY } = capture
   const { repository } = deps
   const { header, joined, identity } = pinned.point
   const { cluster, chainId, generation, feed } = identity
+
+  // Find the earlier snapshots of this feed, on the newest of which this one builds.
   const isEarlier = (one: Manifest): boolean => one.feed === feed && one.position <= joined.position
   const { found } = await deps.retry(async () => {
     const listed = await repository.list()
-    // The previous snapshot may hold old blocks that the replica lacks, and pruning would delete them
-    // permanently.
+    // Fail if a storage error may hide the previous snapshot. It may have old blocks that the replica lacks,
+    // and a prune would delete them for good if this snapshot did not take them over.
     const storageFault = listed.faults.find(({ code }) => code === 'snapshot/storage')
     if (!listed.found.some(isEarlier) && storageFault !== undefined && !dropsBlocks) throw storageFault
     return listed
@@ -188,10 +221,12 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   const earlier = found.filter(isEarlier)
   const [last] = earlier
   const checkpoint = await deps.checkpointAt?.(pinned.point)
-  // A killed run may have left chunks that this one needs.
+
+  // List the stored chunks, because a killed run may have left some that need not be written again.
   const isStored = await repository.inventory()
+
+  // Write the block history. If the replica prunes old blocks, the snapshot drops them too.
   const start = pinned.read(readForkChoiceState).startBlockNumber ?? -1
-  // A snapshot has the block history window of its replica.
   const prunedBelow = pinned.read((view) => view.prunedBelow)
   const plan = {
     upTo: start,
@@ -202,6 +237,7 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   const history = await writeHistory(pinned, plan, { ...deps, isStored })
   const lastBlocks =
     last?.blocks.filter((chunk) => Number(chunk.last) > start && Number(chunk.first) >= prunedBelow) ?? []
+
   const fields = {
     cluster,
     chainId: String(chainId),
@@ -217,6 +253,8 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     joinPoint: await repository.put(encodeJoinPoint(pinned.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
+
+  /** Writes the blocks, the state and the trie on top of `before`, and verifies them. */
   const writeOn = async (
     before: Pick<Manifest, 'layers' | 'blocks' | 'trie'>,
     target: Repository,
@@ -224,25 +262,31 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     const writing = { ...deps, repository: target }
     const blocks = await writeBlocks(pinned, { before: before.blocks, start }, writing)
     if (!dropsBlocks) requireOldBlocks(blocks, lastBlocks)
+
     const below = before.layers.length > 0 ? earlier : []
     const { layers, checkedAtMs } = await writeState(capture, { earlier: below, isStored }, writing)
     const trie = capture.trie
       ? await writeTrie({ rows: state.rows(), hasPlainKeys: fields.hasPlainKeys }, before.trie, writing)
       : undefined
+
     const draft = { ...fields, checkedAtMs, layers, trie, blocks, hot: hotChunks(pinned, layers) }
     if (checkedAtMs === undefined) await checkDraft(draft, { earlier }, deps)
     else await verifyChain({ ...draft, blocks: newBlocks(blocks, before.blocks) }, deps, before.blocks)
     return draft
   }
+
+  // Build on the previous snapshot. If that runs into a damaged chunk, write a new base instead.
   const previous = { layers: last?.layers ?? [], trie: last?.trie, blocks: lastBlocks }
   const draft = await writeOn(previous, repository.skipping(isStored)).catch(async (error: unknown) => {
     if (faultCode(error) !== 'snapshot/damaged') throw error
     await deps.record.discard()
-    // After a prune, a new base would not be enough.
+
+    // Abort if a prune has deleted the join point, because the second attempt does not write it again.
     await deps.lock.confirm(
       () => [fields.joinPoint],
       async () => {},
     )
+
     deps.log.warn('found a damaged chunk: writing a new base for this snapshot', {
       reason: messageOf(error),
     })
@@ -266,35 +310,48 @@ async function writeState(
   const { record, step, log } = deps
   const { feed } = pinned.point.identity
   const { number } = pinned.point.header
+
+  // Continue an unfinished base if the store's own rows cover all changes since its first chunk was written.
   const begun = record.earlier?.kind === 'base' && record.earlier.feed === feed ? record.earlier : undefined
   const continues =
     begun && state.unchangedSince <= begun.from && begun.to <= number && begun.run.every(isStored)
-  const [newBase, from] = continues ? [[...begun.run], begun.from] : [[], number]
+  const newBase: Chunk[] = continues ? [...begun.run] : []
+  const from = continues ? begun.from : number
   record.current = () =>
     newBase.length > 0 ? { kind: 'base', feed, from, to: number, run: newBase } : undefined
+
   if (continues) {
     log.info('continuing an unfinished base', { chunks: newBase.length })
     const base = await writeLayers(state.rows(newBase.at(-1)?.last), [], { ...deps, newBase })
-    // The first chunks have the state of an older block, but the store has a row for each key that has changed since.
+
+    // Add the store's own rows as a layer, which brings the first chunks up to date from the older block that
+    // they have.
     const changes = await deps.repository.writeRun(
       withProgress('writing the changes', state.ownRows(), step),
       'filters',
     )
     return { layers: changes.length > 0 ? [...base, changes] : base }
   }
+
+  // If the store is based on the previous snapshot, its own rows are the changes, and nothing else needs to
+  // be read.
   const [last] = earlier
   const before = last?.layers ?? []
   const isLarge = checkEveryMs !== undefined || bytesOf(before.flat()) >= LARGE_STATE_BYTES
-  if (last !== undefined && last.id === state.baseId && isLarge && allBlobsOf(last).every(isStored))
+  const isBasedOnLast = last !== undefined && last.id === state.baseId
+  if (isBasedOnLast && isLarge && allBlobsOf(last).every(isStored)) {
     try {
       const changes = await state.changes(deps.chunks(last.id))
       const layers = await addLayer(withProgress('writing the changes', changes(), step), before, {
         ...deps,
         newBase,
       })
-      // A trie is derived from the whole state.
+
+      // Leave the verification to the full check if it is due, or if the layers were merged into a new base.
+      // With a trie it is always due, because the trie is derived from the whole state.
       const isDue = trie || (await needsCheck(capture, { earlier, isStored }, deps))
       if (isDue || layers[0] !== before[0]) return { layers }
+
       await verifyLayers(layers, { before, changes: changes() }, deps)
       return { layers, checkedAtMs: lastCheckMs(last) }
     } catch (error) {
@@ -302,9 +359,12 @@ async function writeState(
       log.warn('cannot write only the changes: reading the whole state', { reason: messageOf(error) })
       newBase.length = 0
     }
+  }
+
   return { layers: await writeLayers(state.rows(), before, { ...deps, newBase }) }
 }
 
+/** Writes the manifest, after confirming that no prune has deleted the snapshot's chunks. */
 function publish(
   draft: Draft,
   found: readonly Manifest[],
@@ -349,6 +409,7 @@ function newBlocks(blocks: Run, before: Run): Run {
   return blocks.slice(first < 0 ? -1 : Math.max(0, first - 1))
 }
 
+/** Returns the chunks of a run that can be read and are intact. */
 async function readable(run: Run, { repository, step }: TakeDeps): Promise<Run> {
   const good: Chunk[] = []
   for (const [i, chunk] of run.entries()) {
@@ -359,20 +420,26 @@ async function readable(run: Run, { repository, step }: TakeDeps): Promise<Run> 
 }
 
 /**
- * Ranks the chunks that recent blocks wrote to, because callers mostly read those contracts. A restore
- * fetches them early.
+ * Returns the hashes of the chunks that recent blocks wrote to, most used first. Callers mostly read those
+ * contracts, so a restore fetches these chunks early.
  */
 function hotChunks({ read }: PinnedBlock, layers: readonly Run[]): string[] {
   const finders = layers.map(chunkFinder)
   const uses = new Map<string, number>()
+
   for (let depth = 0; depth < HOT_BLOCKS; depth++) {
     const keys = read((view) => {
       const number = view.heads.head.number - depth
       return number > view.historyFrom ? view.changedBy(number).keys : []
     })
-    for (const { hash } of keys.flatMap((key) => finders.flatMap((find) => find(key.subarray(1)) ?? [])))
-      uses.set(hash, (uses.get(hash) ?? 0) + 1)
+    for (const key of keys) {
+      for (const find of finders) {
+        const chunk = find(key.subarray(1)) // without the tag byte
+        if (chunk) uses.set(chunk.hash, (uses.get(chunk.hash) ?? 0) + 1)
+      }
+    }
   }
+
   return [...uses]
     .sort(([, a], [, b]) => b - a)
     .slice(0, HOT_CHUNKS_MAX)

@@ -3,18 +3,25 @@ import type { Clock } from '#base/io/clock.ts'
 import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { Fault } from '#base/lib/fault.ts'
 
-/** The time in which the storage must list its manifests. A request itself may take minutes to fail. */
+/**
+ * Timeout of the probe, which lists the storage's manifests. Without a probe, a request may take minutes to
+ * fail.
+ */
 const PROBE_TIMEOUT_MS = 10_000
-/** How long the last sign of the storage's health, good or bad, is relied on. */
+/**
+ * How long the result of a probe, or a successful request, is relied on before the storage is probed again.
+ */
 const KNOWN_MS = 10_000
 
 /** Wraps an object store so that reads fail within seconds while it is down or silent, with Fault snapshot/storage. */
 export function failingFast(objects: ObjectStore, clock: Pick<Clock, 'nowMs' | 'after'>): ObjectStore {
   const { address } = objects
+  /** The last probe, which rejects if the storage is down. */
   let health: Promise<unknown> = Promise.resolve()
   let knownUntilMs = Number.NEGATIVE_INFINITY
+
   const probe = async (): Promise<void> => {
-    knownUntilMs = Number.POSITIVE_INFINITY
+    knownUntilMs = Number.POSITIVE_INFINITY // concurrent requests share this probe
     const { promise: timeout, reject } = Promise.withResolvers<never>()
     const timer = clock.after(PROBE_TIMEOUT_MS, () =>
       reject(new Fault('snapshot/storage', `cannot access ${address}: it does not respond`, { address })),
@@ -24,15 +31,18 @@ export function failingFast(objects: ObjectStore, clock: Pick<Clock, 'nowMs' | '
       knownUntilMs = clock.nowMs() + KNOWN_MS
     })
   }
+
   const send = async <T>(request: () => Promise<T>): Promise<T> => {
     if (clock.nowMs() >= knownUntilMs) health = probe()
     await health
     const result = await request()
-    // A download that fills the link could make a probe time out.
+
+    // Count the success as a probe, because a real one could time out while downloads fill the link.
     health = Promise.resolve()
     knownUntilMs = clock.nowMs() + KNOWN_MS
     return result
   }
+
   return {
     ...objects,
     list: (folder) => send(() => objects.list(folder)),

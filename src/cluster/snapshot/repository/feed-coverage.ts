@@ -9,15 +9,17 @@ import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { hasLost } from '#cluster/feed/codec/truncation.ts'
 
 const READ_BYTES_MAX = 4 << 20
-/** Enough to include a few heartbeats from each master. */
+/**
+ * How many of the feed's last records are searched for heartbeats. It is enough for a few from each master.
+ */
 const RECENT_RECORDS = 64
 
 /** Returns the reason why the feed cannot be joined at a snapshot, or undefined if it can. */
 export type JoinCheck = (snapshot: Manifest) => string | undefined
 
 /**
- * Creates a join check for `snapshots` from the feed's identity and bounds, and the last record of each. It does not
- * detect a gap.
+ * Creates a join check for `snapshots` from the feed's identity and bounds, and from the last record that
+ * each snapshot has applied. It does not detect a gap.
  */
 export async function joinCheckFromBounds(
   feed: RecordLog,
@@ -25,13 +27,18 @@ export async function joinCheckFromBounds(
 ): Promise<JoinCheck> {
   const identity = await feed.identity()
   const { first, next } = await feed.bounds()
+
   const lost = new Set<string>()
-  for (const { id, feed: own, position, lastDigest: digest } of snapshots)
-    if (own === identity && digest && (await hasLost(feed, { position: position - 1, digest }))) lost.add(id)
+  for (const { id, feed: snapshotFeed, position, lastDigest: digest } of snapshots) {
+    if (snapshotFeed !== identity || !digest) continue
+    if (await hasLost(feed, { position: position - 1, digest })) lost.add(id)
+  }
+
   return (snapshot) => {
     if (lost.has(snapshot.id)) return 'the feed has lost the record at which it was taken'
     if (snapshot.feed !== identity || snapshot.position > next) return 'it belongs to another feed'
-    return snapshot.position < first ? 'the feed has been trimmed past it' : undefined
+    if (snapshot.position < first) return 'the feed has been trimmed past it'
+    return undefined
   }
 }
 
@@ -59,24 +66,31 @@ export async function hasGapAfter(feed: RecordLog, snapshot: Manifest): Promise<
 }
 
 /**
- * Creates a test for a gap after a snapshot at position `from` or later. Recent heartbeats report gaps in the
- * records that their masters had read, which saves reading days of records. Among the remaining records
- * every `rebase` counts, even one that fork choice will ignore or that still lacks votes.
+ * Creates a function that tests whether the feed has a gap after a snapshot, whose position must be `from` or
+ * later.
+ *
+ * Recent heartbeats name the start block as of the records that their masters had read, which saves reading
+ * days of records. Only the records after those are scanned. Any `rebase` among them counts as a gap, even
+ * one that fork choice will ignore.
  */
 async function gapCheckFrom(feed: RecordLog, from: number): Promise<(snapshot: Manifest) => boolean> {
   const { next } = await feed.bounds()
+
   let coveredTo = from
   let startNumber = -1
-  let rebasedAt = -1
   for await (const { bytes } of recordsBetween(feed, Math.max(from, next - RECENT_RECORDS), next)) {
     const { body } = decodeRecord(bytes)
     if (body.kind !== 'heartbeat' || body.startBlockNumber === undefined) continue
     startNumber = Math.max(startNumber, body.startBlockNumber)
-    // Not the heartbeat's own position: its master may not have read a `rebase` record that precedes it.
+    // Use `readTo` and not the heartbeat's own position, because its master may not have read a `rebase` just
+    // before it.
     coveredTo = Math.max(coveredTo, body.readTo ?? 0)
   }
+
+  let rebasedAt = -1
   for await (const { position, bytes } of recordsBetween(feed, coveredTo, next))
     if (decodeRecord(bytes).body.kind === 'rebase') rebasedAt = position
+
   return ({ block, position }) => block.number < startNumber || position <= rebasedAt
 }
 

@@ -49,7 +49,10 @@ export function newestOfEachFeed(found: readonly Manifest[], chainId: string): M
   return ofChain.filter((one) => ofChain.find(({ feed }) => feed === one.feed) === one)
 }
 
-/** Counts the distinct blocks of a snapshot's history. */
+/**
+ * Counts the distinct blocks of a snapshot's history. The segments must be in ascending order, and may
+ * overlap.
+ */
 export function countBlocks(history: readonly Segment[]): number {
   let count = 0
   let next = 0

@@ -3,8 +3,8 @@
  * Each side writes its lock object first and then lists the others, so at least one of them backs off. Lock
  * ages are measured by the storage's clock alone.
  *
- * A writer without a lock harms nobody until it publishes. So one whose lock has expired keeps working, takes a new
- * lock at the end, and checks that no prune has deleted its chunks.
+ * A writer needs the lock only when it publishes. If its lock has expired in the meantime, it keeps working,
+ * takes a new lock at the end, and checks that no prune has deleted its chunks.
  */
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -20,6 +20,9 @@ import type { Retry } from './retry.ts'
 
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
 const RENEW_EVERY_MS = TTL_MS / 12
+/** The owner of a lock gives it up as lost after this long without a renewal, well before others may remove it. */
+const HELD_MS = 0.75 * TTL_MS
+/** For each kind of lock, the names of the locks that it conflicts with. */
 const EXCLUDES = { write: /^prune/, prune: /^(prune|write)/, create: /^create/, retain: /^retain/ }
 
 /** The scheduled jobs, each of which runs on one machine at a time. */
@@ -31,15 +34,15 @@ export interface Lock extends AsyncDisposable {
    * @throws Fault snapshot/busy if it may have expired at any time
    */
   check(): void
-  /** Returns false if the lock may have expired at any time. */
+  /** Returns false if the lock may have expired at any time since it was acquired. */
   isHeld(): boolean
 }
 
 export interface WriteLock extends AsyncDisposable {
   /**
-   * Makes sure that the lock is held, and that no prune has deleted any of `needed`. Then it runs `commit`, the
-   * idempotent step that relies on them. After an outage it repeats both.
-   * @throws Fault snapshot/aborted if one is missing, snapshot/busy, snapshot/storage
+   * Makes sure that the lock is held, and that no prune has deleted any of the chunks in `needed`. Then runs
+   * `commit`, the idempotent step that relies on them. After an outage, both are repeated.
+   * @throws Fault snapshot/aborted if a chunk is missing, snapshot/busy, snapshot/storage
    */
   confirm<T>(needed: () => Iterable<Blob> | AsyncIterable<Blob>, commit: () => Promise<T>): Promise<T>
 }
@@ -54,6 +57,7 @@ export async function lockForWriting(
 ): Promise<WriteLock> {
   let lock = await deps.retry(() => lockRepository(repository.first, 'write', deps), 'snapshot/busy')
   let hasExpired = false
+
   return {
     [Symbol.asyncDispose]: () => lock[Symbol.asyncDispose](),
     confirm: (needed, commit) =>
@@ -61,12 +65,14 @@ export async function lockForWriting(
         if (!lock.isHeld()) {
           if (!hasExpired) deps.log.warn('repository lock was not renewed in time: taking a new one')
           hasExpired = true
-          // The old one cannot be reused, because another process may be about to delete it.
+          // Take a lock with a new name, because another process may be about to delete the expired one.
           const expired = lock
           lock = await lockRepository(repository.first, 'write', deps)
           await expired[Symbol.asyncDispose]()
         }
         if (!hasExpired) return commit()
+
+        // A prune may have run while there was no lock, so check that the chunks still exist.
         const isStored = await repository.inventory()
         for await (const blob of needed())
           if (!isStored(blob))
@@ -74,6 +80,7 @@ export async function lockForWriting(
               'snapshot/aborted',
               `chunk ${blob.hash} was deleted after the lock on ${repository.first.address} had expired: try again`,
             )
+
         lock.check()
         return commit()
       }),
@@ -81,8 +88,8 @@ export async function lockForWriting(
 }
 
 /**
- * Acquires the repository lock and renews it until it is disposed. A `prune` lock excludes `prune` and `write`
- * locks, and a job's lock only others of that job.
+ * Acquires the repository lock and renews it until it is disposed. A `prune` lock conflicts with `prune` and
+ * `write` locks, and a job's lock conflicts only with other locks of that job.
  * @throws Fault snapshot/busy, snapshot/storage
  */
 export async function lockRepository(
@@ -92,17 +99,20 @@ export async function lockRepository(
 ): Promise<Lock> {
   const own = `${kind}-${toHex(random.bytes(8)).slice(2)}`
   let renewedMs = clock.nowMs()
-  const isHeld = (): boolean => clock.nowMs() - renewedMs < 0.75 * TTL_MS
+  const isHeld = (): boolean => clock.nowMs() - renewedMs < HELD_MS
   const renew = async (): Promise<void> => {
     const startedMs = clock.nowMs()
     await objects.put(`locks/${own}`, Uint8Array.of(1))
+    // A late renewal does not revive the lock, because a prune may have run in the meantime.
     if (isHeld()) renewedMs = Math.max(renewedMs, startedMs)
   }
+
   const scope = openScope('lock')
   const release = async (): Promise<void> => {
     await scope.close()
     await collectFault([], objects.remove(`locks/${own}`)) // if this fails, the lock expires
   }
+
   await renew()
   const conflict = await findConflictingLock(objects, own, kind)
   if (conflict !== undefined) {
@@ -112,13 +122,15 @@ export async function lockRepository(
       `${objects.address} is locked by ${conflict}: try again later. The lock of a killed command expires after ${TTL_MS / 1_000} s`,
     )
   }
+
   scope.spawn('renew', async (signal) => {
     for (;;) {
       await clock.sleep(RENEW_EVERY_MS, signal)
-      // Not awaited, so that one hanging write cannot make the lock expire.
+      // Renew in a task of its own, so that one hanging write cannot delay the next and make the lock expire.
       scope.spawn('renew once', () => collectFault([], renew()))
     }
   })
+
   return {
     [Symbol.asyncDispose]: release,
     isHeld,
@@ -129,12 +141,14 @@ export async function lockRepository(
   }
 }
 
+/** Returns the name of a live lock that conflicts with the lock `own`, if any. Removes expired locks on the way. */
 async function findConflictingLock(
   objects: ObjectStore,
   own: string,
   kind: keyof typeof EXCLUDES,
 ): Promise<string | undefined> {
   const locks = await objects.list('locks')
+  // Take the current time from the lock that was just written, so that only the storage's clock matters.
   const nowMs = locks.find(({ file }) => file === own)?.writtenAtMs ?? 0
   for (const { file, writtenAtMs } of locks) {
     if (nowMs - writtenAtMs > TTL_MS) await objects.remove(`locks/${file}`)

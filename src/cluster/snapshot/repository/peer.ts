@@ -24,11 +24,15 @@ const IDLE_TIMEOUT_MS = 5_000
 export const PEER_DOWNLOADS_MAX = 4
 /** Bytes of a chunk in one response to a peer. */
 export const PIECE_BYTES = 1 << 20
+/** Matches the folders and objects that a peer may request. */
 const NAME = /^(chunks|manifests|locks|trials)(\/\w[\w.-]{0,127})?$/
 /** Download slots. Each piece that a replica fetches renews its slot. */
 const SLOTS = { count: PEER_DOWNLOADS_MAX, holdMs: 10_000 }
 const CALLER_NAME_LENGTH_MAX = 300
-/** After a failure, a replica skips the peer for this long, so that not every chunk waits for it. */
+/**
+ * How long a replica skips a peer after a failure, so that it does not wait for the same failure at every
+ * chunk.
+ */
 const COOLDOWN_MS = 4_000
 
 /**
@@ -44,21 +48,22 @@ export function objectReadHandlers(
 ): StateHandlers {
   const slots = new Slots<string>(SLOTS)
   let piece: Uint8Array | undefined
-  // A replica needs a manifest and a short chunk before it can serve, so those need no slot.
+
+  // Only chunks longer than one piece need a slot, so that a new replica always gets the manifest and the short chunk
+  // that it needs before it can serve.
   const isLongChunk = (name: string): boolean =>
     name.startsWith('chunks/') && files.read(name, PIECE_BYTES, new Uint8Array(1)) > 0
+
   return {
     listObjects: async ({ folder }) => ({
       listed: isWithheld?.() ? [] : await objects.list(checked(folder)),
     }),
     getObject({ name, offset, callerName }) {
       checked(name)
-      if (
-        callerName !== '' &&
-        isLongChunk(name) &&
-        !slots.acquire(callerName.slice(0, CALLER_NAME_LENGTH_MAX), clock.nowMs())
-      )
+      const needsSlot = callerName !== '' && isLongChunk(name)
+      if (needsSlot && !slots.acquire(callerName.slice(0, CALLER_NAME_LENGTH_MAX), clock.nowMs()))
         return { piece: new Uint8Array(), isLast: false, isBusy: true }
+
       piece ??= new Uint8Array(PIECE_BYTES)
       const length = isWithheld?.() ? 0 : files.read(name, offset, piece)
       return { piece: piece.subarray(0, length), isLast: length < piece.length, isBusy: false }
@@ -66,6 +71,7 @@ export function objectReadHandlers(
   }
 }
 
+/** Returns a name from a peer, after checking that it cannot refer to anything outside the repository. */
 function checked(name: string): string {
   if (NAME.test(name)) return name
   throw new Fault('snapshot/storage', 'invalid object name for a snapshot repository')
@@ -85,7 +91,8 @@ interface PeerDeps {
   readonly dial: (signal: AbortSignal) => Promise<StateRequester>
   readonly clock: Clock
   /**
-   * Set if the caller is a replica. `get` then throws Fault snapshot/no-slot while the peer has no free slot.
+   * The name of the requesting replica, or undefined if it is not a replica. With a name, `get` throws Fault
+   * snapshot/no-slot while the peer has no free slot.
    */
   readonly callerName?: string | undefined
 }
@@ -107,13 +114,17 @@ export function peerObjects(
     signal.removeEventListener('abort', closeIdle)
     for (const { end } of idle.splice(0)) end.abort()
   }
+
+  /** Runs `work` on an idle connection or a new one, and returns the connection to the pool if it succeeds. */
   const call = async <T>(work: (sendRequest: StateRequester) => Promise<T>): Promise<T> => {
     if (cooldown !== undefined && clock.nowMs() < cooldown.untilMs) throw cooldown.fault
-    const old = idle.pop()
-    const end = old?.end ?? new AbortController()
+
+    const reused = idle.pop()
+    const end = reused?.end ?? new AbortController()
     try {
-      const sendRequest = old?.sendRequest ?? (await dial(anySignal(signal, end.signal)))
+      const sendRequest = reused?.sendRequest ?? (await dial(anySignal(signal, end.signal)))
       const result = await work(sendRequest)
+
       idle.push({ sendRequest, end })
       timer?.cancel()
       timer = clock.after(IDLE_TIMEOUT_MS, closeIdle)
@@ -122,13 +133,17 @@ export function peerObjects(
     } catch (cause) {
       end.abort()
       if (!(cause instanceof Fault)) throw cause
-      if (old !== undefined && cause.code === 'net/lost') return call(work) // the peer may have restarted
+
+      // Retry if a pooled connection was dead, because the peer may have restarted since it was last used.
+      if (reused !== undefined && cause.code === 'net/lost') return call(work)
+
       const reason = `cannot access ${address}: ${cause.message}`
       const fault = new Fault('snapshot/storage', reason, { address }, { cause })
       if (callerName !== '') cooldown = { fault, untilMs: clock.nowMs() + COOLDOWN_MS }
       throw fault
     }
   }
+
   const readOnly = (): Promise<never> =>
     Promise.reject(new Fault('snapshot/storage', `${address} is read-only: write to a directory or to S3`))
   return {
@@ -162,6 +177,7 @@ async function getInPieces(
     pieces.push(piece)
     offset += piece.length
     if (!isLast && piece.length > 0) continue
+
     const content = concatBytes(...pieces)
     pieces.forEach(releaseIfLong)
     return offset === 0 ? undefined : content

@@ -39,36 +39,41 @@ export async function prune(
   options: PruneOptions,
   lock: Pick<Lock, 'check'>,
 ): Promise<{ readonly removed: number; readonly kept: number; readonly freedBytes: number }> {
-  // Their chunks would count as unreferenced.
+  // Refuse a repository with node backups from an earlier release, because their chunks would be deleted as
+  // unreferenced.
   if ((await repository.first.list('clients')).length > 0)
     throw new Fault(
       'snapshot/schema',
       `${repository.first.address} has node backups, which this release cannot restore: back the node up anew (docs/operations/upgrade.md#back-up-a-node), and delete the folder clients there`,
     )
+
   const snapshots = await repository.list()
   const [fault] = snapshots.faults
   if (fault !== undefined)
     throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
+
   const isStored = await repository.inventory()
   const kept = snapshotsToKeep(snapshots.found, options, isStored)
   const unfinished = await readUnfinished(repository)
   const needed = unfinished?.kind === 'check' ? [...kept, unfinished.draft] : kept
   const history = await blobsOfHistory(needed, repository)
+
+  // Delete the manifests first, so that no snapshot is ever listed without its chunks.
   const remove = async (name: string): Promise<void> => {
     lock.check()
     await repository.first.remove(name)
   }
   const old = snapshots.found.filter((one) => !kept.includes(one)).map(({ id }) => `manifests/${id}`)
   await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
-  const used = [
-    ...needed.flatMap(allBlobsOf),
-    ...history,
-    ...(unfinished?.kind === 'base' ? unfinished.run : []),
-  ]
+
+  const unfinishedBase = unfinished?.kind === 'base' ? unfinished.run : []
+  const used = [...needed.flatMap(allBlobsOf), ...history, ...unfinishedBase]
   const freedBytes = await removeUnusedChunks(repository, used, remove)
+
   return { removed: old.length, kept: kept.length, freedBytes }
 }
 
+/** Lists the chunks of the snapshots' history, including the index of each segment. */
 async function blobsOfHistory(snapshots: readonly Draft[], repository: Repository): Promise<Blob[]> {
   const segments = new Map(
     snapshots.flatMap(({ history = [] }) => history.map((one) => [one.index.hash, one])),
@@ -92,6 +97,7 @@ async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   return names
 }
 
+/** Selects the snapshots that `prune` keeps, from all snapshots ordered newest first. */
 function snapshotsToKeep(
   all: readonly Manifest[],
   { keep, dropGeneration }: PruneOptions,
@@ -101,23 +107,23 @@ function snapshotsToKeep(
   const isDropped = ({ cluster, generation }: Manifest): boolean =>
     generation === dropGeneration &&
     all.some((one) => one.cluster === cluster && one.generation > generation && isComplete(one))
+
   const byFeed = Map.groupBy(
     all.filter((one) => !isDropped(one)),
     ({ feed }) => feed,
   )
-  const kept = [...byFeed.values()].flatMap((some) => [
-    ...newest(some, keep, isComplete),
-    ...newest(some, 1, (one) => isChecked(one) && isComplete(one)),
-    ...newest(
-      some.filter(({ checkpoint }) => checkpoint),
-      keep,
-      isComplete,
-    ),
-  ])
+  const kept = [...byFeed.values()].flatMap((ofFeed) => {
+    const withCheckpoint = ofFeed.filter(({ checkpoint }) => checkpoint)
+    return [
+      ...newest(ofFeed, keep, isComplete),
+      ...newest(ofFeed, 1, (one) => isChecked(one) && isComplete(one)),
+      ...newest(withCheckpoint, keep, isComplete),
+    ]
+  })
   return [...new Set(kept)]
 }
 
-/** Returns the entries up to and including the `count`th complete one. */
+/** Returns the entries up to and including the `count`th complete one, or all if fewer are complete. */
 function newest<T>(all: readonly T[], count: number, isComplete: (one: T) => boolean): readonly T[] {
   const last = all.filter(isComplete)[count - 1]
   return last === undefined ? all : all.slice(0, all.indexOf(last) + 1)

@@ -20,11 +20,14 @@ import {
 } from '#store/chunks/manifest.ts'
 import { mergeLayers, rowsAfter, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 
-/** Chunks that a process fetches concurrently. Those that reads have missed go first. */
+/**
+ * The number of items that `inParallel` works on at once, and so the number of chunks that a process fetches
+ * concurrently.
+ */
 const FETCH_CONCURRENCY = 4
 /** Matches the name of a finished object. Other names belong to unfinished writes. */
 const HASH = /^[0-9a-f]{64}$/
-/** Follows the name of a manifest that has been withdrawn. */
+/** Suffix of the marker object that hides a withdrawn manifest. */
 const WITHDRAWN = '.withdrawn'
 
 export interface Hashing {
@@ -83,28 +86,31 @@ export class Repository {
   }
 
   /**
-   * Returns the same repository, except that it skips writing the chunks of an inventory. Such a chunk may be
-   * damaged, so read it back.
+   * Returns the same repository, except that it does not write the chunks for which `isStored` returns true.
+   * Such a chunk may be damaged, so the caller must read it back.
    */
   skipping(isStored: (blob: Blob) => boolean): Repository {
     return new Repository(this.#locations, this.#hashing, isStored)
   }
 
   /**
-   * Lists the manifests, newest first, except those that any location has withdrawn. `faults` has an entry for each location and each manifest that cannot
-   * be read.
+   * Lists the manifests, newest first, except those that any location has withdrawn. `faults` has an entry
+   * for each location and each manifest that cannot be read.
    */
   async list(): Promise<{ found: Manifest[]; faults: Fault[] }> {
     const found = [] as Manifest[]
     const faults = [] as Fault[]
+
     const files = new Set<string>()
     for (const location of this.locations)
       for (const { file } of (await collectFault(faults, location.list('manifests'))) ?? []) files.add(file)
+
     for (const id of files) {
       if (!HASH.test(id) || files.has(id + WITHDRAWN)) continue
       const manifest = await collectFault(faults, this.manifest(id))
       if (manifest !== undefined) found.push(manifest)
     }
+
     // Sort by block number first, because the clocks of two machines may differ.
     return {
       found: found.sort((a, b) => b.block.number - a.block.number || b.takenAtMs - a.takenAtMs),
@@ -120,6 +126,7 @@ export class Repository {
     return this.#read(manifestName(id), async (bytes) => decodeManifest(id, bytes))
   }
 
+  /** Writes a snapshot's manifest, which makes the snapshot visible, and returns it as read back. */
   async publish(fields: Draft): Promise<Manifest> {
     const { id, bytes } = encodeManifest({ ...fields, id: undefined })
     await this.first.put(manifestName(id), bytes)
@@ -203,27 +210,35 @@ export class Repository {
       run.push({ ...(await this.put(content)), ...chunk })
       writer = new ChunkWriter(checksum, filters)
     }
+
     for await (const rows of stream)
       for (const row of rows) if (writer.add(row) >= chunkBytesMax) await endChunk()
     await endChunk()
     return run
   }
 
+  /**
+   * Reads an object from the first location whose copy passes `check`, and returns the result of `check`. If that fails
+   * and a peer was busy, it pauses and tries all locations again.
+   */
   async #read<T>(name: string, check: (bytes: Uint8Array, location: ObjectStore) => Promise<T>): Promise<T> {
     if (!HASH.test(name.slice(name.indexOf('/') + 1)))
       throw new Fault('snapshot/damaged', `object name ${name} is not a hash`)
+
     for (let pauses = 0; ; pauses++) {
       const faults = [] as Fault[]
       const { locations } = this
       for (const location of locations) {
-        const earlier = faults.length
+        const faultsBefore = faults.length
         const bytes = await collectFault(faults, location.get(name))
         const checked = bytes && (await collectFault(faults, check(bytes, location)))
         if (checked !== undefined) return checked
-        if (faults.length > earlier) location.reportDamage?.(name)
+        if (faults.length > faultsBefore) location.reportDamage?.(name)
       }
+
       const busy = faults.find(({ code }) => code === 'snapshot/no-slot')
       if (busy && (await this.#locations.pause?.(pauses))) continue
+
       const where =
         locations.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
       throw busy ?? faults[0] ?? new Fault('snapshot/damaged', `${name} is missing from ${where}`, { name })

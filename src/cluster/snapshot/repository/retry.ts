@@ -6,12 +6,15 @@ import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 
-/** Together about 15 minutes. A deadline would pass while the process is stalled. */
+/**
+ * Maximum number of retries, which take about 15 minutes in all. They are counted rather than timed, because
+ * a deadline could pass while the process is stalled.
+ */
 const RETRIES_MAX = 60
 const PAUSE_MS = 15_000
 const TRANSIENT = /^(snapshot\/(storage|busy)|feed\/(lost|closed|overloaded|topic-missing)|net\/unreachable)$/
 
-/** With `only`, a Fault with any other code is thrown at once. */
+/** Runs a request, and repeats it after a transient Fault. If `only` is given, only that code is retried. */
 export type Retry = <T>(request: () => Promise<T>, only?: FaultCode) => Promise<T>
 
 /**
@@ -30,10 +33,12 @@ export function createRetry(
         const code = faultCode(error)
         const isTransient = only === undefined ? TRANSIENT.test(code ?? '') : code === only
         if (!isTransient || retries === RETRIES_MAX || signal.aborted) throw error
-        const reason = messageOf(error)
-        if (retries === 0 && code === 'snapshot/busy')
-          log.warn('snapshot repository is locked: waiting', { reason })
-        else if (retries === 0) log.warn('snapshot repository or feed is unavailable: retrying', { reason })
+
+        if (retries === 0) {
+          const reason = messageOf(error)
+          if (code === 'snapshot/busy') log.warn('snapshot repository is locked: waiting', { reason })
+          else log.warn('snapshot repository or feed is unavailable: retrying', { reason })
+        }
         await clock.sleep(PAUSE_MS, signal).catch(() => Promise.reject(error))
       }
     }
@@ -41,8 +46,9 @@ export function createRetry(
 }
 
 /**
- * Retries the requests that read or write chunks. Every job begins with a lock or a manifest, so a wrong address still
- * fails at once. A deletion or the write of a manifest must not be retried here, because its lock may have expired by then.
+ * Retries the requests that read or write chunks. Every job begins with a lock or a manifest, so a wrong
+ * address still fails at once. A deletion or the write of a manifest must not be retried here, because its
+ * lock may have expired by then.
  */
 export function withChunkRetries(objects: ObjectStore, retry: Retry): ObjectStore {
   const send = <T>(name: string, request: () => Promise<T>): Promise<T> =>
@@ -56,8 +62,9 @@ export function withChunkRetries(objects: ObjectStore, retry: Retry): ObjectStor
 }
 
 /**
- * Opens a feed whose reads are retried on a new connection. The first connection is not, so a wrong address fails at
- * once, and neither is a trim, which relies on a lock. A request throws Fault feed/replaced if the feed was recreated.
+ * Opens a feed whose reads are retried on a new connection. The first connection attempt is not retried, so
+ * that a wrong address fails at once. A trim is not retried either, because it relies on a lock. A request
+ * throws Fault feed/replaced if the feed was recreated.
  */
 export async function openWithReadRetries(
   connect: () => Promise<TrimmableLog>,
@@ -66,6 +73,8 @@ export async function openWithReadRetries(
   let log = await connect()
   let hasFailed = false
   const identity = await log.identity()
+
+  /** Runs a request, after reconnecting if the previous one has failed. */
   const send = async <T>(request: () => Promise<T>): Promise<T> => {
     try {
       if (hasFailed) {
@@ -81,6 +90,7 @@ export async function openWithReadRetries(
       throw error
     }
   }
+
   return {
     identity: async () => identity,
     bounds: () => retry(() => send(() => log.bounds())),

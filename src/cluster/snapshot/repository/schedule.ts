@@ -29,19 +29,27 @@ export async function claimRun(
   { job, everyMs, ageMs }: Schedule,
   deps: { readonly clock: Clock; readonly random: Random },
 ): Promise<Lock | { readonly waitMs: number }> {
-  // Two machines that try at the same moment both back off, so their next attempts must differ.
+  // Add jitter to every wait, because two machines that try at the same moment both back off, and must not
+  // collide again.
   const jitterMs = Math.min(everyMs, RECHECK_MS_MAX) * deps.random.unit()
   const dueInMs = async (): Promise<number> => {
     const age = await ageMs()
-    // A run from far in the future was timed by a wrong clock, and must not suspend the job.
+    // Ignore a run from far in the future, because it was timed by a wrong clock and must not suspend the
+    // job.
     return age === undefined || age < -everyMs ? 0 : everyMs - age
   }
+
   const waitMs = await dueInMs()
   if (waitMs > 0) return { waitMs: Math.min(waitMs, everyMs) + jitterMs }
+
   let lock: Lock | undefined
   try {
-    const held = (lock = await lockRepository(objects, job, deps))
-    if ((await dueInMs()) > 0) return { waitMs: jitterMs } // another machine has just finished
+    // Check again under the lock, because another machine may just have finished.
+    lock = await lockRepository(objects, job, deps)
+    if ((await dueInMs()) > 0) return { waitMs: jitterMs }
+
+    // Hand the lock to the caller, so that it is not released below.
+    const held = lock
     lock = undefined
     return held
   } catch (error) {

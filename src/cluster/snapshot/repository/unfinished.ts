@@ -1,6 +1,7 @@
 /**
- * The record of an unfinished snapshot, from which the next run continues. It is kept in the repository, so that
- * run may be on another machine. It is only a hint: a run that continues from it ends with the full check.
+ * The record of an unfinished snapshot, from which the next run continues. It is kept in the repository, so
+ * that the next run may be on another machine. It is only a hint, because a run that continues from it always
+ * ends with the full check.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { decodeChecked, encodeChecked } from '#base/io/storage/checked-file.ts'
@@ -11,7 +12,10 @@ import { collectFault, type Repository } from './repository.ts'
 
 const NAME = 'trials/unfinished'
 const FORMAT = 'unfinished-snapshot 1'
-/** The time between two saves. It grows, because a save late in the check has a hash for each contract's code. */
+/**
+ * The time between two saves. It grows, because saves get larger: late in the check, one has a hash for each
+ * contract's code.
+ */
 const SAVE_INTERVAL = { minMs: 10_000, maxMs: 600_000 }
 
 export type Unfinished =
@@ -38,6 +42,7 @@ export class ProgressRecord {
   earlier: Unfinished | undefined
   /** Returns the progress so far, if there is any to save. */
   current: (() => Unfinished | undefined) | undefined
+
   readonly #repository: Repository
   readonly #clock: Pick<Clock, 'nowMs'>
   readonly #interval = new Backoff(SAVE_INTERVAL)
@@ -54,15 +59,18 @@ export class ProgressRecord {
   }
 
   async saveIfDue(): Promise<void> {
-    const progress = this.#clock.nowMs() >= this.#dueMs && this.current?.()
+    if (this.#clock.nowMs() < this.#dueMs) return
+    const progress = this.current?.()
     if (!progress) return
+
     this.#dueMs = this.#clock.nowMs() + this.#interval.nextMs()
     await collectFault([], this.#repository.first.put(NAME, encodeChecked(JSON.stringify(progress), FORMAT)))
   }
 
   /** Forgets all progress, so that the next prune deletes its chunks unless a snapshot has them. */
   async discard(): Promise<void> {
-    this.earlier = this.current = undefined
+    this.earlier = undefined
+    this.current = undefined
     await collectFault([], this.#repository.first.remove(NAME))
   }
 }

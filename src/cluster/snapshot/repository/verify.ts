@@ -48,9 +48,13 @@ export async function verifySnapshot(
 ): Promise<Counts> {
   const { repository, step, prover = new Prover(manifest) } = deps
   const { layers, trie, hasPlainKeys } = manifest
+
+  // Skip the blocks when continuing an interrupted check, which has verified them already.
   if (prover.after === '0x') await verifyChain(manifest, deps, proven)
+
   const rest = repository.state(layers, prover.after)
   const counts = await prover.prove(withProgress('verifying the state', rest, step))
+
   const rows = withProgress('verifying the trie', repository.state(layers), step)
   if (trie) await verifyTrie(trie, { rows, hasPlainKeys }, repository)
   return counts
@@ -63,6 +67,7 @@ export async function verifyChain(manifest: Draft, deps: VerifyDeps, proven: Run
   const isSamePosition = joined.position === manifest.position && identity.feed === manifest.feed
   if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePosition)
     throw new Fault('snapshot/unproven', 'manifest and its join point refer to different blocks')
+
   if (manifest.checkpoint) await repository.get(manifest.checkpoint)
   await verifyBlocks({ ...manifest, proven: new Set(proven.map(({ hash }) => hash)) }, deps)
 }
@@ -84,12 +89,15 @@ export async function verifyHistory(
       { ...deps, step },
     )
   }
+
+  // Check that the snapshot's first ordinary block is a child of the history, if the two are adjacent.
   const number = Number(next?.first)
   if (next === undefined || !hashes.has(number - 1)) return
   const frame = (await framesOf(next, deps.repository)).get(number) as Uint8Array
   provenHash(decodeFrame(frame, deps.compress, 'covered'), number, hashes.get(number - 1))
 }
 
+/** Derives the trie from the state, and compares it with the snapshot's trie. */
 async function verifyTrie(
   trie: NonNullable<Manifest['trie']>,
   state: SnapshotState,
@@ -106,7 +114,8 @@ async function verifyTrie(
 }
 
 /**
- * Verifies the roots of a run of blocks, and that their hashes lead from `parent`, if it is known, to `block`.
+ * Verifies the roots of a run of blocks, and that their hashes lead from `parent`, if it is known, to
+ * `block`. Of a chunk whose hash is in `proven`, only the first and last blocks are verified.
  * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
  */
 export async function verifyBlocks(
@@ -122,26 +131,33 @@ export async function verifyBlocks(
   { repository, compress, step }: VerifyDeps,
 ): Promise<void> {
   const first = Number(blocks[0]?.first)
-  for (const chunk of blocks)
-    for await (const rows of repository.rows([chunk]))
+  for (const chunk of blocks) {
+    for await (const rows of repository.rows([chunk])) {
       for (const { key, value } of rows) {
         const number = getU32(key, 0)
         await step('verifying blocks', (number - first) / (block.number + 1 - first))
+
         const isInner = number > Number(chunk.first) && number < Number(chunk.last)
-        parent =
-          isInner && proven?.has(chunk.hash)
-            ? undefined
-            : provenHash(decodeFrame(value, compress, 'covered'), number, parent)
+        if (isInner && proven?.has(chunk.hash)) parent = undefined
+        else parent = provenHash(decodeFrame(value, compress, 'covered'), number, parent)
       }
+    }
+  }
+
   if (blocks.length > 0 && parent !== block.hash)
     throw new Fault('snapshot/unproven', `snapshot's blocks do not end at block ${block.number}`)
 }
 
+/** Verifies a block's number, its roots and, if `parent` is known, its parent hash. Returns the block's hash. */
 function provenHash(frame: Frame, number: number, parent: BlockHash | undefined): BlockHash {
   const { header } = frame.block
   const isLinked = header.number === number && header.parentHash === (parent ?? header.parentHash)
-  // A store generates the body of block 0 itself.
-  const reason = isLinked ? number > 0 && findRootMismatch(frame) : 'it does not follow the block before it'
+
+  // Skip the roots of block 0, because a store generates its body itself.
+  let reason: string | undefined
+  if (!isLinked) reason = 'it does not follow the block before it'
+  else if (number > 0) reason = findRootMismatch(frame)
+
   if (reason) throw new Fault('snapshot/unproven', `block ${number} is invalid: ${reason}`)
   return header.hash
 }

@@ -23,19 +23,24 @@ const POLL_INTERVAL_MS = 500
 const RETRY_MS = 5_000
 /** The pause between checks for a newer snapshot. It doubles after each check, and starts over after a rebase. */
 const REBASE_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
-/** This long after a rebase, no reader uses the old snapshot any more. */
+/** How long after a rebase the old snapshot's chunks are kept, because readers may still be using them. */
 const READER_GRACE_MS = 5_000
 
 export interface ChunkFetcherDeps {
   readonly store: Pick<Store, 'view'>
+  /** The remote locations from which chunks are downloaded. */
   readonly repository: Repository
+  /** The replica's local directory of chunks. */
   readonly base: Repository
   /**
    * Names of objects that readers found missing or damaged. The fetcher removes each name once it is handled.
    */
   readonly wanted: Set<string>
   readonly sharedStatus: Pick<SharedStatus, 'setBaseProgress'>
-  /** Called with the reason why chunks cannot be fetched, and with that of an outage of the storage, if there is one. */
+  /**
+   * Is called after each round. `reason` is why chunks cannot be fetched, and `outage` is the error of
+   * unreachable storage. Each is undefined if there is no such problem.
+   */
   readonly onStalled: (reason: string | undefined, outage?: string) => void
   readonly clock: Clock
   readonly log: Logger
@@ -64,45 +69,60 @@ export async function runChunkFetcher(
   const { store, clock, wanted } = deps
   const rebaseState: RebaseState = { keepsCopy }
   const backoff = new Backoff(REBASE_INTERVAL)
-  let [lastId, completeId]: (string | undefined)[] = []
-  for (let nextCheckMs = clock.nowMs(); ; ) {
+  let lastId: string | undefined
+  /** The snapshot of which all chunks are known to be present. */
+  let completeId: string | undefined
+  let nextCheckMs = clock.nowMs()
+
+  for (;;) {
     const id = withView(store, (view) => view.baseMarker()?.id)
     if (id !== lastId) {
       nextCheckMs = clock.nowMs() + READER_GRACE_MS
       backoff.reset()
     }
     lastId = id
+
+    // Download whatever the base snapshot lacks.
     const faults: Fault[] = []
-    if (id === undefined) deps.sharedStatus.setBaseProgress(undefined)
-    else if (id !== completeId || wanted.size > 0) {
+    if (id === undefined) {
+      deps.sharedStatus.setBaseProgress(undefined)
+    } else if (id !== completeId || wanted.size > 0) {
       await collectFault(faults, complete(id, deps, signal))
       if (faults.length === 0 && id !== completeId)
         deps.log.info('downloaded all chunks of the snapshot', { snapshot: id })
       completeId = faults.length === 0 ? id : undefined
     }
+
     if (clock.nowMs() >= nextCheckMs) {
       await collectFault(faults, prepareRebase({ id, rebaseState }, deps, signal))
       if (faults.length === 0) nextCheckMs = clock.nowMs() + backoff.nextMs()
     }
     signal.throwIfAborted()
+
+    // Do not report an outage as a stall if the store has all its chunks, because it only delays the next rebase.
     const outage = faults.find((fault) => fault.code === 'snapshot/storage' && !isDiskShortage(fault))
     const stall = faults.find(({ code }) => code !== 'snapshot/aborted')
-    // A store that lacks no chunk only has to wait for a newer snapshot.
-    deps.onStalled(outage && id === completeId ? undefined : stall?.message, outage?.message)
+    const isHarmless = outage !== undefined && id === completeId
+    deps.onStalled(isHarmless ? undefined : stall?.message, outage?.message)
+
     await (faults.length === 0 ? waitForTick(clock, POLL_INTERVAL_MS, signal) : clock.sleep(RETRY_MS, signal))
   }
 }
 
+/** Repairs the damaged chunks of the base snapshot and downloads the missing ones, while reporting the progress. */
 async function complete(id: string, deps: ChunkFetcherDeps, signal: AbortSignal): Promise<void> {
   const { base, repository, sharedStatus, clock } = deps
   const manifest =
     (await collectFault([], base.manifest(id))) ?? (await base.publish(await repository.manifest(id)))
   const [unrepaired] = await repairDamaged(manifest, deps)
+
   let start: { readonly share: number; readonly atMs: number } | undefined
   const step = async (_: string, share: number): Promise<void> => {
     signal.throwIfAborted()
     if (withView(deps.store, (view) => view.baseMarker()?.id) !== id)
       throw new Fault('snapshot/aborted', 'store is no longer based on this snapshot')
+
+    // Estimate the remaining time from the rate so far.
     start ??= { share, atMs: clock.nowMs() }
     const leftMs =
       share > start.share ? ((clock.nowMs() - start.atMs) * (1 - share)) / (share - start.share) : 0
@@ -111,6 +131,7 @@ async function complete(id: string, deps: ChunkFetcherDeps, signal: AbortSignal)
       secondsLeft: Math.ceil(leftMs / 1_000),
     })
   }
+
   await fetchChunks(manifest, { ...deps, step })
   sharedStatus.setBaseProgress({ permille: 1_000, secondsLeft: 0 })
   if (unrepaired !== undefined) throw unrepaired
@@ -127,10 +148,12 @@ async function repairDamaged(
   const faults: Fault[] = []
   const present = new Set((await base.first.list('chunks')).map(({ file }) => file))
   const blobs = new Map(localBlobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
+
   for (const name of Array.from(wanted)) {
     const blob = blobs.get(name)
     if (blob !== undefined && !present.has(blob.hash)) continue
-    // Do not delete it first: until an intact copy arrives, its other pages can still be read.
+    // Overwrite a damaged chunk instead of deleting it first, so that its intact pages can be read until a
+    // good copy arrives.
     if (blob !== undefined && (await collectFault([], base.get(blob))) === undefined) {
       const good = await collectFault(faults, repository.get(blob))
       if (good === undefined) continue
@@ -142,41 +165,53 @@ async function repairDamaged(
   return faults
 }
 
+/** Looks for a newer snapshot and downloads it, after deleting the local chunks that are no longer needed. */
 async function prepareRebase(
   { id, rebaseState }: { readonly id: string | undefined; readonly rebaseState: RebaseState },
   deps: ChunkFetcherDeps,
   signal: AbortSignal,
 ): Promise<void> {
   const { store, base, repository } = deps
-  const stays = rebaseState.keepsCopy && hasFullState(store)
+  const keepsSyncedState = rebaseState.keepsCopy && hasFullState(store)
   const own = await base.list()
-  const offered = stays ? { found: [], faults: [] } : await repository.list()
+  const offered = keepsSyncedState ? { found: [], faults: [] } : await repository.list()
+
   const now = withView(store, (view) => ({
     isUnchanged: view.baseMarker()?.id === id && view.catchingUpTo === undefined,
     isSweeping: Boolean(view.baseMarker()?.next.length),
     next: [...own.found, ...offered.found].find((one) => canRebaseOnto(one, view)),
-    isPartialUsable: !stays && rebaseState.partial !== undefined && canRebaseOnto(rebaseState.partial, view),
+    isPartialUsable:
+      !keepsSyncedState && rebaseState.partial !== undefined && canRebaseOnto(rebaseState.partial, view),
   }))
   const { next } = now
   const current = own.found.filter((one) => one.id === id)
   const storageFault = offered.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
   if (next === undefined && storageFault !== undefined) throw storageFault
-  // Before the sweep, a power cut could still take the store back to its previous snapshot.
+
+  // Change nothing while a rebase is under way. Until its sweep has ended, a power cut could still take the store back
+  // to the previous snapshot, whose chunks must therefore stay.
   if (!now.isUnchanged || now.isSweeping) return
-  const kept = (rebaseState.partial = next ?? (now.isPartialUsable ? rebaseState.partial : undefined))
-  // Without its manifest, the chunks of the base snapshot cannot be distinguished from the others.
-  if (id === undefined || current.length > 0) await keepOnly([...current, ...(kept ? [kept] : [])], base)
+
+  // Delete all but the base and the snapshot that is being downloaded. Skip this if the base's manifest is missing,
+  // because its chunks cannot then be told from the others.
+  rebaseState.partial = next ?? (now.isPartialUsable ? rebaseState.partial : undefined)
+  const kept = rebaseState.partial ? [...current, rebaseState.partial] : current
+  if (id === undefined || current.length > 0) await keepOnly(kept, base)
+
   if (next === undefined || own.found.includes(next)) return
   deps.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   await fetchChunks(next, { ...deps, step: async () => signal.throwIfAborted() })
+  // Publish the manifest, which triggers the rebase, unless state sync has finished first and its copy is to be kept.
   if (!rebaseState.keepsCopy || !hasFullState(store)) await base.publish(next)
 }
 
+/** Checks whether the store has completed state sync. */
 function hasFullState(store: ChunkFetcherDeps['store']): boolean {
   const copied = withView(store, (view) => view.stateSyncMarker())
   return copied !== undefined && isEnd(copied.next)
 }
 
+/** Deletes all local manifests and chunks, except those of `kept`. */
 async function keepOnly(kept: readonly Manifest[], base: Repository): Promise<void> {
   for (const { file } of await base.first.list('manifests'))
     if (!kept.some(({ id }) => id === file)) await base.first.remove(manifestName(file))

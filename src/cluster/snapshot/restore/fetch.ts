@@ -32,6 +32,8 @@ export async function fetchChunks(
   const allBytes = bytesOf(all)
   let leftBytes = bytesOf([...left.values()])
   let damage: Fault | undefined
+
+  /** Yields the remaining chunks in order, except that one which a read has missed goes first. */
   function* queue(): Generator<Blob> {
     while (left.size > 0) {
       const name = [...wanted].find((one) => left.has(one)) ?? (left.keys().next().value as string)
@@ -40,6 +42,7 @@ export async function fetchChunks(
       yield blob
     }
   }
+
   await inParallel(queue(), async (blob) => {
     await step('fetching chunks', 1 - leftBytes / allBytes)
     base.first.space?.hold(leftBytes)
@@ -48,11 +51,13 @@ export async function fetchChunks(
       damage = error
     })
     if (content === undefined) return
+
     await base.first.put(chunkName(blob.hash), content)
     releaseIfLong(content)
     wanted.delete(chunkName(blob.hash))
     leftBytes -= blob.bytes
   }).finally(() => base.first.space?.hold(0))
+
   if (damage !== undefined) throw damage
 }
 

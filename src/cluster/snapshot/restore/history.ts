@@ -1,7 +1,8 @@
 /**
- * Restores the history of snapshots: the blocks from before the feed. A running replica reads it chunk by chunk as a
- * source of backfill, so it serves meanwhile, takes only what `--block-history` asks for, and keeps no copy of the
- * chunks. `drover snapshot restore` stores it before the replica starts.
+ * Restores the history of snapshots: the blocks from before the feed. A running replica reads it chunk by
+ * chunk as a source of backfill. The replica therefore serves in the meantime, takes only what
+ * `--block-history` asks for, and keeps no copy of the chunks. `drover snapshot restore` instead stores the
+ * history before the replica starts.
  */
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -15,7 +16,7 @@ import type { Manifest, Run, Segment } from '#store/chunks/manifest.ts'
 import { withView, type Store } from '#store/store.ts'
 import { storeBlocks } from './rebase.ts'
 
-/** Age at which the list of snapshots is read again, and at which a damaged chunk gets another chance. */
+/** Interval at which the list of snapshots is read again, after which damaged chunks are tried again too. */
 const RELIST_MS = 600_000
 /** How long backfill waits for unreachable storage before it turns to its other sources. */
 const OUTAGE_MS = 300_000
@@ -29,15 +30,19 @@ interface SnapshotBlocksDeps {
   readonly log: Logger
 }
 
-/** Reads old blocks from the snapshots in a repository. One call at a time. */
+/** Reads old blocks from the snapshots in a repository. Calls must not overlap. */
 export class SnapshotBlocks {
   readonly #deps: SnapshotBlocksDeps
   #snapshots: readonly Pick<Manifest, 'blocks' | 'history'>[] = []
   #listedMs = Number.NEGATIVE_INFINITY
   /** Hashes of the chunks that are damaged, or whose blocks failed verification. */
   readonly #unusable = new Set<string>()
+
+  /** The last segment index and the last chunk that were read, cached because backfill reads consecutive blocks. */
   #index: { readonly hash: string; readonly run: Run } | undefined
   #chunk: { readonly hash: string; readonly frames: Map<number, Uint8Array> } | undefined
+
+  /** While the storage is unreachable: when the outage began, and when to try again. */
   #outage: { readonly sinceMs: number; readonly retryMs: number } | undefined
 
   constructor(deps: SnapshotBlocksDeps) {
@@ -45,52 +50,71 @@ export class SnapshotBlocks {
   }
 
   /**
-   * Reads up to `count` encoded frames, from block `newest` down. They are not verified.
+   * Reads up to `count` encoded frames, from block `newest` down. They are not verified, and the caller
+   * should call `reject` if they turn out to be invalid, so that their chunk is skipped.
    *
    * @returns `pending` during a short outage of the storage, and undefined if no snapshot has that block
    */
   async read({ newest, count }: { readonly newest: number; readonly count: number }) {
-    const { clock, log } = this.#deps
-    if (clock.nowMs() >= (this.#outage?.retryMs ?? Number.NEGATIVE_INFINITY))
+    const { clock } = this.#deps
+    const mayTry = clock.nowMs() >= (this.#outage?.retryMs ?? Number.NEGATIVE_INFINITY)
+    if (mayTry) {
       try {
         const found = await this.#find(newest)
         this.#outage = undefined
         if (found === undefined) return undefined
-        const frames = Array.from({ length: count }, (_, i) => newest - i).flatMap(
-          (n) => found.frames.get(n) ?? [],
+
+        const frames = Array.from({ length: count }, (_, i) => found.frames.get(newest - i)).filter(
+          (frame) => frame !== undefined,
         )
-        return { frames, reject: () => void this.#unusable.add(found.hash) }
+        const reject = (): void => {
+          this.#unusable.add(found.hash)
+        }
+        return { frames, reject }
       } catch (error) {
         if (!(error instanceof Fault)) throw error
-        const sinceMs = this.#outage?.sinceMs ?? clock.nowMs()
-        if (this.#outage === undefined)
-          log.warn('cannot read old blocks from snapshots: retrying', { reason: error.message })
-        const pauseMs = clock.nowMs() - sinceMs < OUTAGE_MS ? RETRY_MS : RELIST_MS
-        this.#outage = { sinceMs, retryMs: clock.nowMs() + pauseMs }
+        this.#recordOutage(error)
       }
-    return clock.nowMs() - (this.#outage?.sinceMs ?? 0) < OUTAGE_MS ? ('pending' as const) : undefined
+    }
+
+    const outageMs = clock.nowMs() - (this.#outage?.sinceMs ?? 0)
+    return outageMs < OUTAGE_MS ? ('pending' as const) : undefined
   }
 
+  /** Schedules the next attempt after a failed read: soon at first, and rarely once the outage has lasted long. */
+  #recordOutage(fault: Fault): void {
+    const { clock, log } = this.#deps
+    const sinceMs = this.#outage?.sinceMs ?? clock.nowMs()
+    if (this.#outage === undefined)
+      log.warn('cannot read old blocks from snapshots: retrying', { reason: fault.message })
+
+    const pauseMs = clock.nowMs() - sinceMs < OUTAGE_MS ? RETRY_MS : RELIST_MS
+    this.#outage = { sinceMs, retryMs: clock.nowMs() + pauseMs }
+  }
+
+  /** Returns the frames of an intact chunk that contains a block, or undefined if no snapshot has one. */
   async #find(number: number) {
     const { repository, clock } = this.#deps
     if (clock.nowMs() - this.#listedMs >= RELIST_MS) await this.#list()
-    const holds = ({ first, last }: Chunk): boolean => Number(first) <= number && number <= Number(last)
-    for (const { blocks, history = [] } of this.#snapshots)
-      for (const part of [
-        ...history.filter((one) => one.first <= number && number <= one.last.number),
-        blocks,
-      ]) {
+
+    const hasBlock = ({ first, last }: Chunk): boolean => Number(first) <= number && number <= Number(last)
+    for (const { blocks, history = [] } of this.#snapshots) {
+      // Search the matching segments of the snapshot's history, and then its ordinary blocks.
+      const segments = history.filter((one) => one.first <= number && number <= one.last.number)
+      for (const part of [...segments, blocks]) {
         const run = 'index' in part ? await this.#unlessDamaged(part.index, () => this.#chunksOf(part)) : part
-        const chunk = run?.find(holds)
-        const found =
-          chunk &&
-          (await this.#unlessDamaged(chunk, async () => {
-            if (this.#chunk?.hash !== chunk.hash)
-              this.#chunk = { hash: chunk.hash, frames: await framesOf(chunk, repository) }
-            return this.#chunk
-          }))
+        const chunk = run?.find(hasBlock)
+        if (chunk === undefined) continue
+
+        const found = await this.#unlessDamaged(chunk, async () => {
+          if (this.#chunk?.hash !== chunk.hash)
+            this.#chunk = { hash: chunk.hash, frames: await framesOf(chunk, repository) }
+          return this.#chunk
+        })
         if (found?.frames.has(number)) return found
       }
+    }
+
     this.#chunk = undefined
     return undefined
   }
@@ -99,6 +123,7 @@ export class SnapshotBlocks {
     const { found, faults } = await this.#deps.repository.list()
     const fault = faults.find(({ code }) => code === 'snapshot/storage')
     if (fault !== undefined && found.length === 0) throw fault
+
     this.#snapshots = newestOfEachFeed(found, this.#deps.chainId()).map(({ blocks, history }) => ({
       blocks,
       history,
@@ -114,6 +139,7 @@ export class SnapshotBlocks {
     return this.#index.run
   }
 
+  /** Reads a chunk with `read`. Returns undefined if the chunk is damaged, and skips it from then on. */
   async #unlessDamaged<T>(
     { hash }: { readonly hash: string },
     read: () => Promise<T>,
@@ -152,6 +178,7 @@ export async function restoreHistory(
   const commit: Parameters<typeof storeBlocks>[1]['commit'] = (change) => store.commit(change) > 0
   const newest = next()
   const oldest = history[0]?.first ?? 0
+
   for (let number = newest; ; number = next()) {
     const segment = history.find(({ first, last }) => first <= number && number <= last.number)
     if (segment === undefined) return

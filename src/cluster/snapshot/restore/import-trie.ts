@@ -22,8 +22,9 @@ export interface TrieImportDeps {
 }
 
 /**
- * Imports the trie of the base snapshot. If there is none, or it cannot be read, the store is left to build its
- * own. So is a store whose base is known to be wrong, because an imported trie does not verify the state beside it.
+ * Imports the trie of the base snapshot. If there is none, or it cannot be read, the store is left to build
+ * its own. Nothing is imported either if the base is known to be wrong, because an imported trie would not
+ * reveal errors in the state.
  */
 export async function importTrie(deps: TrieImportDeps, signal: AbortSignal): Promise<void> {
   const { store, repository, pace, log } = deps
@@ -32,19 +33,24 @@ export async function importTrie(deps: TrieImportDeps, signal: AbortSignal): Pro
       const { verdict } = view.repairMarker()
       return verdict === 'trusted' ? view.baseMarker()?.id : undefined
     })
+
   const id = trustedBase()
   if (id === undefined) return
+
   try {
     const { trie } = await repository.manifest(id)
     if (trie === undefined) return
+
     const bytes = bytesOf(TRIE_PARTS.flatMap((part) => trie[part].flat()))
     log.info('importing the state trie from the snapshot', { snapshot: id, bytes })
+
     const write = async (change: () => void): Promise<void> => {
       await pace()
       if (trustedBase() !== id)
         throw new Fault('snapshot/aborted', 'store is no longer based on this snapshot')
       change()
     }
+
     for await (const rows of rowsOfTrie(trie, repository))
       for (let at = 0; at < rows.length; at += ROWS_MAX)
         await write(() => store.importTrie(rows.slice(at, at + ROWS_MAX)))

@@ -46,11 +46,13 @@ export interface BlockDeps {
 
 export interface RebaseDeps extends BlockDeps {
   readonly store: Pick<Store, 'view' | 'sync'>
+  /** Opens the local chunks of the snapshot with this id for lookups. */
   readonly chunks: (id: string) => ReadKey
+  /** The replica's local directory of chunks. */
   readonly base: Repository
   /**
-   * Returns which layer is held while a snapshot of this store is taken: first the local layer, then only the
-   * base.
+   * Returns what must not change because a snapshot of this store is being taken. With `localLayer` the store
+   * may neither switch its base nor sweep. Later, with `base`, it may sweep again.
    */
   readonly held: () => 'localLayer' | 'base' | undefined
   readonly sharedStatus: Pick<SharedStatus, 'setBaseProgress'>
@@ -59,22 +61,26 @@ export interface RebaseDeps extends BlockDeps {
 
 /**
  * Checks whether the store can rebase onto a snapshot. A block has only one state, so a snapshot from any
- * feed will do if its block is on this chain. A snapshot from before a repair may have the same fault.
+ * feed will do if its block is on this chain. A snapshot from before the store's last repair is refused,
+ * because it may have the same error.
  */
 export function canRebaseOnto(
   { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,
   view: StoreView,
 ): boolean {
   if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
+
+  // Finish the sweep of the previous rebase first.
   const mark = view.baseMarker()
   if (mark !== undefined && mark.next.length > 0) return false
+
   const oldest = mark === undefined ? view.headersFrom : Math.max(mark.sweptAt, mark.block.number + 1)
-  return (
-    block.number >= Math.max(oldest, view.repairedAt) &&
-    block.number <= view.heads.finalized.number &&
-    // The hash may have been pruned, but a feed finalizes only one block at each height.
-    (view.hashAt(block.number) ?? (feed === view.identity().feed && block.hash)) === block.hash
-  )
+  if (block.number < Math.max(oldest, view.repairedAt)) return false
+  if (block.number > view.heads.finalized.number) return false
+
+  // If the hash has been pruned, accept only a snapshot of this feed, which finalizes one block at each height.
+  const hash = view.hashAt(block.number)
+  return hash === undefined ? feed === view.identity().feed : hash === block.hash
 }
 
 /**
@@ -91,17 +97,24 @@ export async function runRebaseLoop(
     message: 'cannot rebase onto snapshot or store its blocks: retrying',
     resolved: 'snapshot rebase resumed',
   })
+
+  /** The local manifests, which are read again only when the listing of their files changes. */
   let own: { readonly files: string; readonly found: readonly Manifest[] } | undefined
-  const backoff = new Backoff(BLOCKS_RETRY)
+  /** The last attempt to store a snapshot's blocks. */
   let last = { id: '', retryMs: 0, faults: [] as Fault[] }
+  const backoff = new Backoff(BLOCKS_RETRY)
+
   const poll = async (): Promise<void> => {
     const files = JSON.stringify(await deps.base.first.list('manifests'))
     if (own?.files !== files) own = { files, found: (await deps.base.list()).found }
     signal.throwIfAborted()
     await rebase(own.found, deps, signal)
+
     const id = withView(deps.store, (view) => view.baseMarker()?.id)
     const current = own.found.find((one) => one.id === id)
     if (current === undefined) return
+
+    // Store the base snapshot's blocks right after a rebase, and again at growing intervals.
     if (current.id !== last.id) backoff.reset()
     if (current.id !== last.id || deps.clock.nowMs() >= last.retryMs) {
       const faults: Fault[] = []
@@ -112,8 +125,11 @@ export async function runRebaseLoop(
         deps.log.info('restored the blocks of the snapshot', { oldest })
       last = { id: current.id, retryMs: deps.clock.nowMs() + backoff.nextMs(), faults }
     }
+
+    // Keep reporting the last attempt's failure until the next attempt.
     if (last.faults[0] !== undefined) throw last.faults[0]
   }
+
   for (;;) {
     const faults: Fault[] = []
     await collectFault(faults, poll())
@@ -124,20 +140,26 @@ export async function runRebaseLoop(
   }
 }
 
+/** Switches the store to the newest suitable local snapshot, and sweeps the rows that its base covers. */
 async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortSignal): Promise<void> {
   const { store, commit, clock, log, held } = deps
   const next = withView(store, (view) => own.find((one) => canRebaseOnto(one, view)))
   const setBase = (manifest: Manifest): boolean =>
     commit((writer) => {
       writer.setBaseSnapshot(manifest)
-      // Until the chunk fetcher noticed the new base, a complete replica would otherwise appear to have no state.
+      // Report the new base as complete at once, or the replica would appear to have no state until the chunk
+      // fetcher notices it.
       deps.sharedStatus.setBaseProgress({ permille: 1_000, secondsLeft: 0 })
     })
+
   if (next !== undefined && held() === undefined && setBase(next)) {
-    // The chunks of the previous snapshot are deleted once the sweep has ended.
+    // Make the switch durable, because the chunks of the previous snapshot are deleted once the sweep has
+    // ended.
     store.sync()
     log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   }
+
+  // Sweep in short transactions, and pause between them so that new blocks are not delayed.
   const needsSweep = (): boolean => withView(store, (view) => Boolean(view.baseMarker()?.next.length))
   while (held() !== 'localLayer' && needsSweep()) {
     const untilMs = clock.nowMs() + SWEEP_MS
@@ -148,8 +170,8 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
 }
 
 /**
- * Stores the snapshot's blocks that are older than the store's oldest block, newest first. If they come from
- * replicas, it ends where their blocks do.
+ * Stores the snapshot's blocks that are older than the store's oldest block, newest first. If the blocks come
+ * from other replicas, it stops at the oldest block that they have.
  *
  * @throws Fault snapshot/*, store/*
  */
@@ -163,10 +185,14 @@ export async function storeBlocks(
     const chunk = blocks.find(({ last }) => Number(last) >= number)
     if (chunk === undefined || number < Math.max(Number(chunk.first), deps.oldest?.() ?? 0)) return
     if (deps.hasFreeSpace?.() === false) return
+
     const frames = await readFrames(chunk, number, deps, signal)
-    do await deps.clock.sleep(0, signal)
-    while (prependSome(frames, deps))
-    if (oldestStored(deps) > number) return
+    do {
+      await deps.clock.sleep(0, signal) // lets new blocks be applied between transactions
+    } while (prependSome(frames, deps))
+
+    const madeProgress = oldestStored(deps) <= number
+    if (!madeProgress) return
   }
 }
 
@@ -174,7 +200,11 @@ function oldestStored({ store }: BlockDeps): number {
   return withView(store, ({ chainFrom }) => chainFrom)
 }
 
-/** Reads the frames of a chunk. Replicas have them only in their stores, and serve some from `newest` down. */
+/**
+ * Reads the frames of a chunk, by block number. If no location has the chunk, it requests blocks from
+ * `newest` down from other replicas, which keep blocks only in their stores. The result may then be partial,
+ * and is empty if they have pruned block `newest`.
+ */
 async function readFrames(
   chunk: Chunk,
   newest: number,
@@ -184,11 +214,14 @@ async function readFrames(
   const faults: Fault[] = []
   const whole = await collectFault(faults, framesOf(chunk, repository))
   if (whole !== undefined) return whole
+
   const range = { newest, count: newest + 1 - Number(chunk.first) }
   let isPruned = false
   for (const location of repository.locations) {
     const response = isPeer(location) ? await collectFault(faults, location.blocks(range)) : undefined
     isPruned ||= response !== undefined && newest < response.from
+
+    // Take the peer's frames up to the first one that does not match its header.
     const frames = new Map<number, Uint8Array>()
     for (const frame of response?.frames ?? []) {
       if (findRootMismatch(decodeFrame(frame, compress, 'covered')) !== undefined) break
@@ -197,6 +230,7 @@ async function readFrames(
     }
     if (frames.size > 0) return frames
   }
+
   if (isPruned) return new Map()
   throw faults[0]
 }
@@ -212,15 +246,18 @@ function prependSome(
   }))
   const from = oldest?.() ?? 0
   if (!frames.has(number) || number < from) return false
+
   return commit((writer) => {
     const untilMs = clock.nowMs() + RESTORE_STEP_MS
     do {
       const frame = decodeFrame(frames.get(number) as Uint8Array, compress, 'covered')
       if (frame.block.header.hash !== hash)
         throw new Fault('snapshot/unproven', `block ${number} of the snapshot is not on this chain`)
-      // Retained blocks may rejoin the chain, and the next block to store is then below them.
+      // Stop if `prepend` has linked up with older blocks that the store had retained, because the next block
+      // to store is then further down.
       if (writer.prepend(frame) < number) return
       hash = frame.block.header.parentHash
-    } while (frames.has(--number) && number >= from && clock.nowMs() < untilMs)
+      number--
+    } while (frames.has(number) && number >= from && clock.nowMs() < untilMs)
   })
 }

@@ -14,7 +14,7 @@ import { type KeyValue, TABLES } from '#base/io/storage/key-value.ts'
 import { hasGapAfter, joinCheckFromBounds } from '#cluster/snapshot/repository/feed-coverage.ts'
 import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 import { type ProgressCallback, withProgress } from '#cluster/snapshot/repository/verify.ts'
-import { decodeJoinPoint } from '#store/base-state/join-point.ts'
+import { decodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store.ts'
 import {
   blobsOf,
@@ -37,7 +37,7 @@ export interface RestoreDeps {
   readonly repository: Repository
   /** The store's local directory of chunks. */
   readonly base: Repository
-  /** The space on the store's volume, if `base` may be on another. */
+  /** Reserves space on the store's volume. It is needed only if `base` may be on another volume. */
   readonly space?: SpaceClaim
   readonly compress: Compressor
   readonly step: ProgressCallback
@@ -55,38 +55,50 @@ export async function restoreStore(
   { trie, holds = 'all' }: { readonly trie: boolean; readonly holds?: StoreView['holds'] },
   deps: RestoreDeps,
 ): Promise<void> {
-  const { kv, repository, compress, step } = deps
+  const { kv, repository, compress } = deps
   const whole = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
-  if (manifest.hasPlainKeys) {
-    const { space = deps.base.first.space } = deps
-    const trieLayers = trie ? TRIE_PARTS.flatMap((part) => manifest.trie?.[part] ?? []) : []
-    // A low estimate, because rows take more space in a store than in chunks.
-    const bytes = bytesOf([...manifest.layers, ...trieLayers, manifest.blocks].flat())
-    const claim = (): void =>
-      space?.hold(TABLES.reduce((left, table) => left - kv.bytes(table), bytes - (kv.reusableBytes?.() ?? 0)))
-    const write: KeyValue['write'] = (...args) => {
-      claim()
-      return kv.write(...args)
-    }
-    space?.check(0)
-    claim()
-    const state = withProgress('restoring the state', repository.state(manifest.layers), step)
-    const trieRows = trie && manifest.trie ? rowsOfTrie(manifest.trie, repository) : undefined
-    return fillFromSnapshot(
-      { ...kv, write },
-      { point, state, trieRows, blocks: framesIn(manifest.blocks, deps) },
-      { compress, trie },
-    ).finally(() => space?.hold(0))
-  }
-  // The store would rebase onto it again.
+  if (manifest.hasPlainKeys) return importInFull(manifest, { point, trie }, deps)
+
+  // Delete the local manifests of withdrawn snapshots, or the store would rebase onto one of them again.
   for (const { id } of (await deps.base.list()).found)
     if (await repository.isWithdrawn(id)) await deps.base.first.remove(manifestName(id))
-  // A cloned volume already has the manifest, and may have no room for a second copy.
+
+  // Write the manifest only if it is missing, because a cloned volume already has it, and may be too full for a copy.
   if (!(await collectFault([], deps.base.manifest(manifest.id)))) await deps.base.publish(manifest)
   initialiseOnSnapshot(kv, { id: manifest.id, compress }, point)
 }
 
+/** Imports all rows and blocks of a snapshot into the store's tables, and reserves disk space for what is left. */
+function importInFull(
+  manifest: Manifest,
+  { point, trie }: { readonly point: JoinPoint; readonly trie: boolean },
+  deps: RestoreDeps,
+): Promise<void> {
+  const { kv, repository, compress, step, space = deps.base.first.space } = deps
+
+  // Estimate the store's size by that of the chunks. This is a lower bound, because rows take more space in a store.
+  const trieLayers = trie ? TRIE_PARTS.flatMap((part) => manifest.trie?.[part] ?? []) : []
+  const bytes = bytesOf([...manifest.layers, ...trieLayers, manifest.blocks].flat())
+  const claim = (): void =>
+    space?.hold(TABLES.reduce((left, table) => left - kv.bytes(table), bytes - (kv.reusableBytes?.() ?? 0)))
+  const write: KeyValue['write'] = (...args) => {
+    claim()
+    return kv.write(...args)
+  }
+  space?.check(0)
+  claim()
+
+  const state = withProgress('restoring the state', repository.state(manifest.layers), step)
+  const trieRows = trie && manifest.trie ? rowsOfTrie(manifest.trie, repository) : undefined
+  return fillFromSnapshot(
+    { ...kv, write },
+    { point, state, trieRows, blocks: framesIn(manifest.blocks, deps) },
+    { compress, trie },
+  ).finally(() => space?.hold(0))
+}
+
+/** Streams the decoded blocks of a run, in batches that each fit one transaction. */
 async function* framesIn(blocks: Run, { repository, compress, step }: RestoreDeps): AsyncGenerator<Frame[]> {
   const count = Number(blocks.at(-1)?.last) + 1 - Number(blocks[0]?.first)
   let done = 0
@@ -110,7 +122,10 @@ export interface RestoreTarget {
    * What the process needs from a snapshot. A feed gap invalidates its state, but not a master's checkpoint.
    */
   readonly needs: 'state' | 'checkpoint'
-  /** A volume that may already hold a snapshot. Those that share its oldest layer are preferred to newer ones. */
+  /**
+   * A volume that may already contain a snapshot. Snapshots whose base layer is on it are preferred to newer
+   * ones.
+   */
   readonly local?: Repository | undefined
   readonly restore: (snapshot: Manifest) => Promise<void>
 }
@@ -131,20 +146,24 @@ export async function restoreIfNeeded(
 ): Promise<void> {
   const identity = await feed.identity()
   if (cursor && cursor.feed !== identity) return
-  // The chunk fetcher would delete it.
+
+  // Refuse a volume with a snapshot of another feed, because the chunk fetcher would delete that snapshot.
   const foreign = (await local?.list())?.found.find((one) => one.feed !== identity)
   if (foreign !== undefined)
     throw new Fault(
       'options/invalid',
       `--base-datadir has the snapshot ${foreign.id}, which belongs to another feed: use another volume, or empty this one`,
     )
+
   if (cursor && cursor.position >= (await feed.bounds()).first) return
+
   const { found, faults } = await repository.list()
   const checkJoin = await joinCheckFromBounds(feed, found)
   const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)
   for (const snapshot of await byPreference(usable, repository, local)) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
-    // A feed that started at genesis has no gaps, so it need not be read.
+    // Look for a gap only in an attached cluster. A snapshot with plain keys is from a feed that started at
+    // genesis, which has none.
     if (needs === 'state' && !snapshot.hasPlainKeys && (await hasGapAfter(feed, snapshot))) {
       log.warn(
         'skipping a snapshot from before a feed gap: create a new one from a replica with the full state',
@@ -152,6 +171,7 @@ export async function restoreIfNeeded(
       )
       continue
     }
+
     log.info(
       cursor
         ? 'feed has been trimmed past the stored position: restoring a snapshot'
@@ -166,6 +186,7 @@ export async function restoreIfNeeded(
       faults.push(error as Fault)
     }
   }
+
   if (faults[0] !== undefined && !isOptional) throw faults[0]
   if (isOptional && found.length + faults.length === 0) return
   log.warn('no snapshot found at which to join this feed', {
@@ -174,19 +195,22 @@ export async function restoreIfNeeded(
   })
 }
 
-/** Orders snapshots, given newest first. A store never goes back to an older one, so one that lacks a chunk comes last. */
+/**
+ * Orders snapshots, given newest first, for a restore. Those that can reuse the base layer in `local` come
+ * first, and then the other complete ones. Snapshots that lack a chunk come last, because a store that has
+ * started on one never goes back to an older one.
+ */
 async function byPreference(
   snapshots: readonly Manifest[],
   repository: Repository,
   local: Repository | undefined,
 ): Promise<Iterable<Manifest>> {
   if (snapshots.length <= 1) return snapshots
+
   const [isStored, isLocal] = await Promise.all([repository.inventory([]), local?.inventory([])])
-  return new Set([
-    ...snapshots.filter(
-      (one) => isLocal && one.layers[0]?.every(isLocal) && localBlobsOf(one).every(isStored),
-    ),
-    ...snapshots.filter((one) => blobsOf(one).every(isStored)),
-    ...snapshots,
-  ])
+  const withLocalBase = snapshots.filter(
+    (one) => isLocal && one.layers[0]?.every(isLocal) && localBlobsOf(one).every(isStored),
+  )
+  const complete = snapshots.filter((one) => blobsOf(one).every(isStored))
+  return new Set([...withLocalBase, ...complete, ...snapshots])
 }

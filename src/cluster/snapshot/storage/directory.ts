@@ -1,4 +1,7 @@
-/** Object storage in a local directory, with one file per object. Every user who may write to it can change all of it. */
+/**
+ * Object storage in a local directory, with one file per object. New files inherit the directory's
+ * permissions, so that every user who may write to the directory can also replace and delete them.
+ */
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { open, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
@@ -29,6 +32,7 @@ export function openDirectoryStorage(root: string, freeBytesMin = 0): ObjectStor
   }
   const absent = (cause: unknown): undefined =>
     (cause as NodeJS.ErrnoException).code === 'ENOENT' ? undefined : failed(cause)
+
   return {
     address: root,
     space: createSpaceClaim(root, freeBytesMin),
@@ -51,10 +55,12 @@ async function readWhole(path: string): Promise<Uint8Array> {
   return await readFully(file, 0, (await file.stat()).size)
 }
 
+/** Writes a file atomically and durably, by way of a temporary file that is then renamed. */
 async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): Promise<void> {
   const made = makeDirectory(dirname(path))
   if (made !== undefined) await inheritPermissions(dirname(path))
   if (bytes.length > SMALL_FILE_BYTES_MAX) requireFreeSpace(dirname(path), freeBytesMin, bytes.length)
+
   const unfinished = `${path}.${randomUUID()}`
   try {
     await writeFile(unfinished, bytes, { flush: true })
@@ -64,6 +70,8 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
     await rm(unfinished, { force: true })
     throw error
   }
+
+  // Sync the directory, so that the rename survives a power cut.
   await using folder = await open(dirname(path), 'r')
   await folder.sync()
 }
@@ -71,8 +79,7 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
 /**
  * Opens the directory `root` for synchronous reads of its objects, with a cache of open files. A missing or
  * unreadable file reads as 0 bytes, or as undefined in `readAll`.
- * @param keptOpen `briefly` closes the file after each read, so that every read sees the file that now has
- *   the name
+ * @param keptOpen `briefly` closes the file after each read, so that a replaced file is seen at once
  */
 export function openDirectoryFiles(
   root: string,
@@ -80,15 +87,18 @@ export function openDirectoryFiles(
 ): ObjectFiles & { close(): void } {
   const files = new Map<string, number>()
   let timer: NodeJS.Timeout | undefined
+
   const forget = (name: string): void => {
     closeWhenLoaded(files.get(name) as number)
     files.delete(name)
   }
+
   const close = (): void => {
     clearTimeout(timer)
     timer = undefined
     for (const name of files.keys()) forget(name)
   }
+
   const openFile = (name: string): number | undefined => {
     const file = openForReading(join(root, name))
     if (file !== undefined) files.set(name, file)
@@ -96,6 +106,7 @@ export function openDirectoryFiles(
     timer ??= setTimeout(close, OPEN_FILE_TTL_MS).unref()
     return file
   }
+
   return {
     read(name, offset, into) {
       const file = files.get(name) ?? openFile(name)

@@ -12,7 +12,10 @@ import { networkReason } from '#base/lib/network-error.ts'
 import { storageLimits } from './limits.ts'
 
 const CONNECT_TIMEOUT_MS = 5_000
-/** Long enough for a slow link to empty the kernel's send buffer, which looks like silence. */
+/**
+ * How long a socket may be idle. It allows for a slow link that is still emptying the kernel's send buffer,
+ * which looks like silence.
+ */
 const SILENCE_MS_MAX = 30_000
 
 /**
@@ -24,6 +27,7 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
   const [Bucket, ...path] = address.split('/').slice(1).filter(Boolean)
   const client = createClient(endpoint)
   signal.addEventListener('abort', () => client.destroy(), { once: true })
+
   const at = (name: string) => ({ Bucket, Key: [...path, name].join('/') })
   const withTimeout = () => ({ abortSignal: AbortSignal.timeout(storageLimits.s3TimeoutMs.value) })
   const failed = (cause: unknown): never => {
@@ -34,6 +38,7 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
       { cause },
     )
   }
+
   return {
     address,
     async list(folder) {
@@ -64,9 +69,11 @@ function createClient(endpoint: string | undefined): S3Client {
   return new S3Client({
     ...(endpoint && { endpoint, forcePathStyle: true, region: process.env['AWS_REGION'] ?? 'us-east-1' }),
     maxAttempts: 8,
-    // By default the SDK waits on a dead connection for as long as TCP does, and never gets to its next attempt.
+    // Set timeouts, because by default the SDK waits on a dead connection for as long as TCP does, and never
+    // retries.
     requestHandler: { connectionTimeout: CONNECT_TIMEOUT_MS, socketTimeout: SILENCE_MS_MAX },
-    // Every object is verified against its name, and many S3-compatible servers reject these checksums.
+    // Turn off the SDK's checksums, which many S3-compatible servers reject. Every object is verified against
+    // its name anyway.
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
   })

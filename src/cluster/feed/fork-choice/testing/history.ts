@@ -29,6 +29,7 @@ interface ProducerIncarnation {
   sequence: number
 }
 
+/** Builds a list of feed records from commands in the text notation. */
 export class History {
   readonly records: FeedRecord[] = []
   readonly #incarnations = new Map<string, ProducerIncarnation>()
@@ -37,6 +38,7 @@ export class History {
   command(line: string): readonly FeedRecord[] {
     const [verb = '', producer = 'm1', ...args] = line.split(/\s+/)
     const before = this.records.length
+
     if (verb === 'incarnation') {
       const [epoch, incarnation] = args
       this.#incarnations.set(producer, {
@@ -67,6 +69,7 @@ export class History {
   }
 }
 
+/** Builds the body of a record from a command's arguments, for each command that needs nothing else. */
 const BODIES: Record<string, (args: readonly string[], producer: string) => RecordBody> = {
   generation(args) {
     const base = option(args, 'base')
@@ -83,7 +86,8 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
     }
   },
   rebase(args) {
-    const [after = '', base = ''] = ['after', 'base'].map((name) => option(args, name))
+    const after = option(args, 'after') ?? ''
+    const base = option(args, 'base') ?? ''
     return {
       kind: 'rebase',
       after: refNamed(after),
@@ -118,7 +122,8 @@ const BODIES: Record<string, (args: readonly string[], producer: string) => Reco
 }
 
 function finalityIn(args: readonly string[]): { safe?: BlockRef; finalized?: BlockRef } {
-  const [safe, finalized] = ['safe', 'finalized'].map((name) => option(args, name))
+  const safe = option(args, 'safe')
+  const finalized = option(args, 'finalized')
   return {
     ...(safe !== undefined && { safe: refNamed(safe) }),
     ...(finalized !== undefined && { finalized: refNamed(finalized) }),
@@ -154,6 +159,7 @@ function heartbeatOf(args: readonly string[]): RecordBody {
   }
 }
 
+/** Returns the value of the argument `name=VALUE`, or undefined if there is none. */
 export function option(args: readonly string[], name: string): string | undefined {
   return args.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
 }
@@ -163,6 +169,7 @@ export function hashOf(name: string): BlockHash {
   return toHex(utf8(name)).padEnd(66, '0') as BlockHash
 }
 
+/** Returns the block with a name such as `5b`. */
 export function refNamed(name: string): BlockRef {
   return { number: Number.parseInt(name, 10), hash: hashOf(name) }
 }
@@ -188,13 +195,17 @@ export function runHistory(commands: readonly string[], machine: FeedMachine = c
       }
     }
   }
+
   const heads = machine.heads()
   if (heads !== undefined) {
-    const [head, safe, finalized] = [heads.head, heads.safe, heads.finalized].map(nameOf)
+    const head = nameOf(heads.head)
+    const safe = nameOf(heads.safe)
+    const finalized = nameOf(heads.finalized)
     const leader = machine.leader() ?? 'none'
     const floor = heads.floor.hash === heads.finalized.hash ? '' : ` floor ${nameOf(heads.floor)}`
     output.push(`now head ${head} safe ${safe} finalized ${finalized}${floor} leader ${leader}`)
   }
+
   const mismatch = machine.mismatch()
   if (mismatch !== undefined) output.push(describeMismatch(mismatch))
   return output.join('\n')

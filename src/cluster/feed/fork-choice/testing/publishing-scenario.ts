@@ -4,8 +4,8 @@
  * - `self ID`, `grace MS` and `untrusted ID…`, which lists the masters without trusted rules
  * - `proving BLOCK`: the master begins to prove the node's head
  * - `at MS`: advances the time
- * - `proven BLOCK PARENT [delta=D] [level=L] [without-rules] [passed]`: the block also becomes the node's head, unless `passed` is
- *   given
+ * - `proven BLOCK PARENT [delta=D] [level=L] [without-rules] [passed]`: the block also becomes the node's
+ * head, unless `passed` is   given
  * - `client-head BLOCK` and `finality SAFE FINALIZED`: set the node's head, safe and finalized blocks
  * - `unread RECORD`: the record is on the feed, but is not read back until the master catches up
  * - `lose append N`: the first N records are written, but the connection is lost before the response
@@ -31,7 +31,10 @@ interface NamedFrame extends ProvenFrame {
   readonly delta: string
 }
 
-/** More steps than any scenario needs before its master waits or is done. */
+/**
+ * Limit on the steps after one command. It is more than any scenario needs, so reaching it means an endless
+ * loop.
+ */
 const STEPS_MAX = 100
 
 export class PublishingScenario {
@@ -40,20 +43,27 @@ export class PublishingScenario {
   readonly #machine = createFeedMachine()
   readonly #completeFrames = new CompleteFrames()
   readonly #queue = new PublishQueue<NamedFrame>()
+
   #self = 'm2'
   #untrusted: readonly string[] = []
   #claims: Claims | undefined
+
   #nowMs = 0
   #graceMs = GRACE_MS_MIN
+  /** The time until which the master is waiting. */
+  #waitMs = Number.POSITIVE_INFINITY
+
   #openSinceMs = 0
   #isLost = false
   /** How many records of the next append are written before the feed is lost. */
   #written: number | undefined
   #readPosition = 0
-  #command = ''
-  #printed = ''
-  #waitMs = Number.POSITIVE_INFINITY
 
+  #command = ''
+  /** The last message, which is not printed twice in a row. */
+  #printed = ''
+
+  /** Runs one command, and then lets the master act on it. */
   run(command: string): void {
     this.#command = command
     const [verb = '', ...args] = command.split(/\s+/)
@@ -61,17 +71,28 @@ export class PublishingScenario {
     if (own === undefined) {
       this.#history.command(command)
       this.#readBack()
-    } else own(args)
+    } else {
+      own(args)
+    }
     this.#act()
   }
 
   readonly #commands: Record<string, (args: readonly string[]) => void> = {
-    self: ([id = '']) => (this.#self = id),
-    untrusted: (ids) => (this.#untrusted = ids),
+    self: ([id = '']) => {
+      this.#self = id
+    },
+    untrusted: (ids) => {
+      this.#untrusted = ids
+    },
     proving: ([name = '']) => this.#queue.expectFrame(refNamed(name), this.#nowMs),
-    grace: ([ms]) => (this.#graceMs = Number(ms)),
+    grace: ([ms]) => {
+      this.#graceMs = Number(ms)
+    },
     at: ([ms]) => {
-      for (; this.#waitMs <= Number(ms); this.#act()) this.#nowMs = this.#waitMs
+      while (this.#waitMs <= Number(ms)) {
+        this.#nowMs = this.#waitMs
+        this.#act()
+      }
       this.#nowMs = Number(ms)
     },
     proven: ([name = '', parent = '', ...more]) => {
@@ -85,8 +106,12 @@ export class PublishingScenario {
     },
     'client-head': ([block = '']) => this.#queue.addHead(refNamed(block)),
     finality: ([safe = '', finalized = '']) => this.#queue.setFinality(refNamed(safe), refNamed(finalized)),
-    unread: (args) => void this.#history.command(args.join(' ')),
-    lose: ([, records]) => (this.#written = Number(records)),
+    unread: (args) => {
+      this.#history.command(args.join(' '))
+    },
+    lose: ([, records]) => {
+      this.#written = Number(records)
+    },
     feed: ([state]) => {
       this.#isLost = state === 'lost'
       if (this.#isLost) return
@@ -126,19 +151,25 @@ export class PublishingScenario {
         },
         needs: (block, delta) => this.#completeFrames.needs(block, delta),
       }
+
       const suppressed = this.#queue.dropPublished(context)
       if (suppressed > 0) this.#print(`suppressed ${suppressed}`)
+
       const next = this.#queue.next(context)
       if (next.kind === 'nothing') return
       if (next.kind === 'wait') {
         this.#waitMs = next.untilMs
-        return this.#print(`${ranks.length > 0 ? `rank ${ranks[0]}` : 'claim'} waits until ${next.untilMs}`)
+        const waiter = ranks.length > 0 ? `rank ${ranks[0]}` : 'claim'
+        this.#print(`${waiter} waits until ${next.untilMs}`)
+        return
       }
       if (next.kind === 'catchUp') {
         this.#print('read feed')
         this.#readBack()
         this.#queue.caughtUp(this.#nowMs)
-      } else this.#append(next.items)
+      } else {
+        this.#append(next.items)
+      }
     }
   }
 
@@ -151,10 +182,12 @@ export class PublishingScenario {
     const labels = items.map((item) =>
       item.kind === 'head' ? `head ${describeHead(item.event)}` : `frame ${nameOf(item.frame.block)}`,
     )
+
     this.#isLost = this.#written !== undefined
     for (const record of records.slice(0, this.#written)) this.#history.command(record)
     this.#print(`append ${labels.join(', ')}${this.#isLost ? ' LOST' : ''}`)
     this.#written = undefined
+
     if (this.#isLost) return
     this.#queue.appended()
     this.#readBack()

@@ -12,7 +12,7 @@ export interface Decisions {
   finalized: BlockRef
   floor: BlockRef
   leader: string | undefined
-  /** The first block of which a frame has had another delta than the first complete one. */
+  /** The first block with a frame whose delta differs from that of the block's first complete frame. */
   mismatch: BlockRef | undefined
 }
 
@@ -20,7 +20,7 @@ interface ReferenceState extends Decisions {
   /** The highest number that the head has had. */
   top: number
   readonly allowRewind: boolean
-  /** From the base up to the head. */
+  /** The canonical chain, from the base up to the head. */
   chain: readonly BlockRef[]
   /** The floor's number before the record at each position. */
   readonly floors: number[]
@@ -32,6 +32,7 @@ type Positioned<Body> = FeedRecord & { readonly position: number; readonly body:
 export function decideSlowly(records: readonly FeedRecord[]): Decisions {
   const [first] = records
   if (first?.body.kind !== 'generation') throw new Error('a history must begin with a generation record')
+
   const { genesisHash, startBlock, settings } = first.body
   let { base } = first.body
   /** Frames and head events up to this position are void. */
@@ -49,23 +50,26 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
     floors: [base.number],
     mismatch: undefined,
   }
+
   for (let end = 2; end <= records.length; end++) {
     now.floors.push(now.floor.number)
     const all = acceptedRecords(records.slice(0, end))
     const record = all.find(({ position }) => position === end - 1)
+
     if (
       record?.body.kind === 'rebase' &&
       startBlock !== undefined &&
       isRebaseValid(now, record.producer, record.body, all)
     ) {
-      ;({ base } = record.body)
+      base = record.body.base
       voidTo = record.position
       rebase(now, record.body)
     }
+
     const accepted = all.filter(({ body, position }) => position > voidTo || body.kind === 'heartbeat')
     const before = accepted.filter(({ position }) => position < end - 1)
     if (record === undefined) continue
-    if (!now.allowRewind) compare(now, record, accepted)
+    if (!now.allowRewind) detectMismatch(now, record, accepted)
     decide(now, base, accepted, before, record)
   }
   return now
@@ -100,35 +104,42 @@ function isRebaseValid(
     const heartbeats = records.flatMap(({ body }) => (body.kind === 'heartbeat' ? [body] : []))
     return heartbeats.at(-1)?.phase === 'serving' && !isSilent(id, accepted)
   }
+
   const others = new Set(accepted.map(({ producer }) => producer).filter((id) => id !== own))
   return sameBlock(after, head) && base.number > top && ![...others].some(isServing)
 }
 
 /** Compares a frame with the first one of its block, when it begins and when it is complete. */
-function compare(now: ReferenceState, { body }: AcceptedRecords[number], accepted: AcceptedRecords): void {
+function detectMismatch(
+  now: ReferenceState,
+  { body }: AcceptedRecords[number],
+  accepted: AcceptedRecords,
+): void {
   const frames = completeFrames(accepted)
   const completes = frames.length > completeFrames(accepted.slice(0, -1)).length
   if (body.kind !== 'framePart' || (body.index > 0 && !completes)) return
+
   const first = frames.find(({ block }) => sameBlock(block, body.block))
   // A frame is refused if its block is at or below the floor.
   const wasAccepted = first !== undefined && first.block.number > (now.floors[first.position] as number)
   if (wasAccepted && first.deltaHash !== body.deltaHash) now.mismatch ??= body.block
 }
 
+/** Continues at the new base. The safe and finalized heads are capped at the base, and never move back. */
 function rebase(now: ReferenceState, { base, startBlock }: Rebase): void {
-  const candidates = [now.finalized, startBlock.finalized, now.safe, startBlock.safe].map((block) =>
-    block && block.number >= base.number ? base : block,
-  )
-  const highest = (of: typeof candidates): BlockRef =>
-    of.reduce((a, b) => (b && b.number > (a as BlockRef).number ? b : a)) as BlockRef
-  now.finalized = highest(candidates.slice(0, 2))
+  const capped = (block: BlockRef | undefined) => (block && block.number >= base.number ? base : block)
+  const highest = (...blocks: (BlockRef | undefined)[]): BlockRef =>
+    blocks.reduce((a, b) => (b && b.number > (a as BlockRef).number ? b : a)) as BlockRef
+
+  now.finalized = highest(capped(now.finalized), capped(startBlock.finalized))
   if (startBlock.safe !== undefined || now.safe.number > 0)
-    now.safe = highest([now.finalized, ...candidates.slice(2)])
+    now.safe = highest(now.finalized, capped(now.safe), capped(startBlock.safe))
   Object.assign(now, { head: base, floor: base, top: base.number, leader: undefined, chain: [base] })
 }
 
 type AcceptedRecords = readonly Positioned<FeedRecord['body']>[]
 
+/** Evaluates the head events that `record` makes due: itself, its producer's at a heartbeat, or those it unblocks. */
 function decide(
   now: ReferenceState,
   base: BlockRef,
@@ -141,14 +152,17 @@ function decide(
   const isReady = (event: Positioned<HeadEvent>): boolean => {
     if (event === record) return true
     if (record.body.kind === 'heartbeat') return event.producer === record.producer
-    return chainOf(event.body.head, base, framesBefore) === undefined // completed by this record, if at all
+    // Select the events that were parked before this record, which may have supplied their missing frame.
+    return chainOf(event.body.head, base, framesBefore) === undefined
   }
+
   for (const event of newestEvents(accepted).filter(isReady)) {
     const path = chainOf(event.body.head, base, frames)
     if (path !== undefined) evaluateSlowly(now, event, path, now.chain, accepted)
   }
 }
 
+/** Returns the latest head event of each producer. */
 function newestEvents(accepted: AcceptedRecords): Positioned<HeadEvent>[] {
   const events = accepted.filter((each): each is Positioned<HeadEvent> => each.body.kind === 'headEvent')
   return events.filter(
@@ -184,12 +198,22 @@ function completeFrames(accepted: AcceptedRecords): (FramePart & { readonly posi
         each.epoch === epoch &&
         each.position <= position,
     )
+
     const own = parts.slice(-body.count).map((each) => each.body)
-    const follow = own.every((each, index) => each.index === index && each.frameDigest === body.frameDigest)
-    return follow && own.length === body.count ? [{ ...(own[0] as FramePart), position }] : []
+    const isInOrder = own.every(
+      (each, index) => each.index === index && each.frameDigest === body.frameDigest,
+    )
+    if (!isInOrder || own.length !== body.count) return []
+    return [{ ...(own[0] as FramePart), position }]
   })
 }
 
+/**
+ * Applies one head event. Numbers in comments refer to the rules of the specification.
+ *
+ * @param path the chain from the base up to the event's head
+ * @param old the canonical chain before the event
+ */
 function evaluateSlowly(
   now: ReferenceState,
   { producer, body: event }: Positioned<HeadEvent>,
@@ -198,9 +222,10 @@ function evaluateSlowly(
   accepted: AcceptedRecords,
 ): void {
   const [base] = path
-  // The node is trusted for blocks below the base.
+  // Count any block below the base as part of the chain, because the feed has no frames there.
   const on = (chain: readonly BlockRef[], block: BlockRef): boolean =>
     block.number < (base as BlockRef).number || chain.some((each) => sameBlock(each, block))
+
   const isKnown = on(old, event.head)
   if (!isKnown && !on(path, now.floor)) return // 1
   if (isKnown ? isRewind() : moves()) {
@@ -209,6 +234,7 @@ function evaluateSlowly(
     now.top = Math.max(now.top, event.head.number)
     now.chain = path
   }
+
   const { chain } = now
   const { safe, finalized } = event
   if (finalized && on(chain, finalized) && finalized.number > now.finalized.number) now.finalized = finalized
@@ -225,8 +251,10 @@ function evaluateSlowly(
       ),
     )
     const serving = [...phases.keys()].filter((id) => phases.get(id) === 'serving' && !isSilent(id, accepted))
-    const isAway = phases.has(producer) && phases.get(producer) !== 'serving'
-    if (number > now.safe.number) return !isAway || (serving.length === 0 && sameBlock(event.head, now.head))
+    const isNotServing = phases.has(producer) && phases.get(producer) !== 'serving'
+    if (number > now.safe.number)
+      return !isNotServing || (serving.length === 0 && sameBlock(event.head, now.head))
+
     const higher = newestEvents(accepted).filter(({ body }) => body.safe && body.safe.number > number)
     return (
       number < now.safe.number &&
@@ -245,15 +273,15 @@ function evaluateSlowly(
 
   function moves(): boolean {
     if (on(path, now.head)) return true // 3
-    const settles =
+
+    const finalizesAnother =
       event.finalized !== undefined &&
       event.finalized.number > now.floor.number &&
       !on(old, event.finalized) &&
       on(path, event.finalized)
-    if (settles || producer === now.leader) return true // 4a, 4b
-    return (
-      (event.head.number > now.head.number && isLeaderDown(now, accepted)) || event.head.number >= now.top + 2
-    ) // 4c, 4d
+    if (finalizesAnother || producer === now.leader) return true // 4a, 4b
+    if (event.head.number > now.head.number && isLeaderDown(now, accepted)) return true // 4c
+    return event.head.number >= now.top + 2 // 4d
   }
 }
 
