@@ -50,7 +50,7 @@ export async function needsCheck(
   if (!blobsOf(checked).every(isStored)) return true
   if (checkpointAt && !checked.checkpoint) return true
 
-  // Check if the last check is too old, or if a check has failed recently, because the store that caused the
+  // Run the check if the last one is too old, or if one has failed recently, because the store that caused the
   // failure may not have been rebuilt yet. A time far in the future came from a wrong clock, and does not
   // count as recent.
   const isRecent = (atMs: number): boolean => Math.abs(takenAtMs - atMs) < checkEveryMs
@@ -58,7 +58,7 @@ export async function needsCheck(
   if (!isRecent(checked.takenAtMs)) return true
   if (failed && isRecent(Number(fromUtf8(failed)))) return true
 
-  // Check if the store has applied an unproven block, or has been repaired, since the last snapshot.
+  // Also run it if the store has applied an unproven block, or has been repaired, since the last snapshot.
   return read((view) => {
     for (let number = last.block.number + 1; number <= point.header.number; number++) {
       const level = view.provenance(number)?.level

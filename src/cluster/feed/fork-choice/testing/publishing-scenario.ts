@@ -5,7 +5,7 @@
  * - `proving BLOCK`: the master begins to prove the node's head
  * - `at MS`: advances the time
  * - `proven BLOCK PARENT [delta=D] [level=L] [without-rules] [passed]`: the block also becomes the node's
- * head, unless `passed` is   given
+ *   head, unless `passed` is given
  * - `client-head BLOCK` and `finality SAFE FINALIZED`: set the node's head, safe and finalized blocks
  * - `unread RECORD`: the record is on the feed, but is not read back until the master catches up
  * - `lose append N`: the first N records are written, but the connection is lost before the response
