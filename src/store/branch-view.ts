@@ -44,18 +44,22 @@ export function branchView(storeView: StoreView, frames: readonly Frame[], pace:
     storeView.hashAt(from - 1) === first.block.header.parentHash,
     'the parent of a branch must be canonical',
   )
+
   const head: BlockRef = refOf((frames.at(-1) as Frame).block.header)
   const numbers = new Map<BlockHash, number>(
     frames.map(({ block: { header } }) => [header.hash, header.number]),
   )
+
   const at = createReadAt(frames, from)
   const hashAt = (number: number): BlockHash | undefined =>
     at(number, ({ block }) => block.header.hash, storeView.hashAt)
   const framesTo = (number: number): readonly Frame[] => frames.slice(0, Math.max(0, number - from + 1))
+
   return {
     ...storeView,
     isSideChain: true,
-    // Every state of the branch is built on the state at the fork point.
+    // Every state of the branch is built on the state at the fork point. If that is pruned, report that no
+    // state can be read.
     historyFrom: from - 1 < storeView.historyFrom ? head.number + 1 : storeView.historyFrom,
     heads: { ...storeView.heads, head },
     hashAt,
@@ -88,6 +92,9 @@ export function branchView(storeView: StoreView, frames: readonly Frame[], pace:
         const value = valueIn(delta, tagged)
         if (value !== undefined) return value
       }
+
+      // No branch block up to `number` has changed the key. If the store lacks its value at the fork point, a
+      // later branch block may have recorded it as the previous value.
       const later = frames.slice(framesTo(number).length)
       return storeView.valueAt(Math.min(number, from - 1), tagged) ?? valueBefore(later, tagged)
     },
@@ -117,6 +124,8 @@ export function branchView(storeView: StoreView, frames: readonly Frame[], pace:
         const index = block.transactions.findIndex((one) => equalBytes(one.hash, hash))
         if (index >= 0) return { number: block.header.number, index }
       }
+
+      // A canonical block above the fork point is not on this branch, so ignore its transactions.
       const found = storeView.transaction(hash)
       return found !== undefined && found.number < from ? found : undefined
     },
@@ -134,7 +143,7 @@ type ReadAt = <T>(
   ofChain: (number: number) => T | undefined,
 ) => T | undefined
 
-/** @param from the number of the first frame's block */
+/** Creates the `ReadAt` of a branch whose first block has the number `from`. */
 function createReadAt(frames: readonly Frame[], from: number): ReadAt {
   return (number, ofBranch, ofChain) => {
     if (number < from) return ofChain(number)
@@ -143,7 +152,7 @@ function createReadAt(frames: readonly Frame[], from: number): ReadAt {
   }
 }
 
-/** The view's methods for block bodies. */
+/** Creates the view's methods for block bodies. */
 function blockReaders(storeView: StoreView, at: ReadAt) {
   return {
     block: (number) =>
@@ -208,7 +217,7 @@ function blockReaders(storeView: StoreView, at: ReadAt) {
   } satisfies Partial<StoreView>
 }
 
-/** The view's methods for receipts and logs. */
+/** Creates the view's methods for receipts and logs. */
 function receiptReaders(storeView: StoreView, at: ReadAt) {
   return {
     receipts: (number, readPace) => at(number, receiptsOf, (n) => storeView.receipts(n, readPace)),
@@ -245,6 +254,7 @@ function receiptReaders(storeView: StoreView, at: ReadAt) {
 
 const NO_CHANGES: ChangedKeys = { keys: [], cleared: [] }
 
+/** Lists the keys that a delta changes, in the form of `StoreView.changedBy`. */
 function keysOf({ accounts, slots, cleared, preimages }: Delta): ChangedKeys {
   const keys = [
     ...cellsOf(accounts.hashes, 32).map((hash) => withTag(Tag.account, hash)),
@@ -255,6 +265,7 @@ function keysOf({ accounts, slots, cleared, preimages }: Delta): ChangedKeys {
   return { keys, cleared: cellsOf(cleared, 32), ...(preimages && { preimages }) }
 }
 
+/** Lists a delta's slots as `account hash ‖ slot`. The list is empty if the delta has no preimages. */
 function plainSlotsIn({ slots, preimages }: Delta): Uint8Array[] {
   if (preimages === undefined) return []
   return cellsOf(preimages.slotKeys, 32).map((key, i) => concatBytes(row(slots.accountHashes, i, 32), key))
@@ -267,26 +278,44 @@ function valueIn({ accounts, slots, cleared }: Delta, tagged: Uint8Array): Uint8
     const i = rowOf(accounts.hashes, account)
     return i === undefined ? undefined : accountRow(accounts, i)
   }
+
   const slot = tagged.subarray(ACCOUNT_KEY_BYTES)
   const i = rowOf(slots.accountHashes, account, (at) => compareBytes(row(slots.hashes, at, 32), slot))
   if (i !== undefined) return slotRow(slots, i)
+
+  // A slot that the delta does not list becomes zero if its account's storage is cleared.
   return rowOf(cleared, account) === undefined ? undefined : new Uint8Array(0)
 }
 
-/** Returns the stored value that a key had before these frames, if the first one that changes it says so. */
+/**
+ * Returns the stored value that a key had before these frames, as recorded by the first frame that changes
+ * it. Returns undefined if no frame changes the key, or if that frame lacks the previous values.
+ */
 function valueBefore(frames: readonly Frame[], tagged: Uint8Array): Uint8Array | undefined {
   const { delta, before } = frames.find((frame) => valueIn(frame.delta, tagged) !== undefined) ?? {}
   if (delta === undefined || before === undefined) return undefined
+
+  // Look the key up in a copy of the delta that has the previous values instead of the new ones.
   const accounts = { ...delta.accounts, ...before }
   const slots = { ...delta.slots, values: before.slotValues }
   return valueIn({ ...delta, accounts, slots, cleared: new Uint8Array(0) }, tagged)
 }
 
-/** Finds a hash in a sorted column. `then` orders the rows that have the same hash. */
-function rowOf(column: Uint8Array, hash: Uint8Array, then = (_i: number): number => 0): number | undefined {
-  for (let [low, high] = [0, column.length / 32]; low < high; ) {
+/**
+ * Finds a hash in a sorted column by binary search, and returns its row, or undefined if it is not there.
+ *
+ * @param breakTie compares a row that has this hash with the wanted row, if the column repeats hashes
+ */
+function rowOf(
+  column: Uint8Array,
+  hash: Uint8Array,
+  breakTie = (_i: number): number => 0,
+): number | undefined {
+  let low = 0
+  let high = column.length / 32
+  while (low < high) {
     const middle = (low + high) >>> 1
-    const order = compareBytes(row(column, middle, 32), hash) || then(middle)
+    const order = compareBytes(row(column, middle, 32), hash) || breakTie(middle)
     if (order === 0) return middle
     if (order < 0) low = middle + 1
     else high = middle
@@ -294,6 +323,7 @@ function rowOf(column: Uint8Array, hash: Uint8Array, then = (_i: number): number
   return undefined
 }
 
+/** A block's header and state changes. */
 export interface BlockChanges extends Pick<Frame, 'delta'> {
   readonly block: Pick<Frame['block'], 'header'>
 }
@@ -308,7 +338,9 @@ export function stateAfter(base: StateView, frames: readonly BlockChanges[], pac
     pace()
     state.apply(delta)
   }
+
   const hashes = new Map(frames.map(({ block: { header } }) => [header.number, fromHex(header.hash)]))
+
   return {
     account: (address, out) => state.account(address, out),
     slot: (address, slot, out) => state.slot(address, slot, out),
@@ -323,7 +355,7 @@ export function stateAfter(base: StateView, frames: readonly BlockChanges[], pac
   }
 }
 
-/** The trie at the fork point, updated to the branch's last block. */
+/** Returns the trie after the last of `frames`, built in memory on `below`, the trie at the fork point. */
 function trieOf(below: TrieReader, frames: readonly Frame[], pace: Pace): TrieReader {
   const rows = stagedRows(below)
   for (const { delta } of frames) {
@@ -338,26 +370,32 @@ function rawOf({ transactions, ...block }: Frame['block']): RawBlock {
   return { ...raw, hashes: transactions.map(({ hash }) => hash), size: blockSize(raw) }
 }
 
+/** Returns a frame's raw block, with the annexes of its transactions if the block has an annex. */
 function annexedRawOf(frame: Frame): RawBlock {
   const raw = rawOf(frame.block)
   return blockAnnexOf(frame) ? { ...raw, annexes: encodeTransactionAnnexes(frame) } : raw
 }
 
+/** Returns a frame's receipts with the derived fields that stored receipts have. */
 function receiptsOf({ block: { transactions, senders }, receipts }: Frame): readonly StoredReceipt[] {
-  let before = 0n
+  let gasBefore = 0n
   let firstLogIndex = 0
+
   return receipts.map((receipt, i): StoredReceipt => {
     const transaction = transactions[i]
     assertStored(transaction !== undefined, 'every receipt must have a transaction')
+
     const contractAddress = contractAddressOf(transaction, senders[i] as Address, receipt)
     const created = contractAddress && { contractAddress }
-    const stored = { ...receipt, ...created, gasUsed: receipt.cumulativeGasUsed - before, firstLogIndex }
-    before = receipt.cumulativeGasUsed
+    const stored = { ...receipt, ...created, gasUsed: receipt.cumulativeGasUsed - gasBefore, firstLogIndex }
+
+    gasBefore = receipt.cumulativeGasUsed
     firstLogIndex += receipt.logs.length
     return stored
   })
 }
 
+/** Visits a frame's logs in their stored encoding, until `visit` returns false. */
 function visitLogs({ receipts }: Frame, visit: (log: StoredLog) => boolean): void {
   let logIndex = 0
   for (const [transactionIndex, { logs }] of receipts.entries())
@@ -374,6 +412,7 @@ function visitLogs({ receipts }: Frame, visit: (log: StoredLog) => boolean): voi
         dataAt: LOG_FIXED_BYTES + TOPIC_BYTES * topicCount,
         dataTo: bytes.length,
       }
+
       if (!visit(row)) return
     }
 }

@@ -3,8 +3,9 @@
  * slots that it has rows for to zero, like any other change. It cannot list the slots in the base state, so it hides
  * them with a marker: a row of `cleared` with the number of the first block that cleared the account.
  *
- * A slot without a row is zero from that block on. At earlier blocks it has the value of the base state, unless that
- * was read at the marker's block or later, in which case it must be fetched at an earlier block.
+ * A slot without a row is zero from the marker's block on. At earlier blocks it has the value of the base
+ * state. If the base state was itself read at the marker's block or later, the slot must instead be fetched
+ * at an earlier block.
  *
  * Only undo removes a marker. If the account is created again, all its slots therefore keep their rows.
  */
@@ -14,11 +15,13 @@ import type { Status } from './meta.ts'
 import { Tag } from './rows/rows.ts'
 
 /**
- * The previous value of a slot that had no row and was hidden by a marker. Recording zero instead would claim that
- * value for the blocks before the marker too. It decodes as zero, but no stored slot begins with a zero byte.
+ * A placeholder that history records as the previous value of a slot that had no row and was hidden by a
+ * marker. A plain zero would wrongly apply to the blocks before the marker too. The placeholder decodes as
+ * zero, and cannot be confused with a real value, because no stored slot begins with a zero byte.
  */
 export const NO_ROW: Uint8Array = Uint8Array.of(0)
 
+/** Returns true if the previous value of a tagged key is the {@link NO_ROW} placeholder. */
 export function isNoRow(tagged: Uint8Array, before: Uint8Array): boolean {
   return before.length === 1 && before[0] === 0 && tagged[0] === Tag.slot
 }
@@ -33,12 +36,13 @@ export function clearedAt(
   return row && getU32(row, 0)
 }
 
+/** Records that block `number` has cleared an account's storage, unless an earlier block has set a marker. */
 export function markCleared(tx: WriteTx, status: Status, account: Uint8Array, number: number): void {
-  if (tx.insert('cleared', account, u32(number)))
-    status.lastClearedAt = Math.max(status.lastClearedAt, number)
+  const isNew = tx.insert('cleared', account, u32(number))
+  if (isNew) status.lastClearedAt = Math.max(status.lastClearedAt, number)
 }
 
-/** Lists those of the head block's cleared accounts whose markers it has set. */
+/** Returns the accounts in `cleared` whose markers were set by the head block, and not by an earlier one. */
 export function markedByHead(
   tx: Pick<ReadTx, 'get'>,
   status: Readonly<Status>,

@@ -41,13 +41,17 @@ import {
   type DiffLayers,
 } from './diff-layers/diff-layers.ts'
 
-/** Dead slots that `hasHashOnlySlots` skips before it assumes that a live one follows. */
+/**
+ * The number of zero slots that `hasHashOnlySlots` examines before it assumes that a non-zero one follows.
+ */
 const HASH_ONLY_SLOTS_MAX = 16_384
 const ABSENT = new Uint8Array(0)
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
+/** The block at which state is read, with the parts of the store's status that such a read needs. */
 export interface StatePosition extends Pick<Status, 'lastClearedAt'> {
+  /** The state after this block is read. */
   readonly number: number
   /** The newest block of which the tables contain any change. */
   readonly head: number
@@ -103,19 +107,23 @@ export function readValue(
 /** Implements `StoreView.hasHashOnlySlots`. */
 export function hasHashOnlySlots(tx: Reads, position: StatePosition, account: Hash32): boolean {
   let seen = 0
-  for (const hash of hashOnlySlots(tx, position, account))
-    if (++seen > HASH_ONLY_SLOTS_MAX || isNonZero(tx, position, { account, hash })) return true
+  for (const hash of hashOnlySlots(tx, position, account)) {
+    seen++
+    if (seen > HASH_ONLY_SLOTS_MAX || isNonZero(tx, position, { account, hash })) return true
+  }
   return false
 }
 
-// Shared by all views, which is safe because each read fills and uses a probe synchronously.
+// All views share these probes, which is safe because each read fills and uses a probe synchronously.
 const accountProbe = makeProbe('accounts', ACCOUNT_KEY_BYTES, Tag.account)
 const slotProbe = makeProbe('storage', SLOT_KEY_BYTES, Tag.slot)
+/** A view of the account hash in `slotProbe`. */
 const slotOwner = accountIn(slotProbe.tagged)
 
 class FlatState implements StateView {
   readonly hasStorage?: NonNullable<StateView['hasStorage']>
   readonly slotKeys?: NonNullable<StateView['slotKeys']>
+
   readonly #tx: Reads
   readonly #position: StatePosition
   readonly #below: () => BaseLayers
@@ -124,6 +132,7 @@ class FlatState implements StateView {
     this.#tx = tx
     this.#position = position
     this.#below = below
+
     if (position.hasPartialState) return
     this.hasStorage = (address) => hasStorage(tx, position, keccak256(address))
     this.slotKeys = (address) => slotKeys(tx, position, keccak256(address))
@@ -158,18 +167,24 @@ class FlatState implements StateView {
   }
 }
 
+/** Returns true if the account with this hash has a non-zero slot. */
 function hasStorage(tx: Reads, position: StatePosition, account: Hash32): boolean {
   const { number, head, diffLayers } = position
-  // Only a master that re-derives an old block reads below the tables.
+
+  // `nonZeroSlots` cannot read a block that is older than the tables, so list all slots in that case. Only a
+  // master that re-derives an old block takes this slow path.
   if (number < head) return slotKeys(tx, position, account).length > 0
   return nonZeroSlots(tx, diffLayers, { account, number }).next().done !== true
 }
 
+/** Lists the non-zero slots of the account with this hash, each with its plain key if that is known. */
 function slotKeys(tx: Reads, position: StatePosition, account: Hash32): { hash: Hash32; key?: Hash32 }[] {
   const named = plainSlots(tx, position.diffLayers, slotsOf(account))
     .map((plain) => plain.subarray(HASH_BYTES))
     .map((key) => ({ hash: keccak256(key), key }))
   const others = [...hashOnlySlots(tx, position, account)].map((hash) => ({ hash }))
+
+  // A slot may be in both lists. The entry with the plain key then wins, because it comes later.
   const distinct = new Map([...others, ...named].map((slot) => [wordKey(slot.hash), slot]))
   return [...distinct.values()].filter(({ hash }) => isNonZero(tx, position, { account, hash }))
 }
@@ -182,6 +197,7 @@ function isNonZero(
   return Boolean(localValue(tx, position, withTag(Tag.slot, concatBytes(account, hash)))?.length)
 }
 
+/** Reads a key without the base state. Returns undefined if a partial-state store does not have it locally. */
 function readLocal(tx: Reads, position: StatePosition, probe: Probe): Uint8Array | undefined {
   const { number, head, diffLayers, hasPartialState } = position
   const row =
@@ -189,12 +205,14 @@ function readLocal(tx: Reads, position: StatePosition, probe: Probe): Uint8Array
     (number < head ? valueBefore(tx, 'history', probe.history, position) : undefined) ??
     tx.get(probe.table, probe.key)
   if (!hasPartialState) return row ?? ABSENT
-  // A key without a row may have its value in the diff layer of a later block.
+
+  // If the key has no row, use the previous value that the diff layer of a later block may have recorded.
   const mayChangeLater = (diffLayers.at(-1)?.number ?? 0) > number
   const value = row ?? (mayChangeLater ? valueBeforeLayers(diffLayers, probe.tagged) : undefined)
   return value && isNoRow(probe.tagged, value) ? undefined : value
 }
 
+/** Reads a key from the base state. A slot is absent if a block has cleared its account's storage since. */
 function readBase(
   tx: Reads,
   position: StatePosition,
@@ -202,16 +220,21 @@ function readBase(
   below: () => BaseLayers,
 ): Uint8Array | undefined {
   const cleared = probe === slotProbe ? clearedAt(tx, position, slotOwner) : undefined
-  return cleared !== undefined && cleared <= position.number ? ABSENT : below().value(probe.key, cleared)
+  if (cleared !== undefined && cleared <= position.number) return ABSENT
+  return below().value(probe.key, cleared)
 }
 
+/** Fills the shared probe for a tagged key, and returns it. */
 function probeOf(tagged: Uint8Array): Probe {
   const probe = tagged[0] === Tag.slot ? slotProbe : accountProbe
   probe.tagged.set(tagged)
   return probe
 }
 
-/** A reusable history key. `key` is the part of it that is also the key of the latest value. */
+/**
+ * A reusable buffer for a history key, `segment 4 ‖ tag 1 ‖ key ‖ block 4`. `history` is the whole buffer,
+ * and `tagged` and `key` are views of it. `key` is the key of the latest value in `table`.
+ */
 interface Probe {
   readonly table: 'accounts' | 'storage'
   readonly history: Uint8Array

@@ -12,29 +12,32 @@ export interface StoreIdentity {
   readonly genesisHash: BlockHash
   /** The network id of the first master's node, in decimal. Undefined if the feed does not include it. */
   readonly networkId?: string
-  /** As in the feed's settings. */
+  /** The format of the trace_* methods, copied from the feed's settings. */
   readonly traceFormat?: TraceFormat
   readonly generation: number
-  /** Identity of the log (see RecordLog.identity). */
+  /** The identity of the feed's log (see `RecordLog.identity`). */
   readonly feed: string
   /**
    * The genesis `config` as JSON text, if the store started at a block of a running node. Otherwise the
    * config comes from the genesis file.
    */
   readonly chainConfig?: string
-  /** Present where the store holds only this part of the chain. */
+  /** The only part of the chain that the store holds. Undefined if it holds both parts. */
   readonly holds?: 'state' | 'index'
 }
 
 /**
  * The first block of a store that starts in the middle of a chain. The store does not receive that block's
- * state, so a key that no block has changed since is missing, not absent.
+ * state, so a key that no block has changed since is *missing* (its value is unknown), and not *absent*
+ * (known to be empty).
  */
 export interface StoreStartBlock {
   readonly header: Header
   /** Hashes of the preceding blocks in ascending order, 32 bytes each. */
   readonly hashesBelow: Uint8Array
-  /** Present if the store also starts in the middle of a feed. */
+  /**
+   * The point from which to read the feed. It is present if the store also starts in the middle of a feed.
+   */
   readonly joined?: FeedCursor
 }
 
@@ -48,9 +51,10 @@ export interface StoredFork extends ScheduledFork {
 export interface FeedCursor {
   /** The position of the next record to read. */
   readonly position: number
+  /** The encoded state of the fork-choice machine before that record. */
   readonly machine: Uint8Array
   readonly finality: Pick<Heads, 'safe' | 'finalized'>
-  /** Default: the start block. */
+  /** The verified block (see `Heads`). The default is the start block. */
   readonly verified?: BlockRef
   /** Set if the master had no trusted rules for the start block. */
   readonly isWithoutRules?: boolean
@@ -60,13 +64,14 @@ export interface FeedCursor {
   readonly side: readonly Row[]
 }
 
+/** The tagged blocks of a store's canonical chain. */
 export interface Heads {
   readonly head: BlockRef
   readonly safe: BlockRef
   readonly finalized: BlockRef
   /**
-   * The highest block such that it and all blocks below it, down to the base, are proven at the cluster's
-   * level or above.
+   * The highest block such that it and all blocks below it, down to the store's start block, are proven at
+   * the cluster's level or above.
    */
   readonly verified: BlockRef
 }

@@ -48,11 +48,13 @@ import type { JoinPoint } from './base-state/join-point.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
+/** Maximum contracts per transaction. It is lower, because each takes several rows. */
 const CODES_MAX = 1_000
 const HASH_BYTES = 32
 /** The tables that hold the state and its history. */
 export const STATE_TABLES = TABLES.filter((table) => ![...CHAIN_TABLES, 'meta', 'side'].includes(table))
 
+/** Empties the store and writes its first block: a genesis with its state, or a start block without one. */
 export function initialiseStore(
   kv: KeyValue,
   identity: StoreIdentity,
@@ -77,6 +79,7 @@ export function initialiseAtStartBlock(tx: WriteTx, identity: StoreIdentity, sta
   tx.remove('meta', INITIALISING_KEY)
 }
 
+/** Stores the feed position, fork-choice state, finality, forks and side-chain rows of a join point. */
 export function putFeedCursor(tx: WriteTx, cursor: FeedCursor): void {
   const status = readStatus(tx)
   const { position, machine, finality, side, forks, verified = status.heads.verified } = cursor
@@ -85,18 +88,25 @@ export function putFeedCursor(tx: WriteTx, cursor: FeedCursor): void {
     position,
     heads: { ...status.heads, safe: finality.safe, finalized: finality.finalized, verified },
   })
+
   putMachine(tx, machine)
   if (forks !== undefined) replaceParts(tx, 'meta', FORKS_KEY, forks)
   for (const { key, value } of side) tx.put('side', key, value)
 }
 
+/** Stores the header of the start block, and the hashes of its ancestors. */
 function putFirstBlock(tx: WriteTx, { header, hashesBelow, joined }: StoreStartBlock): void {
   const count = hashesBelow.length / HASH_BYTES
   assert(count <= header.number, 'the start block must not have more ancestor hashes than ancestors')
+
+  // Do not overwrite the row of a retained block, which also has its transaction hashes.
   const retained = readRetained(tx)
-  for (let [i, number] = [0, header.number - count]; i < count; i++, number++)
-    if (!retained.some(({ from, to }) => from <= number && number <= to))
-      putHash(tx, number, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
+  for (let i = 0; i < count; i++) {
+    const number = header.number - count + i
+    const isRetained = retained.some(({ from, to }) => from <= number && number <= to)
+    if (!isRetained) putHash(tx, number, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
+  }
+
   const annex = joined?.isWithoutRules ? { withoutRules: true, hasUnknownParts: false } : undefined
   putHeader(sinkInto(tx), header, { annex })
 }
@@ -109,18 +119,17 @@ function statusAtStartBlock({ header }: StoreStartBlock): Status {
  * Invalidates the store's contents within the caller's transaction, and resets `status` to that of a new
  * store at `start`. {@link finishRestart} completes the restart.
  *
- * @param blockHistory how many blocks backfill will store from `start` down. If they reach the old ones, those are retained.
+ * @param blockHistory how many blocks backfill will store, from `start` down. If that reaches the blocks that
+ * the store has now, they are retained.
  */
 export function restartAt(
   tx: WriteTx,
   status: Status,
   { start, blockHistory }: { readonly start: StoreStartBlock; readonly blockHistory: number },
 ): void {
-  retainBlocks(
-    tx,
-    status,
-    blockHistory > 0 ? start.header.number + 1 - blockHistory : Number.POSITIVE_INFINITY,
-  )
+  const oldestWanted = blockHistory > 0 ? start.header.number + 1 - blockHistory : Number.POSITIVE_INFINITY
+  retainBlocks(tx, status, oldestWanted)
+
   forgetState(tx, status, { ...statusAtStartBlock(start), position: status.position })
   status.catchingUpTo = start.header.number
   putRestart(tx, start)
@@ -129,9 +138,12 @@ export function restartAt(
 /** Implements `StoreWriter.dropState`. */
 export function dropState(tx: WriteTx, status: Status): void {
   const { heads, position, indexed, hasPrunedBlocks, healingTo } = status
+
+  // Make the head the start block, and count the stored blocks up to it as if they had been backfilled.
   const chainFrom = heads.head.number + 1
   const olderBlocks = status.olderBlocks + chainFrom - status.chainFrom
   const kept = { heads, position, indexed, hasPrunedBlocks, healingTo, chainFrom, olderBlocks }
+
   forgetState(tx, status, { ...firstStatus(heads.head), ...kept })
   for (const table of STATE_TABLES) tx.clear(table)
 }
@@ -140,16 +152,21 @@ export function dropState(tx: WriteTx, status: Status): void {
 export function replaceWith(tx: WriteTx, status: Status, start: StoreStartBlock): void {
   const identity = readIdentity(tx)
   assert(identity !== undefined, 'only an initialised store is replaced')
+
   for (const table of TABLES) tx.clear(table)
   initialiseAtStartBlock(tx, identity, start)
   forgetState(tx, status, readStatus(tx))
 }
 
-/** Removes what refers to the state tables, and changes `status` to `next`. Readers' caches notice the change. */
+/**
+ * Removes the diff layers and the markers that describe the state tables, and changes `status` to `next`. It
+ * increments `undone`, which invalidates the caches of readers.
+ */
 function forgetState(tx: WriteTx, status: Status, next: Status): void {
   for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
   const diffLayers = { ...NO_DIFF_LAYERS, undone: (status.diffLayers.undone + 1) >>> 0 }
   Object.assign(status, { ...next, sequence: status.sequence, diffLayers })
+
   tx.remove('meta', BASE_KEY)
   tx.remove('meta', REPAIR_KEY)
 }
@@ -163,8 +180,10 @@ export function finishRestart(kv: KeyValue, compress: Compressor): void {
   const start = readRestart(reader)
   reader.release()
   if (start === undefined) return
+
   settleRetained(kv, start, compress)
   emptyTables(kv, 'meta', reading(kv, readRetained).length > 0 ? CHAIN_TABLES : [])
+
   kv.write((tx) => {
     putFirstBlock(tx, start)
     const status = readStatus(tx)
@@ -174,11 +193,12 @@ export function finishRestart(kv: KeyValue, compress: Compressor): void {
 }
 
 /**
- * Moves a partial-state store that its feed has left behind to a later join point of that feed. It retains its blocks,
- * as at a rebase. The feed position is written last, so an interrupted attempt is repeated at the next start.
+ * Moves a partial-state store to a later join point of its feed, after the feed has dropped records that the store
+ * had not read. The store retains its blocks, as in {@link restartAt}. The feed position is written last, so an
+ * interrupted attempt is repeated at the next start.
  *
  * @param deps.finish runs in the last transaction
- * @returns false, without a change, for any other store
+ * @returns false, without a change, if the store has the full state, has another feed or part, or is not behind `point`
  */
 export function rejoinAt(
   kv: KeyValue,
@@ -186,10 +206,12 @@ export function rejoinAt(
   { compress, finish }: { readonly compress: Compressor; readonly finish?: (tx: WriteTx) => void },
 ): boolean {
   const { feed, holds } = reading(kv, readIdentity) ?? {}
-  if (feed !== point.identity.feed || holds !== point.identity.holds || !reading(kv, readHasPartialState))
-    return false
+  if (feed !== point.identity.feed || holds !== point.identity.holds) return false
+  if (!reading(kv, readHasPartialState)) return false
+
   const status = reading(kv, readStatus)
   if (status.position >= point.joined.position || status.chainFrom > point.header.number + 1) return false
+
   kv.write((tx) => {
     restartAt(tx, status, { start: point, blockHistory: holds === 'state' ? 0 : Number.POSITIVE_INFINITY })
     putStatus(tx, status)
@@ -202,6 +224,7 @@ export function rejoinAt(
   return true
 }
 
+/** Writes the state and the block of a genesis in several transactions, and the identity last. */
 function writeGenesis(
   kv: KeyValue,
   identity: StoreIdentity,
@@ -218,17 +241,20 @@ function writeGenesis(
     if (row.length > 0) new PreimageWriter(tx).putSlot(transientSlotKey(address, key), row, key)
   })
   inChunks(kv, genesis.codes, (tx, { hash, code }) => putParts(tx, 'code', hash, code), CODES_MAX)
+
   kv.write((tx) => {
     putBlock(sinkInto(tx), genesisBlock(genesis), compress)
     putStatus(tx, firstStatus(refOf(genesis.header)))
   })
   if (trie) buildFullTrie(kv)
+
   kv.write((tx) => {
     putIdentity(tx, identity)
     tx.remove('meta', INITIALISING_KEY)
   })
 }
 
+/** Returns the status of a new store whose only block is `head`. */
 export function firstStatus(head: BlockRef): Status {
   return {
     sequence: 1,
@@ -258,6 +284,7 @@ export function buildFullTrie(kv: KeyValue): void {
   const builder = new TrieBuilder(kv, { cache: new DiffLayerCache(), sources: {} })
   if (builder.status().kind === 'none') builder.restart()
   if (builder.run().kind !== 'mismatch') return
+
   const { number } = reading(kv, readStatus).heads.head
   const expected = toHex(reading(kv, (tx) => readHeader(tx, number)?.stateRoot as Uint8Array))
   const computed = toHex(reading(kv, stateRootOf))
@@ -276,11 +303,13 @@ export function emptyStore(kv: KeyValue): void {
   emptyTables(kv, INITIALISING_KEY)
 }
 
+/** Calls `put` for each item, in transactions of at most `max` items. */
 function inChunks<T>(kv: KeyValue, items: Iterable<T>, put: (tx: WriteTx, item: T) => void, max = ROWS_MAX) {
   let chunk: T[] = []
   const flush = (): void => kv.write((tx) => chunk.forEach((item) => put(tx, item)))
   for (const item of items) {
-    if (chunk.push(item) < max) continue
+    chunk.push(item)
+    if (chunk.length < max) continue
     flush()
     chunk = []
   }
@@ -288,8 +317,8 @@ function inChunks<T>(kv: KeyValue, items: Iterable<T>, put: (tx: WriteTx, item: 
 }
 
 /**
- * The first block in the form of a frame. It has no transactions, and an empty list of withdrawals if the
- * header commits to one.
+ * Returns the genesis block in the form of a frame. It has no transactions, and an empty list of withdrawals
+ * if the header commits to one.
  */
 function genesisBlock({ header }: Genesis): Parameters<typeof putBlock>[1] {
   const block: Block = { header, transactions: [], senders: [], ommers: [] }

@@ -18,7 +18,10 @@ import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 
 /** Schema version of the store's row layouts. */
 export const SCHEMA = 3
-/** The same layouts, but no block has been pruned. Join points have this version too. */
+/**
+ * The previous schema version. It has the same layouts, but guarantees that no block has been pruned. Join
+ * points have this version too.
+ */
 const UNPRUNED_SCHEMA = 2
 
 export const IDENTITY_KEY = utf8('identity')
@@ -31,37 +34,53 @@ const RESTART_KEY = utf8('restart')
 
 /** Small values that change with every commit. */
 export interface Status {
+  /** The sequence number of the last commit. */
   sequence: number
+  /** The next feed position to read. */
   position: number
+
+  /** The oldest block whose state can be restored from history. */
   historyFrom: number
+  /** The first block that was stored in full, not counting backfill and pruning (see `olderBlocks`). */
   chainFrom: number
-  /** The number of blocks below `chainFrom` that backfill has stored and indexed. Negative once pruning has passed it. */
+  /**
+   * The number of blocks below `chainFrom` that backfill has stored and indexed. It becomes negative once
+   * blocks from `chainFrom` on are pruned, so the oldest stored block is always `chainFrom - olderBlocks`.
+   */
   olderBlocks: number
   hasPrunedBlocks: boolean
-  /** The log index covers all blocks from `chainFrom` to this one. */
+  /** The last block in the log index, which covers all blocks from `chainFrom` on. */
   indexed: number
+
   /**
-   * The state or the head is moving to this block or further, in several transactions. Until then the store
-   * must not be served.
+   * Set while the state or the head is moving to this block or further, in several transactions. The store must not
+   * be served during that time.
    */
   catchingUpTo: number | undefined
   /** The progress of compacting history into wider segments. */
   widening: Widening
   heads: Heads
   diffLayers: DiffLayerStatus
+
   /**
    * True if the trie's own status (trie/trie-status.ts) is valid. A restart clears this, and so does any commit by a
    * release that would not have updated the trie.
    */
   tracksTrie: boolean
   /**
-   * The head at which the state was last found to be wrong, or to be right again, or 0. Older state is not read,
-   * because a mismatch does not show which block caused it. Its history is kept for undo.
+   * The head's number when the state was last found to be wrong or to be right again, or 0. Older state is
+   * not read, because a mismatch does not show which block caused it. The history of that state is still kept
+   * for undo.
    */
   repairedAt: number
-  /** No marker of cleared storage (cleared-storage.ts) has a higher block than this. 0 if there is no marker. */
+  /**
+   * An upper bound on the blocks of all markers of cleared storage (cleared-storage.ts), or 0 if there has
+   * been no marker.
+   */
   lastClearedAt: number
-  /** No block above this one has the level `healing`. 0 if none has. */
+  /**
+   * An upper bound on the blocks whose frames have the level `healing`, or 0 if there has been no such block.
+   */
   healingTo: number
 }
 
@@ -70,7 +89,9 @@ export interface Status {
  * (store/diff-layers/README.md).
  */
 export interface DiffLayerStatus {
+  /** The number of diff layers. The newest belongs to the head. */
   readonly blocks: number
+  /** The number of changes in all layers together. */
   readonly changes: number
   /** The merge in progress: the tables include the blocks up to `to` for all tagged keys below `next`. */
   readonly merge: { readonly to: number; readonly next: Uint8Array } | undefined
@@ -114,6 +135,7 @@ export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
   if (stored['version'] !== SCHEMA && stored['version'] !== UNPRUNED_SCHEMA)
     throw unsupportedSchema(stored['version'])
+
   const holds = stored['holds'] as StoreIdentity['holds']
   return {
     cluster: String(stored['cluster']),
@@ -143,17 +165,24 @@ export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
   replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity, schemaOf(tx)))
 }
 
-/** Replaces the identity with the initialisation marker. It keeps the schema, which decides the default block history. */
+/**
+ * Replaces the identity with the initialisation marker. The marker keeps the schema version, because the
+ * default block history depends on it.
+ */
 export function markInitialising(tx: WriteTx): void {
   tx.put('meta', INITIALISING_KEY, Uint8Array.of(schemaOf(tx)))
   removeParts(tx, 'meta', IDENTITY_KEY)
 }
 
+/** Returns the schema version to write. A store keeps the older version until its first block is pruned. */
 function schemaOf(tx: Pick<ReadTx, 'get'>): number {
   return predatesRetention(tx) ? UNPRUNED_SCHEMA : SCHEMA
 }
 
-/** Reports whether a release that kept all blocks has created the store, and none has been pruned since. */
+/**
+ * Reports whether the store was created by a release that never pruned blocks, and has had no block pruned
+ * since.
+ */
 export function predatesRetention(tx: Pick<ReadTx, 'get'>): boolean {
   const row = getParts(tx, 'meta', IDENTITY_KEY)
   const version = row ? JSON.parse(fromUtf8(row)).version : tx.get('meta', INITIALISING_KEY)?.[0]
@@ -212,10 +241,14 @@ function decodeStatus(row: Uint8Array): Status {
   const indexed = from.u32()
   const catchingUpTo = from.u8() === 0 ? undefined : from.u32()
   const widening = { moving: from.u8(), keyed: from.u32(), from: NOT_WIDENED.from.map(() => from.u32()) }
+
   const head = readRef(from)
   const safe = readRef(from)
   const finalized = readRef(from)
   const verified = readRef(from)
+
+  // The remaining fields are read in the order of these properties. A row may end before `tracksTrie`,
+  // `repairedAt`, `hasPrunedBlocks` or `healingTo`, which then have their defaults.
   return {
     sequence,
     position,
@@ -242,18 +275,23 @@ export function putStatus(tx: WriteTx, status: Status): void {
   out.u32(status.historyFrom)
   out.u32(status.chainFrom)
   out.u32(status.indexed)
+
   out.u8(status.catchingUpTo === undefined ? 0 : 1)
   if (status.catchingUpTo !== undefined) out.u32(status.catchingUpTo)
+
   out.u8(status.widening.moving)
   out.u32(status.widening.keyed)
   for (const from of status.widening.from) out.u32(from)
+
   const { head, safe, finalized, verified } = status.heads
   for (const ref of [head, safe, finalized, verified]) {
     out.u32(ref.number)
     out.raw(fromHex(ref.hash))
   }
+
   out.u32(status.olderBlocks >>> 0)
   out.u32(status.lastClearedAt)
+
   const { blocks, changes, undone, merge } = status.diffLayers
   for (const count of [blocks, changes, undone]) out.u32(count)
   out.u8(merge === undefined ? 0 : 1)
@@ -261,13 +299,17 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(merge.to)
     out.sized(merge.next)
   }
+
+  // The remaining fields are optional when the row is read.
   out.u8(Number(status.tracksTrie))
   out.u32(status.repairedAt)
   out.u8(Number(status.hasPrunedBlocks))
   if (status.healingTo > 0) out.u32(status.healingTo)
+
   tx.put('meta', STATUS_KEY, out.done())
 }
 
+/** Reads the encoded state of the fork-choice machine, or returns undefined if none is stored. */
 export function readMachine(tx: Pick<ReadTx, 'get'>): Uint8Array | undefined {
   return getParts(tx, 'meta', MACHINE_PREFIX)
 }

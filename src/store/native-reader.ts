@@ -1,11 +1,13 @@
 /**
  * Keeps this thread's native reader of state (crates/evm/src/state) in step with the views of a store.
  *
- * The reader has a copy of the diff layers, and a cache that they keep exact. Both belong to one *chain*: the commits
- * of one store between which blocks are only added and merged. Anything else that can change a value, such as a reorg
- * or a repair, resets the reader. An older view of the same chain still uses it, and one of an earlier chain does not.
+ * The reader has a copy of the diff layers, and a cache of values that it updates as layers are added. Both
+ * belong to one *chain*: a sequence of commits of one store between which blocks are only added and merged.
+ * Anything else that can change a value, such as a reorg or a repair, resets the reader and starts a new
+ * chain. An older view of the current chain can still use the reader, but a view of an earlier chain cannot.
  *
- * The reader reads the *selected* state, through the transactions of its view. So a view is deselected before it ends.
+ * The reader reads one *selected* state at a time, through the transactions of that state's view. A view must
+ * therefore be deselected before its transactions end.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
@@ -13,12 +15,20 @@ import { nativeCode, type StateAddon } from '#ethereum/revm/module.ts'
 import { assert } from '#base/lib/assert.ts'
 import type { DiffLayers } from './diff-layers/diff-layers.ts'
 
-/** With an eighth as many accounts, a full cache takes 15 MB. */
+/**
+ * The default number of slots in the reader's cache. It also holds an eighth as many accounts, and takes 15
+ * MB when full.
+ */
 export const CACHED_SLOTS_MAX = 131_072
 /** The id of a state that the reader cannot read. */
 export const NOT_SELECTED = 0
+/** The highest id of a selected state, after which ids start again at 1. */
+const ID_MAX = 0x3fff_ffff
 
-/** The layout of the buffer of a read: address 20 ‖ slot 32 ‖ value. An account is followed by 1 if it exists. */
+/**
+ * Offsets in the buffer of a read: `address 20 ‖ slot 32 ‖ value`. An account's value is followed by a byte
+ * that is 1 if the account exists.
+ */
 const SLOT_AT = 20
 const VALUE_AT = 52
 const NO_TABLES = new Float64Array(0)
@@ -31,36 +41,45 @@ export interface ReaderSettings {
 /** What the reader needs of one store view. */
 export interface ReaderView {
   readonly store: ReaderSettings
-  /** Counts the store's views in the order in which they were opened. */
+  /** The view's serial number among the store's views, which increases as they are opened. */
   readonly order: number
-  /** Differs between two commits if anything but a new block may have changed a value. */
+  /** A text that differs between two commits if anything but a new block may have changed a value. */
   readonly revision: string
   readonly head: BlockRef
   readonly layers: DiffLayers
   readonly hasPartialState: boolean
-  /** The newest block that has hidden slots of the base state, which its layer does not list (cleared-storage.ts). */
+  /**
+   * The newest block that has cleared an account's storage in the base state. Its diff layer does not list
+   * the slots that it hides (cleared-storage.ts).
+   */
   readonly lastClearedAt: number
   /** The addresses of five tables, in the order of crates/native/src/state.rs. */
   readonly tables: Float64Array
   hashAt(number: number): BlockHash | undefined
 }
 
+/** The chain of commits that the reader currently follows, and how far it has followed it. */
 interface Chain {
   readonly addon: StateAddon
   readonly store: ReaderSettings
   readonly revision: string
   /** The first view that the reader has followed on this chain. */
   readonly first: Pick<ReaderView, 'order' | 'head'>
-  /** The order of the newest. */
+  /**
+   * The `order` of the newest view that the reader has followed. `head` and `mergedTo` belong to that view
+   * too.
+   */
   order: number
   head: BlockRef
   mergedTo: number
 }
 
+/** The JavaScript side of the native reader. */
 class NativeReader {
   readonly #buffer = new Uint8Array(VALUE_AT + ACCOUNT_BYTES + 1)
   /** The value of the last read, and the one that `remember` caches. */
   readonly value = this.#buffer.subarray(VALUE_AT)
+
   #chain: Chain | undefined
   #selected: { readonly view: ReaderView; readonly number: number; readonly id: number } | undefined
   #lastId = 0
@@ -73,20 +92,25 @@ class NativeReader {
     const chain = this.#follow(view)
     if (chain === undefined) return NOT_SELECTED
 
-    // The tables of an older view lack the layers that the reader has dropped since.
+    // Let the reader use the view's tables only if they are merged exactly as far as its own layers assume, and are
+    // not newer than the block. The tables of an older view lack the layers that the reader has dropped since.
     const hasTables = mergedToOf(view) === chain.mergedTo && number >= chain.mergedTo
-    const id = (this.#lastId = (this.#lastId % 0x3fff_ffff) + 1)
+    const id = (this.#lastId % ID_MAX) + 1
+    this.#lastId = id
     chain.addon.stateSelect(id, number, view.hasPartialState, hasTables ? view.tables : NO_TABLES)
     this.#selected = { view, number, id }
     return id
   }
 
-  /** Call this before a view's transactions end. */
+  /** Deselects a view if it is selected. Call this before the view's transactions end. */
   release(view: ReaderView): void {
     if (this.#selected?.view === view) this.#deselect()
   }
 
-  /** Reads an account, or one of its slots, into `value`. Returns false if the caller must read it. */
+  /**
+   * Reads an account, or one of its slots, into `value`. Returns false if the reader cannot, in which case
+   * the caller must read the key from the flat state.
+   */
   read(id: number, address: Uint8Array, slot?: Uint8Array): boolean {
     if (id === NOT_SELECTED) return false
 
@@ -95,7 +119,10 @@ class NativeReader {
     return this.#chain?.addon.stateRead(id, slot !== undefined, this.#buffer) === true
   }
 
-  /** Caches `value` for the key of the last `read`, which has returned false. It must not be a guess. */
+  /**
+   * Caches `value` for the key of the last `read`, which has returned false. The value must have been read
+   * from the store, and not guessed (store-state.ts).
+   */
   remember(id: number, kind: 'account' | 'slot'): void {
     if (id !== NOT_SELECTED) this.#chain?.addon.stateRemember(id, kind === 'slot', this.#buffer)
   }
@@ -105,7 +132,10 @@ class NativeReader {
     this.#chain?.addon.stateSelect(NOT_SELECTED, 0, false, NO_TABLES)
   }
 
-  /** Brings the reader up to a view. Returns undefined if that is of an earlier chain, or if there is no addon. */
+  /**
+   * Advances or resets the reader so that it can serve a view, and returns its chain. Returns undefined if
+   * the view is of an earlier chain, or if there is no native addon.
+   */
   #follow(view: ReaderView): Chain | undefined {
     const known = this.#chain?.store === view.store ? this.#chain : undefined
     if (known !== undefined && view.order < known.order) return isOfChain(view, known) ? known : undefined
@@ -119,6 +149,7 @@ class NativeReader {
     return chain
   }
 
+  /** Empties the reader and starts a new chain at this view. */
   #reset(view: ReaderView): Chain | undefined {
     const addon = nativeCode()?.state
     if (addon === undefined) return undefined
@@ -128,9 +159,12 @@ class NativeReader {
     this.#forget()
     addon.stateReset(store.cachedSlotsMax, mergedTo)
     addLayers(addon, view, mergedTo)
-    return (this.#chain = { addon, store, revision, first: { order, head }, order, head, mergedTo })
+
+    this.#chain = { addon, store, revision, first: { order, head }, order, head, mergedTo }
+    return this.#chain
   }
 
+  /** Moves the reader to a newer view of the same chain: drops the merged layers and adds the new ones. */
   #advance(chain: Chain, view: ReaderView): void {
     const mergedTo = mergedToOf(view)
     this.#forget()
@@ -143,14 +177,17 @@ class NativeReader {
     this.#chain = chain
   }
 
-  /** Forgets the chain while the layers change, so that the next read resets the reader if that fails halfway. */
+  /**
+   * Forgets the chain before the layers are changed, so that the next read resets the reader if the change
+   * fails halfway.
+   */
   #forget(): void {
     this.#deselect()
     this.#chain = undefined
   }
 }
 
-/** Returns true if a view that is not the newest has the values of a chain. */
+/** Returns true if an older view belongs to this chain, so that the reader's values are valid for it. */
 function isOfChain(view: ReaderView, { revision, first }: Chain): boolean {
   return view.revision === revision && (view.order >= first.order || view.head.hash === first.head.hash)
 }
@@ -167,5 +204,5 @@ function addLayers(addon: StateAddon, { layers, lastClearedAt }: ReaderView, aft
   }
 }
 
-/** Like the native reader itself, it belongs to the thread, and serves all of its stores. */
+/** This thread's reader. Like its native counterpart, it serves all stores that the thread has open. */
 export const nativeReader = new NativeReader()

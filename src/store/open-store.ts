@@ -92,7 +92,7 @@ export interface StoreOptions extends BaseSources {
   /** The number of blocks that backfill stores, which decides whether a reset retains the old ones. Default: 0. */
   readonly blockHistory?: number
   readonly policy?: MergePolicy
-  /** The size of the thread's cache of state. */
+  /** The number of slots in this thread's state cache (native-reader.ts). */
   readonly cachedSlotsMax?: number | undefined
 }
 
@@ -119,11 +119,16 @@ export function openStore(
   const layers = { ...sources, verifiedCodes: new Set<string>() }
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
-  /** Cached, because it is fixed when the store is created and never read before that. */
+
+  /**
+   * Whether the store has partial state. This and `part` are cached, because they are fixed when the store is
+   * created and never read before that.
+   */
   let isPartial: boolean | undefined
   const hasPartialState = (tx: Pick<ReadTx, 'get'>): boolean => (isPartial ??= readHasPartialState(tx))
   let part: Part | undefined
   const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
+
   const cache = new DiffLayerCache()
   const shared = {
     layers,
@@ -142,8 +147,12 @@ export function openStore(
     hasPartialState: hasPartialState(tx),
     holds: partIn(tx),
   })
+
   const builder = new TrieBuilder(kv, { cache, sources: layers })
-  /** Turns the trie on if it is wanted, and returns whether the store has one. */
+  /**
+   * Starts a build of the trie if the `trie` option is set and there is none. Returns whether the store has a
+   * trie.
+   */
   const enableTrie = (): boolean => {
     if (trie && builder.status().kind === 'none') builder.restart()
     return builder.status().kind !== 'none'
@@ -152,7 +161,9 @@ export function openStore(
     const status = reading(kv, isInitialised) ? builder.status() : ({ kind: 'none' } as const)
     return trie && status.kind === 'none' ? describeTrie(newBuild()) : status
   }
+
   verifyPart(identity(), holds)
+
   return {
     identity,
     forks: () => reading(kv, readForks),
@@ -161,10 +172,15 @@ export function openStore(
       const stored = identity()
       if (stored === undefined) initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
       else verifyIdentity(stored, wanted)
+
+      // Move an existing store to the given join point, if that is ahead of it.
       if (stored && 'joined' in start && start.joined)
         rejoinAt(kv, { ...start, joined: start.joined, identity: wanted }, { compress })
+
       if (enableTrie() && !reading(kv, hasPartialState)) buildFullTrie(kv)
-      // A copy of the state depends on the start block, and another start might pick a later one.
+
+      // Make the start block durable now. A copy of the state depends on it, and after a power cut the next start
+      // might pick a later one.
       kv.sync()
     },
     sync: () => kv.sync(),
@@ -191,6 +207,7 @@ export function openStore(
           return status.sequence
         }, space)
       } catch (error) {
+        // The cache may hold diff layers of the failed transaction, which were never stored.
         cache.clear()
         throw error
       }
@@ -209,6 +226,7 @@ export function openStore(
   }
 }
 
+/** Returns `start`, after asserting that a genesis matches the identity. */
 function checked(identity: StoreIdentity, start: Genesis | StoreStartBlock): Genesis | StoreStartBlock {
   assert(
     !('accounts' in start) || identity.genesisHash === start.header.hash,
@@ -238,6 +256,7 @@ function verifyPart(identity: StoreIdentity | undefined, wanted: Part | undefine
   )
 }
 
+/** What all views of one open store share. */
 interface SharedByViews {
   readonly layers: BaseSources
   readonly pageCache: PageCache
@@ -245,6 +264,7 @@ interface SharedByViews {
   openedViews: number
 }
 
+/** Creates the view of one commit. It owns `tx`, and opens its diff layers, base state and trie on first use. */
 function bindView(
   tx: ReadTx,
   status: Readonly<Status>,
@@ -254,26 +274,35 @@ function bindView(
   const { layers, pageCache, reader } = shared
   const order = ++shared.openedViews
   const { head } = status.heads
+
   const historyFrom = Math.max(status.historyFrom, status.repairedAt)
   const chainFrom = status.chainFrom - status.olderBlocks
   const hasBlock = (number: number): boolean => number >= chainFrom && number <= head.number
-  /** A partial-state store has only the header of its start block. */
+  /**
+   * The number of the start block. A partial-state store has only its header, so full blocks begin one later.
+   */
   const headersFrom = hasPartialState ? status.chainFrom - 1 : status.chainFrom
   const hasHeader = (number: number): boolean =>
     number >= Math.min(headersFrom, chainFrom) && number <= head.number
+
   const logRow = new LogRow()
-  // Every call on a partial-state store needs these two.
+  // Cache these two, because every call on a partial-state store needs them.
   const first = once((): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) }))
   const baseMarker = once(() => readBaseMarker(tx))
   const hashAt = (number: number): BlockHash | undefined => {
     const hash = hasHeader(number) ? readBlockHash(tx, number) : undefined
     if (hash !== undefined) return hashText(hash)
+
+    // After backfill or pruning, the oldest block's header still has the hash of its parent.
     const isParent = number >= 0 && number === chainFrom - 1 && status.olderBlocks !== 0
     return isParent ? readHeader(tx, chainFrom)?.parentHash : undefined
   }
+
   let blocks: DiffLayers | undefined
-  // These two are opened with blocking reads, of pages that are new or that every view reads.
+  // Open the diff layers and the base layers with blocking reads, outside any trial (page-cache.ts). Their
+  // pages are new or read by every view, so they are rarely cold.
   const diffLayers = (): DiffLayers => (blocks ??= pageCache.run(undefined, () => cache.at(tx, status)))
+
   let below: BaseLayers | undefined
   const baseLayers = (): BaseLayers => (below ??= pageCache.run(undefined, openBaseLayers))
   const openBaseLayers = (): BaseLayers =>
@@ -282,17 +311,20 @@ function bindView(
       { first, hashAt, isInGap: (number) => isInGap(tx, status, number), prunedBelow: prunedBelow(status) },
       { tx, snapshot: baseMarker() },
     )
+
   let storedTrie: StoredTrie | undefined
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
   const trieFrom = (): number | undefined => {
     const found = trie()
     return found.kind === 'verified' ? Math.max(found.from, historyFrom) : undefined
   }
-  const trieRows = (number = head.number, pace?: Pace): TrieReader | undefined =>
-    number >= (trieFrom() ?? Number.POSITIVE_INFINITY)
-      ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
-      : undefined
-  // The reader selects a state between two steps of the EVM, where it cannot report a cold page.
+  const trieRows = (number = head.number, pace?: Pace): TrieReader | undefined => {
+    const hasTrie = number >= (trieFrom() ?? Number.POSITIVE_INFINITY)
+    return hasTrie ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace) : undefined
+  }
+
+  // Describe the view to the native reader with blocking reads too, because the reader selects a state between two
+  // steps of the EVM, where it cannot report a cold page.
   let forReader: { readonly view: ReaderView | undefined } | undefined
   const openForReader = (): ReaderView | undefined =>
     toReaderView(tx, status, {
@@ -304,6 +336,7 @@ function bindView(
         number === head.number ? head.hash : pageCache.run(undefined, () => hashAt(number)),
     })
   const readerView = () => (forReader ??= { view: pageCache.run(undefined, openForReader) }).view
+
   const positionOf = (number: number): StatePosition => {
     assert(
       number >= status.historyFrom && number <= head.number,
@@ -311,6 +344,7 @@ function bindView(
     )
     return statePosition(number, status, { diffLayers: diffLayers(), hasPartialState })
   }
+
   return {
     sequence: status.sequence,
     heads: status.heads,
@@ -375,8 +409,8 @@ function bindView(
     rawBlock: (number, header) => (hasBlock(number) ? readRawBlock(tx, number, compress, header) : undefined),
     blockSummary: (number) => (hasBlock(number) ? readBlockSummary(tx, number, compress) : undefined),
     visitTransactions(number, visit) {
-      for (const group of hasBlock(number) ? readGroups(tx, number, compress) : [])
-        visitTransactions(group, visit)
+      if (!hasBlock(number)) return
+      for (const group of readGroups(tx, number, compress)) visitTransactions(group, visit)
     },
     transactionGroup: (number, group) =>
       hasBlock(number) ? readGroup(tx, { number, group }, compress) : undefined,
@@ -405,11 +439,15 @@ function bindView(
     indexedLogs(search, { from, to }, visit) {
       assert(from >= chainFrom && to <= status.indexed, 'the range of a log search must be indexed')
       const candidates = search.candidates(tx, from, to)
+
       let visited = 0
       for (const [number, indexes] of candidates) {
-        // Not at the first block, so that a visitor which stops there loads little more than the index.
-        if (visited++ === 1 && pageCache.isWorthSampling(candidates.size))
+        // Prefetch the remaining logs on reaching the second block. A visitor that stops in the first block then
+        // loads little more than the index.
+        if (visited === 1 && pageCache.isWorthSampling(candidates.size))
           prefetchLogs(tx, [...candidates].slice(1), pageCache)
+        visited++
+
         if (!visitSomeLogs(tx, { number, indexes }, (log) => visit(number, log), logRow)) return
       }
     },
@@ -417,6 +455,7 @@ function bindView(
     compress,
     side: (key) => getParts(tx, 'side', sidePrefix(key)),
     release() {
+      // Detach the view from the native reader for good, because that reads through `tx`.
       if (forReader?.view !== undefined) nativeReader.release(forReader.view)
       forReader = { view: undefined }
 
@@ -427,6 +466,7 @@ function bindView(
   }
 }
 
+/** Returns a function that calls `read` on first use, and caches its result even if that is undefined. */
 function once<T>(read: () => T): () => T {
   let known: { readonly value: T } | undefined
   return () => (known ??= { value: read() }).value
@@ -451,7 +491,9 @@ function firstHash(tx: ReadTx, headersFrom: number): BlockHash {
   return hashText(hash)
 }
 
-/** Loads candidate logs and their `LogContext`. */
+/**
+ * Loads the pages of the candidate logs, their transaction hashes and their `LogContext` into the page cache.
+ */
 function prefetchLogs(
   tx: ReadTx,
   candidates: readonly [number, readonly number[] | 'any'][],
@@ -476,6 +518,7 @@ function readLogContext(tx: ReadTx, number: number): LogContext {
     hash !== undefined && timestamp !== undefined,
     'a canonical block must have its header and hashes stored',
   )
+
   return {
     hash: hashText(hash),
     number,

@@ -8,7 +8,7 @@ import { concatBytes, shortLived, shortLivedCopy } from '#base/lib/bytes.ts'
 import type { ReadTx, Table, WriteTx } from '#base/io/storage/key-value.ts'
 import { u32 } from './codec/bytes.ts'
 
-/** 59 hashes of 32 bytes, so no hash in a list crosses two rows. */
+/** The size of a full row. It is 59 hashes of 32 bytes, so that no hash in a list crosses two rows. */
 export const PART_BYTES = 1_888
 const PARTS_MAX = 0x1_0000
 
@@ -62,6 +62,7 @@ export function replaceParts(tx: WriteTx, table: Table, prefix: Uint8Array, byte
 export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Array | undefined {
   const rows: Uint8Array[] = []
   const key = partKey(prefix, 0)
+
   for (let part = 0; part < PARTS_MAX; part++) {
     key[prefix.length] = part >>> 8
     key[prefix.length + 1] = part
@@ -70,6 +71,7 @@ export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Arra
       assertStored(part === 0, 'all parts of a value must be stored')
       return undefined
     }
+
     if (part === 0 && row.length < PART_BYTES) return row.slice()
     rows.push(shortLivedCopy(row))
     if (row.length < PART_BYTES) break
@@ -107,13 +109,18 @@ function countParts(bytes: Uint8Array): number {
   return count
 }
 
+/** Removes the parts from number `first` on, up to the first one that does not exist. */
 function removePartsFrom(tx: WriteTx, table: Table, prefix: Uint8Array, first: number): void {
-  for (let part = first; tx.remove(table, partKey(prefix, part)); part++);
+  let part = first
+  while (tx.remove(table, partKey(prefix, part))) part++
 }
 
+/** Returns the key of one part: `prefix ‖ part 2`. */
 export function partKey(prefix: Uint8Array, part: number): Uint8Array {
-  // Only the changes of a block that clears millions of slots have so many rows.
+  // If the part number exceeds two bytes, append it to the highest two-byte key, which keeps the order. Only
+  // the change list of a block that clears millions of slots has so many rows.
   if (part >= PARTS_MAX) return concatBytes(partKey(prefix, PARTS_MAX - 1), u32(part))
+
   const key = new Uint8Array(prefix.length + 2)
   key.set(prefix)
   key[prefix.length] = part >>> 8

@@ -1,7 +1,7 @@
 /**
  * The preimages of slot hashes, from which a store with the full state lists an account's slots in key order.
  *
- *     0 ‖ account hash ‖ slot          a slot that a frame has named
+ *     0 ‖ account hash ‖ slot          a slot whose plain key a frame has supplied
  *     1 ‖ account hash ‖ slot hash     a slot that is known only by its hash
  *     2                                the key at which pruning resumes
  *
@@ -19,13 +19,17 @@ import { rowIn } from './history/runs.ts'
 import { historyKey, valueBefore } from './history/segments.ts'
 import { ACCOUNT_KEY_BYTES, accountIn, SLOT_KEY_BYTES, Tag, withTag } from './rows/rows.ts'
 
+/** The first key byte of a slot whose preimage is known, and of one whose preimage is not. */
 const KNOWN = 0
 const UNKNOWN = 1
 const CURSOR_KEY = Uint8Array.of(2)
-/** Rows that pruning visits for each deleted slot. At this rate, about a third of the table at most is obsolete. */
+/**
+ * The number of rows that pruning visits for each deleted slot. At this rate, at most about a third of the
+ * table is obsolete.
+ */
 export const VISITS_PER_DELETION = 3
 const EMPTY = new Uint8Array(0)
-/** Reused for every row, because V8 allocates each array over 64 bytes outside its heap. */
+/** The buffer for row keys. It is reused, because V8 allocates each array over 64 bytes outside its heap. */
 const rowKey = new Uint8Array(SLOT_KEY_BYTES)
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
@@ -38,7 +42,10 @@ export interface SlotRange extends Pick<Range, 'from' | 'to'> {
 /** Writes preimages within one transaction. */
 export class PreimageWriter {
   readonly #tx: WriteTx
-  /** False in most stores, which saves a search for each slot. */
+  /**
+   * Whether the table may have slots that are known only by their hash. It is false in most stores, which
+   * saves a search for each slot.
+   */
   #hasUnknown: boolean
 
   constructor(tx: WriteTx) {
@@ -53,15 +60,21 @@ export class PreimageWriter {
     this.record(key, preimage, isCreated)
   }
 
-  /** Records that a slot is set to a non-zero value. A slot that was known only by its hash may get its key. */
+  /**
+   * Records that a slot is set to a non-zero value. If the slot was known only by its hash and `preimage` is given,
+   * its row is replaced by one with the plain key.
+   */
   record(key: Uint8Array, preimage: Hash32 | undefined, isCreated: boolean): void {
-    if (!isCreated && !(this.#hasUnknown && preimage !== undefined)) return
+    const mayResolveUnknown = this.#hasUnknown && preimage !== undefined
+    if (!isCreated && !mayResolveUnknown) return
+
     rowKey[0] = UNKNOWN
     rowKey.set(key, 1)
     if (preimage === undefined) {
       this.#hasUnknown = true
       return this.#tx.put('preimages', rowKey, EMPTY)
     }
+
     const wasUnknown = this.#hasUnknown && this.#tx.remove('preimages', rowKey)
     rowKey[0] = KNOWN
     rowKey.set(preimage, ACCOUNT_KEY_BYTES)
@@ -70,19 +83,26 @@ export class PreimageWriter {
 }
 
 /**
- * Visits the next `count` rows in a cycle, and removes those whose slots are zero throughout the state history. A
- * deletion cannot simply name its row, because it may lack the plain key.
+ * Visits the next `count` rows in a cycle, and removes those whose slots are zero throughout the state
+ * history. This scan is needed because the deletion of a slot may lack the plain key, and so cannot find the
+ * slot's row.
  *
  * @param history `number` is the oldest retained block, and `head` the newest one of which the tables have a change
  */
 export function prunePreimages(tx: WriteTx, history: Parameters<typeof valueBefore>[3], count: number): void {
   if (count === 0) return
+
+  // Collect the next keys, starting at the stored cursor.
   const keys: Uint8Array[] = []
   const isSlot = (key: Uint8Array): boolean => key.length === SLOT_KEY_BYTES
   let row = tx.seek('preimages', tx.get('preimages', CURSOR_KEY)?.slice() ?? Uint8Array.of(KNOWN))
   for (; row && isSlot(row.key) && keys.length < count; row = tx.next('preimages')) keys.push(row.key.slice())
+
+  // Store the cursor for the next call. At the end of the table remove it, so that the next call starts over.
   if (row && isSlot(row.key)) tx.put('preimages', CURSOR_KEY, row.key.slice())
   else tx.remove('preimages', CURSOR_KEY)
+
+  // Remove the row of each slot that is zero now and has no change within the history.
   for (const key of keys) {
     const slot = key.subarray(ACCOUNT_KEY_BYTES)
     const hashed = concatBytes(accountIn(key), key[0] === KNOWN ? keccak256(slot) : slot)
@@ -99,6 +119,8 @@ export function plainSlots(tx: Reads, layers: DiffLayers, range: SlotRange): Uin
   let row = tx.seek('preimages', withTag(KNOWN, range.from))
   for (; row && keys.length < range.count && compareBytes(row.key, end) < 0; row = tx.next('preimages'))
     keys.push(row.key.slice(1))
+
+  // Add the slots from the diff layers. If the table has filled the range, later accounts need not be read.
   const last = keys[range.count - 1] ?? range.to
   for (const { tagged, preimage } of slotsInLayers(layers, range.from, last))
     if (preimage !== undefined) keys.push(concatBytes(accountIn(tagged), preimage))
@@ -125,20 +147,30 @@ export function* hashOnlySlots(
   { diffLayers, number }: { readonly diffLayers: DiffLayers; readonly number: number },
   account: Hash32,
 ): Generator<Hash32> {
-  // A reorg may remove a later layer, and its preimages with it, while a caller is still listing the slots.
+  // Ignore the layers above `number`, because a reorg may remove them and their preimages while a caller is
+  // still listing the slots.
   const layers = diffLayers.filter((layer) => layer.number <= number)
   const changes = [...slotsInLayers(layers, account, account)]
   const hashOf = (tagged: Uint8Array): string => wordKey(tagged, ACCOUNT_KEY_BYTES)
-  const named = new Set(changes.flatMap(({ tagged, preimage }) => (preimage ? [hashOf(tagged)] : [])))
+  const named = new Set(
+    changes.filter(({ preimage }) => preimage !== undefined).map(({ tagged }) => hashOf(tagged)),
+  )
+
+  // Yield the slots that the layers have created without a preimage.
   for (const { tagged } of changes)
     if (!named.has(hashOf(tagged)) && tx.get('storage', tagged.subarray(1)) === undefined)
       yield tagged.subarray(ACCOUNT_KEY_BYTES)
+
+  // Yield the table's hash-only slots, unless a layer has supplied their preimage since.
   const prefix = withTag(UNKNOWN, account)
   for (let row = tx.seek('preimages', prefix); row && rowIn(prefix, row); row = tx.next('preimages'))
     if (!named.has(hashOf(row.key))) yield row.key.slice(ACCOUNT_KEY_BYTES)
 }
 
-/** Yields the changes to non-zero values, for the accounts from that of the key `first` to that of `last`. */
+/**
+ * Yields the layers' changes that set a slot to a non-zero value, for a range of accounts. The range is
+ * inclusive, and is given by the account hashes at the start of the keys `first` and `last`.
+ */
 function* slotsInLayers(layers: DiffLayers, first: Uint8Array, last: Uint8Array) {
   const from = withTag(Tag.slot, first.subarray(0, HASH_BYTES))
   const lastAccount = last.subarray(0, HASH_BYTES)

@@ -14,6 +14,7 @@ import type { ReaderSettings, ReaderView } from './native-reader.ts'
 
 const NO_TABLE: TableAddress = [0, 0, 0]
 
+/** The parts of a store view that its description needs. `ReaderView` explains the fields of the same names. */
 interface Parts {
   readonly store: ReaderSettings
   readonly order: number
@@ -23,7 +24,10 @@ interface Parts {
   readonly hashAt: (number: number) => BlockHash | undefined
 }
 
-/** Returns undefined if native code cannot read the tables, or while they are between two blocks. */
+/**
+ * Describes a store view to the native reader. Returns undefined if native code cannot read the tables, or
+ * while the store is catching up, because its tables may then mix the states of several blocks.
+ */
 export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts): ReaderView | undefined {
   const { addressOf } = tx
   if (addressOf === undefined || status.catchingUpTo !== undefined) return undefined
@@ -51,14 +55,20 @@ export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts)
   }
 }
 
-/** Lists what changes with a reorg, a restart, a repair, and another copy or snapshot as the base state. */
+/**
+ * Returns a text that changes with each reorg, restart and repair, and whenever another copy or snapshot
+ * becomes the base state.
+ */
 function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | undefined): string {
   const { verdict, attempts, copyNumberMin } = readRepairMarker(tx)
   const repair = [verdict, attempts, copyNumberMin, status.repairedAt]
   return [status.diffLayers.undone, ...repair, identifyCopy(base?.syncMarker), readBaseMarker(tx)?.id].join()
 }
 
-/** Leaves out the progress of a copy that is still growing, which only adds keys. */
+/**
+ * Returns a text that identifies the synced copy of the state. It leaves out the progress of an unfinished
+ * copy, because that only adds keys and changes no value.
+ */
 function identifyCopy(marker: StateSyncMarker | undefined): string {
   if (marker === undefined) return ''
 

@@ -1,7 +1,8 @@
 /**
- * Keeps the blocks of a store across a reset, so that backfill has to fetch only the gap. Their rows stay where they
- * are, below `chainFrom`, where no reader looks. When backfill stores the child of the newest one, they all become
- * part of the chain again. A retained block that turns out not to be on the chain is replaced.
+ * Keeps the blocks of a store across a reset, so that backfill has to fetch only the blocks between them and
+ * the new start block. The rows of these *retained* blocks stay in place, below `chainFrom`, where readers
+ * ignore them. When backfill stores the child of the newest one, they all become part of the chain again. A
+ * retained block that turns out not to be on the chain is replaced.
  */
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { assert, assertStored } from '#base/lib/assert.ts'
@@ -30,7 +31,10 @@ export interface RetainedRange {
   readonly indexed: number
 }
 
-/** Lists the retained ranges, newest first. There is one for each gap that backfill has not closed. */
+/**
+ * Lists the retained ranges, newest first. There is one for each reset whose missing blocks are not
+ * backfilled yet.
+ */
 export function readRetained(tx: Pick<ReadTx, 'get'>): RetainedRange[] {
   const row = getParts(tx, 'meta', RETAINED_KEY)
   return row === undefined ? [] : JSON.parse(fromUtf8(row))
@@ -42,13 +46,18 @@ export function readRetained(tx: Pick<ReadTx, 'get'>): RetainedRange[] {
  * @param oldestWanted the oldest block that backfill will store after the reset
  */
 export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted: number): void {
-  if (readRestart(tx) !== undefined) return // a failed reset is being repeated
+  // If an interrupted reset is being repeated, its first attempt has already retained the blocks.
+  if (readRestart(tx) !== undefined) return
+
+  // Include the whole blocks that an interrupted catch-up batch may have left above the head.
   let to = status.heads.head.number
-  // An interrupted catch-up batch leaves whole blocks above the head.
   while (readBlockHash(tx, to + 1) !== undefined) to++
   if (to + 1 < oldestWanted) return forgetRetained(tx)
+
+  // Remove the old start block if only its header is stored, because backfill will store it in full.
   const bodiless = status.olderBlocks === 0 ? readHeader(tx, status.chainFrom - 1) : undefined
   if (bodiless !== undefined) removeBlock(tx, bodiless, [])
+
   const from = status.chainFrom - status.olderBlocks
   putRetained(tx, [{ from, to, indexed: status.indexed }, ...readRetained(tx)])
 }
@@ -60,20 +69,28 @@ export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted
 export function settleRetained(kv: KeyValue, start: StoreStartBlock, compress: Compressor): void {
   const isStale = (tx: ReadTx, number: number): boolean =>
     isReorgedOut(start, number, readHeader(tx, number)?.hash)
+
   for (;;) {
     const [top, ...older] = reading(kv, readRetained)
     if (top === undefined) return
-    if (reading(kv, (tx) => isStale(tx, top.to))) kv.write((tx) => removeNewest(tx, compress))
-    else if (top.indexed >= top.to) return
-    else
-      kv.write((tx) => {
-        indexBlock(tx, top.indexed + 1)
-        putRetained(tx, [{ ...top, indexed: top.indexed + 1 }, ...older])
-      })
+
+    if (reading(kv, (tx) => isStale(tx, top.to))) {
+      kv.write((tx) => removeNewest(tx, compress))
+      continue
+    }
+
+    if (top.indexed >= top.to) return
+    kv.write((tx) => {
+      indexBlock(tx, top.indexed + 1)
+      putRetained(tx, [{ ...top, indexed: top.indexed + 1 }, ...older])
+    })
   }
 }
 
-/** Returns true if a start block lists another hash for this number, or is not above it. Older blocks are not judged. */
+/**
+ * Returns true if a block is not an ancestor of the start block: the start block lists another hash for its
+ * number, or is not above it. Returns false for a block that is older than all listed hashes.
+ */
 export function isReorgedOut(
   { header, hashesBelow }: StoreStartBlock,
   number: number,
@@ -96,6 +113,7 @@ export function rejoinRetained(
 ): void {
   const [top, ...older] = readRetained(tx)
   if (top?.to !== oldest.number - 1 || readHeader(tx, top.to)?.hash !== oldest.parentHash) return
+
   status.olderBlocks += top.to + 1 - top.from
   putRetained(tx, older)
 }
@@ -106,16 +124,19 @@ export function trimRetained(tx: WriteTx, number: number): void {
   putRetained(tx, ranges)
 }
 
+/** Removes the list of retained ranges, but not the rows of their blocks. */
 export function forgetRetained(tx: WriteTx): void {
   removeParts(tx, 'meta', RETAINED_KEY)
 }
 
+/** Removes the newest retained block with its rows and postings. */
 function removeNewest(tx: WriteTx, compress: Compressor): void {
   const [top, ...older] = readRetained(tx)
   assert(top !== undefined, 'a block must be retained')
   const header = readHeader(tx, top.to)
   const receipts = readStoredReceipts(tx, top.to, { compress })
   assertStored(header !== undefined && receipts !== undefined, 'a retained block must be stored in full')
+
   if (top.to <= top.indexed) unindexBlock(tx, top.to)
   removeBlock(tx, header, receipts)
   putRetained(tx, [{ ...top, to: top.to - 1, indexed: Math.min(top.indexed, top.to - 1) }, ...older])

@@ -1,13 +1,16 @@
-/** Estimates the size of a copy of the state. No node reports the size of its state, so it goes by the chain. */
+/**
+ * Estimates the size of a copy of the state. No node reports the size of its state, so the estimate depends
+ * on which chain it is.
+ */
 import { presetNameOf } from '#ethereum/chain/fork/presets.ts'
 import { TRIE_BYTES_PER_LEAF } from './trie/limits.ts'
 
 /** Disk space of synced state and code for each account or slot (docs/reference/benchmarks.md#scale). */
 const STATE_BYTES_PER_LEAF = 66
-/** The same with the trie. */
+/** Disk space for each account or slot, including its share of the trie. */
 export const STORE_BYTES_PER_LEAF = STATE_BYTES_PER_LEAF + TRIE_BYTES_PER_LEAF
 
-/** Accounts and slots. */
+/** The approximate number of accounts and slots of each known chain. */
 const LEAVES = new Map([['mainnet', 2e9]])
 
 /**

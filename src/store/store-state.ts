@@ -1,10 +1,10 @@
 /**
- * The state that a store view offers. It reads accounts and slots through the thread's native reader and its cache
- * (native-reader.ts), and takes from the flat state whatever that declines. The EVM uses the reader directly, and
- * calls these methods only for such keys.
+ * The state that a store view offers. It reads accounts and slots through the thread's native reader and its
+ * cache (native-reader.ts), and falls back to the flat state for keys that the reader cannot read. The EVM
+ * uses the reader directly, and calls these methods only for such keys.
  *
- * In a trial (base/io/storage/page-cache.ts), it guesses the accounts and slots that are on cold pages. Neither a guess nor a
- * missing key is cached.
+ * In a *trial*, an attempt that does not wait for the disk (base/io/storage/page-cache.ts), it guesses the
+ * accounts and slots whose pages are not in memory. Neither a guess nor a missing key is cached.
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
@@ -18,14 +18,22 @@ const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 const accountValue = nativeReader.value.subarray(0, ACCOUNT_BYTES)
 const slotValue = nativeReader.value.subarray(0, SLOT_BYTES)
 
-/** 2^96 is enough for a balance or an allowance, so that a transfer goes on to its next read. */
+/**
+ * The guess for a slot on a cold page: 2^96. That is enough for a token balance or an allowance, so that a
+ * transfer goes on to its next read.
+ */
 export const GUESSED_SLOT = new Uint8Array(SLOT_BYTES).fill(1, 19, 20)
+/** The guess for an account on a cold page: nonce 0, a balance of 2^96, and no code. */
 export const GUESSED_ACCOUNT = Uint8Array.of(...new Uint8Array(8), ...GUESSED_SLOT, ...EMPTY_CODE)
 
+/** The block that a state belongs to, and the parts of its store view that it reads through. */
 interface Source {
   readonly number: number
   readonly pageCache: PageCache
-  /** Returns undefined if the native reader cannot read the store view, or if that has been released. */
+  /**
+   * Returns the view's description for the native reader. It is undefined if the reader cannot read the view,
+   * or if the view has been released.
+   */
   readonly readerView: () => ReaderView | undefined
 }
 
@@ -33,6 +41,7 @@ interface Source {
 export class StoreState implements StateView {
   readonly hasStorage?: NonNullable<StateView['hasStorage']>
   readonly slotKeys?: NonNullable<StateView['slotKeys']>
+
   readonly #flat: StateView
   readonly #source: Source
 
@@ -43,6 +52,7 @@ export class StoreState implements StateView {
     if (flat.slotKeys) this.slotKeys = flat.slotKeys.bind(flat)
   }
 
+  /** Selects this state in the native reader. Returns its id, or `NOT_SELECTED` if the reader cannot read it. */
   select(): number {
     const view = this.#source.readerView()
     return view === undefined ? NOT_SELECTED : nativeReader.select(view, this.#source.number)
@@ -54,11 +64,12 @@ export class StoreState implements StateView {
       if (found !== Lookup.found) return found
       out.set(accountValue)
 
-      // Lets the next trial pass over all contracts with cold code, instead of ending at each in turn.
-      const codeHash = this.#source.pageCache.trials?.hasMissedCode
-        ? accountValue.slice(CODE_HASH_AT)
-        : undefined
-      if (codeHash !== undefined && !equalBytes(codeHash, EMPTY_CODE)) this.#flat.code(codeHash)
+      // Once a trial has missed code, start loading each contract's code along with its account. Otherwise every
+      // contract with cold code would end another trial.
+      if (this.#source.pageCache.trials?.hasMissedCode) {
+        const codeHash = accountValue.slice(CODE_HASH_AT)
+        if (!equalBytes(codeHash, EMPTY_CODE)) this.#flat.code(codeHash)
+      }
       return found
     } catch (error) {
       return this.#guess(error, GUESSED_ACCOUNT, out)
@@ -75,7 +86,10 @@ export class StoreState implements StateView {
     }
   }
 
-  /** Code is never guessed, because the EVM caches it by hash. */
+  /**
+   * Reads contract code. Code on a cold page is never guessed, because the EVM would cache the guess under
+   * its hash.
+   */
   code(codeHash: Hash32): Uint8Array | undefined {
     try {
       return this.#flat.code(codeHash)
@@ -111,6 +125,7 @@ export class StoreState implements StateView {
     return found
   }
 
+  /** Writes a guess to `out` if `error` reports a cold page, and rethrows any other error. */
   #guess(error: unknown, guess: Uint8Array, out: Uint8Array): Lookup {
     if (error !== WOULD_BLOCK) throw error
     this.#source.pageCache.limitGuessing()

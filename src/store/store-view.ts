@@ -29,8 +29,13 @@ import type { StateProofs } from './trie/proofs.ts'
 import type { TrieStatus } from './trie/trie-status.ts'
 import type { BaseMarker } from './chunks/base-marker.ts'
 
+/**
+ * Background work of an idle writer: pruning state history, merging diff layers, joining runs of the log index, and
+ * widening (compacting history into wider segments).
+ */
 export type MaintenanceTask = 'prune' | 'merge' | 'joinPostings' | 'widen'
 
+/** A read-only view of one commit. It holds a read transaction until `release` is called. */
 export interface StoreView {
   identity(): StoreIdentity
   /**
@@ -39,31 +44,42 @@ export interface StoreView {
    */
   readonly sequence: number
   readonly heads: Heads
-  /** The next feed position to read. `machine` returns the fork-choice state before that position. */
+  /** The next feed position to read. */
   readonly position: number
+  /** Returns the encoded state of the fork-choice machine before `position`, or undefined if none is stored. */
   machine(): Uint8Array | undefined
+
   /** The oldest block whose state can be read: the later of `prunedTo` and `repairedAt`. */
   readonly historyFrom: number
   /** The oldest block to which the store can be undone. */
   readonly prunedTo: number
-  /** The head at which the verdict of the repair marker last changed, or 0. Older state may be wrong. */
+  /**
+   * The head's number when the state was last found to be wrong or to be right again, or 0 if that never
+   * happened. The state of older blocks may be wrong.
+   */
   readonly repairedAt: number
   /** Returns the most urgent task for an idle writer, apart from indexing new blocks. */
   nextMaintenanceTask(): MaintenanceTask | undefined
-  /** The oldest block with header, body and receipts in the store (the base). */
+
+  /** The oldest block whose header, body and receipts are in the store. */
   readonly chainFrom: number
   /** Equals `chainFrom` if older blocks have been pruned, and is otherwise 0. */
   readonly prunedBelow: number
-  /** True if the store started without a state, so that keys may be missing. */
+  /**
+   * True if the store started without a state. A key may then be *missing*: the store does not know its
+   * value.
+   */
   readonly hasPartialState: boolean
   /** The part of the chain that the store holds. Reads outside it find nothing and must not be made. */
   readonly holds: Part
   /** Returns the store's start block. The store has every state change since that block. */
   first(): BlockRef
   /**
-   * Identifies the snapshot that the store is based on. If there is one, `stateSyncMarker` returns undefined.
+   * Identifies the snapshot that serves as the store's base state, if there is one. `stateSyncMarker` then
+   * returns undefined.
    */
   baseMarker(): BaseMarker | undefined
+
   /**
    * Returns the progress of state sync, or undefined if there is no synced state that is valid for this
    * chain.
@@ -86,18 +102,26 @@ export interface StoreView {
    * older blocks were backfilled or pruned.
    */
   readonly headersFrom: number
-  /** Returns the newest block that a reset has retained. Backfill need not fetch it, nor those below it. */
+  /**
+   * Returns the newest block that was kept across a reset (retained-blocks.ts), or undefined if none was.
+   * Backfill need not fetch that block, nor the retained ones below it.
+   */
   retainedTo(): number | undefined
   /**
-   * Present while the state or the head is moving to this block, in several transactions. The store must not
-   * be served then.
+   * The block to which the state or the head is moving in several transactions, or undefined if there is no
+   * such move. The store must not be served during one.
    */
   readonly catchingUpTo: number | undefined
-  /** The state after block `number`, which must be within historyFrom..head. Valid until release. */
+
+  /**
+   * Returns the state after block `number`, which must be within historyFrom..head. It is valid until
+   * `release`.
+   */
   stateAt(number: number): StateView
   /**
-   * Returns true for a block of level `healing`. What the store has in place of its state is partly older and partly
-   * newer, so it must not be served, exported, or combined with state from elsewhere.
+   * Returns true for a block whose frame has the level `healing`. The stored state after such a block mixes
+   * values from before and after the gap, so it must not be served, exported, or combined with state from
+   * elsewhere.
    */
   isInGap(number: number): boolean
   /** Describes the frame from which a stored block was applied. */
@@ -111,9 +135,16 @@ export interface StoreView {
    * encoding (rows/rows.ts), and is undefined if the key is missing.
    */
   valueAt(number: number, tagged: Uint8Array): Uint8Array | undefined
-  /** Set if the head is not canonical. The store may lack the previous values of the keys that its branch changes. */
+
+  /**
+   * Set if the view's head is not canonical (branch-view.ts). The store may then lack the previous values of
+   * the keys that the side chain changes.
+   */
   readonly isSideChain?: true | undefined
-  /** No canonical block above this one has cleared storage that is in the base state. */
+  /**
+   * An upper bound on the canonical blocks that have cleared an account's storage in the base state, or 0 if
+   * none has (cleared-storage.ts).
+   */
   readonly lastClearedAt: number
   /** Returns true if a canonical block has cleared the base state's storage of the account with this hash. */
   isCleared(account: Hash32): boolean
@@ -124,20 +155,25 @@ export interface StoreView {
   plainSlots(range: SlotRange): Uint8Array[]
   /** Reports whether `plainSlots` may omit a slot that the account with this hash has after block `number`. */
   hasHashOnlySlots(account: Hash32, number: number): boolean
+
   /**
    * Returns Merkle proofs of the state after block `number`, or undefined if it is below `proofsFrom`.
    * `pace` is called while history is searched.
    */
   proofsAt(number: number, pace?: Pace): StateProofs | undefined
-  /** The rows of the state trie after block `number`, by default the head. */
+  /**
+   * Returns the rows of the state trie after block `number` (by default the head), or undefined if they are
+   * not available.
+   */
   trieRows(number?: number, pace?: Pace): TrieReader | undefined
   /** Returns the oldest block that has proofs and trie rows, or undefined if the store has no verified trie. */
   proofsFrom(): number | undefined
   trieStatus(): TrieStatus
+
   /** Returns the hash of a canonical block, or undefined above the head. Below `chainFrom`, only some are known. */
   hashAt(number: number): BlockHash | undefined
   header(number: number): Header | undefined
-  /** The number of a canonical block. */
+  /** Returns the number of the block with this hash, or undefined if it is not a stored canonical block. */
   numberOf(hash: BlockHash): number | undefined
   block(number: number): StoredBlock | undefined
   /** Reads a block with its receipts, as its frame had them. */
@@ -147,7 +183,10 @@ export interface StoreView {
    * stored.
    */
   isWithoutRules(number: number): boolean
-  /** Returns the annex of a block that is without rules or has parts of unknown layout, and otherwise undefined. */
+  /**
+   * Returns the annex (extra data, see codec/annex.ts) of a block that is without rules or has parts of
+   * unknown layout. Other blocks have none.
+   */
   annex(number: number): BlockAnnex | undefined
   /**
    * Reads a block without decoding its transactions, which is much cheaper and enough for most responses.
@@ -156,11 +195,13 @@ export interface StoreView {
   rawBlock(number: number, header?: Header): RawBlock | undefined
   /** Reads what a block has beside its header and transactions, at a cost that does not depend on their number. */
   blockSummary(number: number): BlockSummary | undefined
-  /** Visits a block's transactions in order, without copying. The cheapest way to read a few fields. */
+  /**
+   * Visits a block's transactions in order, without copying. This is the cheapest way to read a few fields.
+   */
   visitTransactions(number: number, visit: TransactionVisitor): void
   /**
-   * Reads the nth group of `GROUP_TRANSACTIONS` transactions without reading the others. Empty past the last
-   * group.
+   * Reads one group of `GROUP_TRANSACTIONS` transactions without reading the others. The lists are empty if
+   * `group` is past the last one.
    */
   transactionGroup(
     number: number,
@@ -168,8 +209,9 @@ export interface StoreView {
   ): Pick<RawBlock, 'senders' | 'transactions' | 'annexes'> | undefined
   /** Reads the block-level fields that all logs of a block share. */
   logContext(number: number): LogContext | undefined
-  /** The transaction hashes, concatenated in order. Cheaper than reading the block. */
+  /** Reads a block's transaction hashes, concatenated in order. This is cheaper than reading the block. */
   transactionHashes(number: number): Uint8Array | undefined
+
   /** Reads all receipts of a block with their logs. `pace` is called for each log. */
   receipts(number: number, pace?: Pace): readonly StoredReceipt[] | undefined
   /** Reads the gas used by each transaction of a block, which is much cheaper than reading its receipts. */
@@ -178,32 +220,35 @@ export interface StoreView {
   receiptList(number: number): Uint8Array | undefined
   /** Reads one receipt with its logs, at a cost that does not depend on the size of its block. */
   receipt(number: number, index: number): StoredReceipt | undefined
-  /** The position of a transaction on the canonical chain. */
+  /** Returns the position of a transaction on the canonical chain, or undefined if it is not there. */
   transaction(hash: Hash32): { readonly number: number; readonly index: number } | undefined
   /**
    * Visits the logs of block `number` in order until `visit` returns false. `visit` must not read other logs.
    *
-   * @param firstIndex one of the block's logs. Those before it may be skipped.
+   * @param firstIndex the index of one of the block's logs. The logs before it may be skipped.
    */
   logs(number: number, visit: (log: StoredLog) => boolean, firstIndex?: number): void
+
   /** The last block whose logs are in the index. */
   readonly indexed: number
   /**
    * Visits, in order, the candidates of a search in blocks `from` to `to`, until `visit` returns false. The
-   * caller must check whether a log matches. The range must be in one epoch and within chainFrom..indexed.
-   * `visit` must not read other logs.
+   * caller must check whether a log matches. The range must be within chainFrom..indexed, and within one
+   * epoch (128 aligned blocks) of the index. `visit` must not read other logs.
    */
   indexedLogs(
     search: LogSearch,
     range: { readonly from: number; readonly to: number },
     visit: (number: number, log: StoredLog) => boolean,
   ): void
-  /** Runs reads of this thread without waiting for the disk. */
+
+  /** This thread's access to the page cache, through which it can read without waiting for the disk. */
   readonly pageCache: PageCache
   /** The compression used for side-chain frames. */
   readonly compress: Compressor
   /** Reads an encoded side-chain frame (see `StoreWriter.putSide`). */
   side(key: Uint8Array): Uint8Array | undefined
+  /** Ends the read transaction. The view and its states must not be used afterwards. */
   release(): void
 }
 
@@ -214,12 +259,13 @@ export interface StoreView {
 export interface ChangedKeys {
   /** Tagged hashed keys (rows/rows.ts) in ascending order. They may include slots of the cleared accounts. */
   readonly keys: readonly Uint8Array[]
-  /** The hashes of the accounts whose storage it cleared. */
+  /** The hashes of the accounts whose storage the block cleared. */
   readonly cleared: readonly Hash32[]
   /** The plain keys of the block's delta, if its frame had them. */
   readonly preimages?: DeltaPreimages | undefined
 }
 
+/** A block with its transactions decoded. */
 export interface StoredBlock {
   readonly header: Header
   readonly transactions: readonly Transaction[]
@@ -231,23 +277,26 @@ export interface StoredBlock {
   readonly size: number
 }
 
+/** The fields of a block other than its header and transactions. */
 export interface BlockSummary extends Omit<StoredBlock, 'header' | 'transactions' | 'senders'> {
   readonly transactionCount: number
 }
 
+/** A block whose transactions are still encoded. */
 export interface RawBlock extends Omit<StoredBlock, 'transactions'> {
   /** Each transaction in its canonical encoding. */
   readonly transactions: readonly Uint8Array[]
   readonly hashes: readonly Hash32[]
-  /** Only if the block has an annex: the encoded annex of each transaction. */
+  /** The encoded annex of each transaction. It is present only if the block has an annex. */
   readonly annexes?: readonly Uint8Array[]
 }
 
+/** A receipt with the fields that are derived from its transaction and its position in the block. */
 export interface StoredReceipt extends Receipt {
   readonly gasUsed: bigint
   /** The address of the contract that the transaction created. */
   readonly contractAddress?: Address
-  /** Block-wide index of its first log. */
+  /** The index of the receipt's first log within the block. */
   readonly firstLogIndex: number
 }
 
@@ -258,13 +307,14 @@ export interface StoredLog {
   readonly transactionIndex: number
   readonly bytes: Uint8Array
   readonly addressAt: number
-  /** Start of the topics, of 32 bytes each. */
+  /** The offset of the topics, which have 32 bytes each. */
   readonly topicsAt: number
   readonly topicCount: number
   readonly dataAt: number
   readonly dataTo: number
 }
 
+/** The block-level fields that all logs of a block share. */
 export interface LogContext {
   readonly hash: BlockHash
   readonly number: number

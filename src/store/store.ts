@@ -16,10 +16,14 @@ import type { StoreView } from './store-view.ts'
 import type { ReadKey } from './chunks/lookup.ts'
 import type { KeyRange, TrieStatus, TrieStep } from './trie/trie-status.ts'
 
+/** An open store. Any thread may open views, but only one may write. */
 export interface Store {
   /** Returns the store's identity, or undefined before `initialise`. */
   identity(): StoreIdentity | undefined
-  /** Forks that masters have reported since the store's config was written, the newest report last. */
+  /**
+   * Returns the forks that masters have reported since the store's config was written, the newest report
+   * last.
+   */
   forks(): readonly StoredFork[]
   /**
    * Writes the first block, the state of a genesis and the identity, in several transactions if needed. An
@@ -28,8 +32,12 @@ export interface Store {
    * @throws Fault store/foreign where the store belongs to another cluster, chain, generation, feed or schema
    */
   initialise(identity: StoreIdentity, start: Genesis | StoreStartBlock): void
-  /** Blocks until all commits so far survive a power cut. Otherwise they do after a few seconds. */
+  /**
+   * Blocks until all commits so far are on disk. Without this call, a commit becomes durable within a few
+   * seconds.
+   */
   sync(): void
+
   /**
    * Reports whether the store has a verified state trie. If so, it verifies the state root of each applied block
    * and can generate Merkle proofs. This changes when a build begins or ends.
@@ -57,6 +65,7 @@ export interface Store {
    */
   importTrie(rows: readonly Row[]): void
   finishTrieImport(): void
+
   /**
    * Reports whether the store started without a state. If so, every applied frame must include the previous
    * values.
@@ -67,20 +76,26 @@ export interface Store {
    * An interrupted attempt is repeated by the next call.
    */
   finishRestart(): void
-  /** A view of the last commit. The caller must release it within a second. */
+
+  /** Opens a view of the last commit. The caller must release it within a second. */
   view(): StoreView
   /** Runs `change` in one transaction, which an exception rolls back. Returns the new commit sequence. */
   commit(change: (writer: StoreWriter) => void, space?: WriteSpace): number
   /** Merges all diff layers, in several transactions. Call it before reading the state tables directly. */
   flushDiffLayers(): void
+
   /** Returns the approximate disk usage of history in bytes. */
   historyBytes(): number
   /** Returns the approximate disk usage of the state and its history in bytes. */
   stateBytes(): number
   /** Returns the approximate disk usage of blocks, receipts, logs and their indexes in bytes. */
   blockBytes(): number
-  /** Reports whether a release that kept all blocks has created the store, and none has been pruned since. */
+  /**
+   * Reports whether the store was created by a release that never pruned blocks, and has had no block pruned
+   * since.
+   */
   predatesRetention(): boolean
+
   /**
    * Starts a bulk run, which applies any number of finalized blocks above the head without history.
    *
@@ -95,6 +110,7 @@ export interface Store {
   dropAboveHead(): void
 }
 
+/** A bulk run, which collects the changes of many finalized blocks in memory and writes them without history. */
 export interface BulkApply {
   /** Returns the last added block, or the head if none has been added. */
   last(): BlockRef
@@ -103,7 +119,7 @@ export interface BulkApply {
    * from the start makes the store consistent.
    */
   add(rows: BlockRows): void
-  /** True when the memory limit is reached. The caller should then call `finish`. */
+  /** Returns true when the memory limit is reached. The caller should then call `finish`. */
   isFull(): boolean
   /**
    * Checks the state after the last block against the root in its header. If the result is false, none of
@@ -122,8 +138,9 @@ export interface BulkApply {
   finish(change: (writer: StoreWriter) => void): number
 }
 
+/** The changes that can be made within one commit. */
 export interface StoreWriter {
-  /** The head within this transaction. */
+  /** Returns the head, including this transaction's changes. */
   head(): BlockRef
   /**
    * Applies a frame whose parent is the head to the state, history, trie, chain and logs, and makes its block
@@ -138,15 +155,18 @@ export interface StoreWriter {
    * @throws Fault replica/reorg-too-deep if the parent is outside the state history window
    */
   undo(): Frame
+
   /**
    * Backfills one block: stores and indexes the proven parent of the oldest block, without its state changes.
    *
-   * @returns the number of the oldest block, which is lower than this one's if retained blocks have rejoined the chain
+   * @returns the number of the store's oldest block. It is below the new block if blocks from before a reset
+   * have rejoined the chain (retained-blocks.ts).
    */
   prepend(older: BlockFrame): number
   /** Like `prepend`, for a block that another thread has encoded. */
   prependRows(rows: OlderRows): number
   setForks(forks: readonly StoredFork[]): void
+
   /**
    * Makes a snapshot the base layer of a partial-state store. Its block must be finalized and canonical
    * (chunks/sweep.ts).
@@ -158,22 +178,23 @@ export interface StoreWriter {
   sweep(chunks: (id: string) => ReadKey, shouldContinue: () => boolean): void
   /** Records a finding about the base state, or a repair of it (base-state/repair-marker.ts). */
   repair(change: Partial<RepairMarker>): void
+
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void
-  /** The next feed position to read, within this transaction. */
+  /** Returns the next feed position to read, including this transaction's changes. */
   position(): number
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */
   setMachine(position: number, state: Uint8Array): void
+
   /**
-   * Restarts the store at a newer block, without a state. All its state becomes invalid, and its blocks
-   * are dropped or hidden (retained-blocks.ts). The identity, the heads from `setFinality` and the fork-choice state
-   * are kept. The store must not be used
-   * before `finishRestart`.
+   * Restarts the store at a newer block, without a state. All its state becomes invalid, and its blocks are
+   * dropped or hidden (retained-blocks.ts). The identity, the heads from `setFinality` and the fork-choice
+   * state are kept. The store must not be used before `finishRestart`.
    */
   restartAt(start: StoreStartBlock): void
   /**
-   * Deletes the state of a partial-state store with its history, and makes the head its start block, which cannot be
-   * undone. The blocks stay. The head must not be in a gap.
+   * Deletes the state and the state history of a partial-state store, but keeps its blocks. The head becomes
+   * the store's start block, so it can no longer be undone. The head must not be in a gap.
    */
   dropState(): void
   /** Replaces everything but the identity with a join point of the same feed. */
@@ -183,11 +204,13 @@ export interface StoreWriter {
    * this is reset to undefined.
    */
   setCatchingUpTo(number: number | undefined): void
+
   /** Stores a side-chain frame, or a part of an incomplete frame, under a key of up to 64 bytes. */
   putSide(key: Uint8Array, bytes: Uint8Array): void
   removeSide(key: Uint8Array): void
   side(key: Uint8Array): Uint8Array | undefined
-  /** The last block whose logs are in the index. */
+
+  /** Returns the last block whose logs are in the index. */
   indexed(): number
   /**
    * Adds the logs of further blocks to the index, oldest first, until about `rowsMax` postings are written.
@@ -196,6 +219,7 @@ export interface StoreWriter {
   index(rowsMax: number): boolean
   /** Moves about `postingsMax` postings into a wider run of the index, if one is due. */
   joinPostings(postingsMax: number): void
+
   /** Merges a few changes from the diff layers into the state tables, if a merge is due. */
   merge(): void
   /**
@@ -205,7 +229,7 @@ export interface StoreWriter {
   pruneHistory(number: number, rowsMax: number): boolean
   /** Deletes about `rowsMax` rows of the oldest blocks below `number`, which must not be above `historyFrom`. */
   pruneBlocks(number: number, rowsMax: number): void
-  /** True while history can be widened further. */
+  /** Returns true if `widenHistory` has work to do. */
   shouldWiden(): boolean
   /**
    * Moves about `rowsMax` rows of old history into wider segments, which readers search with fewer seeks.

@@ -21,7 +21,7 @@ import {
   readTransactionHashes,
 } from './rows/chain-rows.ts'
 import { copyLog, type LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
-import type { BlockSummary, RawBlock, StoredBlock, StoredReceipt } from './store-view.ts'
+import type { BlockSummary, RawBlock, StoredBlock, StoredLog, StoredReceipt } from './store-view.ts'
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
@@ -36,6 +36,7 @@ export function readStoredBlock(tx: Reads, number: number, compress: Compressor)
   return { ...found.block, size: blockSize({ ...found.block, transactions }) }
 }
 
+/** Implements `StoreView.rawBlock`. */
 export function readRawBlock(
   tx: Reads,
   number: number,
@@ -45,6 +46,8 @@ export function readRawBlock(
   const stored = header && readBody(tx, number, compress)
   const hashes = stored && readTransactionHashes(tx, number)
   if (header === undefined || stored === undefined || hashes === undefined) return undefined
+
+  // The row of hashes may also list transactions that are not in the body (see `putBlock`), so cut it to length.
   const block = { header, ...stored.body, ommers: stored.body.ommers.map((rlp) => headerFromRlp(rlp)) }
   return { ...block, hashes: hashes.slice(0, block.transactions.length), size: blockSize(block) }
 }
@@ -53,9 +56,11 @@ export function readRawBlock(
 export function readBlockSummary(tx: Reads, number: number, compress: Compressor): BlockSummary | undefined {
   const summary = readBodySummary(tx, number, compress)
   if (summary === undefined) {
+    // The body has no index, because it is small or was written by an earlier release. Read all of it.
     const block = readRawBlock(tx, number, compress)
     return block && summaryOf(block)
   }
+
   const { count, size, last } = summary
   return summaryOf({ ...last, ommers: last.ommers.map((rlp) => headerFromRlp(rlp)), size }, count)
 }
@@ -73,6 +78,7 @@ export function summaryOf(
   }
 }
 
+/** Reads all receipts of a block with their logs, or returns undefined if the block is not stored. */
 export function readStoredReceipts(
   tx: Reads,
   number: number,
@@ -80,6 +86,7 @@ export function readStoredReceipts(
 ): readonly StoredReceipt[] | undefined {
   const rows = readReceiptRows(tx, number, compress)
   if (rows === undefined) return undefined
+
   const logs = readLogs(tx, number, pace)
   let firstLogIndex = 0
   let gasBefore = 0n
@@ -104,12 +111,19 @@ export function readStoredReceipt(
 ): StoredReceipt | undefined {
   const found = readReceiptRow(tx, { number, index }, compress)
   if (found === undefined) return undefined
+
   const { gasBefore, firstLogIndex } = found.position
   const { type, outcome, cumulativeGasUsed, logCount, contractAddress, extra } = found.row
-  const logs: Log[] = []
+
   const indexes: number[] = []
   for (let i = 0; i < logCount; i++) indexes.push(firstLogIndex + i)
-  visitSomeLogs(tx, { number, indexes }, (log) => logs.push(copyLog(log)) > 0, logRow)
+  const logs: Log[] = []
+  const collect = (log: StoredLog): boolean => {
+    logs.push(copyLog(log))
+    return true
+  }
+  visitSomeLogs(tx, { number, indexes }, collect, logRow)
+
   const receipt = {
     type,
     outcome,
@@ -143,17 +157,22 @@ export function readBlockFrame(
   const found = readBlock(tx, number, compress)
   const stored = found && readStoredReceipts(tx, number, { compress })
   if (found === undefined || stored === undefined) return undefined
+
   const annexes = stored.map((_, i) => decodeTransactionAnnex(found.annexes?.[i]))
   const receipts = stored.map(
     ({ type, outcome, cumulativeGasUsed, logs, extra }, i): Receipt =>
       withRawReceipt({ type, outcome, cumulativeGasUsed, logs, ...(extra && { extra }) }, annexes[i] ?? {}),
   )
+
+  // Reassemble the node's JSON differences, which are split between the block's annex and those of its
+  // transactions.
   const { withoutRules, changes } = readBlockAnnex(tx, number) ?? {}
   const clientJson = changes && {
     ...changes,
     transactions: annexes.map(({ transaction = {} }) => transaction),
     receipts: annexes.map(({ receipt = {} }) => receipt),
   }
+
   return {
     frame: {
       block: found.block,
@@ -173,6 +192,7 @@ function readBlock(
   const header = readHeader(tx, number)
   const stored = header && readBody(tx, number, compress)
   if (header === undefined || stored === undefined) return undefined
+
   const { transactions, ommers, annexes, ...rest } = stored.body
   const hashes = readTransactionHashes(tx, number)
   const block = {
@@ -188,7 +208,8 @@ function readLogs(tx: Reads, number: number, pace: Pace = unpaced): Log[] {
   const logs: Log[] = []
   visitLogs(tx, number, (log) => {
     pace()
-    return logs.push(copyLog(log)) > 0
+    logs.push(copyLog(log))
+    return true
   })
   return logs
 }

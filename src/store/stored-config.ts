@@ -30,6 +30,7 @@ export function storedConfig(
   store: () => Pick<Store, 'identity' | 'forks'> | undefined,
   sharedStatus: Pick<SharedStatus, 'forksRevision'>,
 ): ChainConfig {
+  // Cache the configs until the applier reports that the stored forks have changed.
   let read: { readonly revision: number; readonly config: ChainConfig; executed?: ChainConfig } | undefined
   const configWith = (forks: readonly ScheduledFork[]): ChainConfig =>
     withoutUntestedRules(withForks(given ?? initialConfig(store()?.identity()), forks))
@@ -39,13 +40,14 @@ export function storedConfig(
     return read
   }
   const config = (): ChainConfig => current().config
-  // A master that states its trust in a fork, either way, has no other rules for it than this release.
+
+  // Build the config under which masters have executed blocks by treating distrusted forks as trusted. A master that
+  // reports `isTrusted` at all, true or false, has the same rules for that fork as this release.
+  const asTrusted = (fork: ScheduledFork): ScheduledFork =>
+    fork.isTrusted === false ? { ...fork, isTrusted: true } : fork
   const executed = (): ChainConfig =>
-    (current().executed ??= configWith(
-      (store()?.forks() ?? []).map((fork) =>
-        fork.isTrusted === false ? { ...fork, isTrusted: true } : fork,
-      ),
-    ))
+    (current().executed ??= configWith((store()?.forks() ?? []).map(asTrusted)))
+
   return {
     get json() {
       return config().json
@@ -82,7 +84,8 @@ export function initialConfig(
       'the store was created from a genesis file: pass the same file with --genesis',
     )
 
-  // Masters announce forks relative to this config, so all releases must agree on it. 0.3.0 has only Ethereum's presets.
+  // Use a preset only if it is one of Ethereum's, because release 0.3.0 has no others. Masters announce forks
+  // relative to this config, so all releases must agree on it.
   const preset = presetOf(identity.genesisHash)
   return preset && isEthereumConfig(preset) ? parseChainConfig(preset) : parseConfigText(identity.chainConfig)
 }

@@ -44,20 +44,27 @@ export interface WriteContext extends MergeContext, BlockPruningContext {
   readonly blockHistory: number
 }
 
+/** Creates the writer for one transaction. It updates `status` in place, and the caller stores that afterwards. */
 export function storeWriter(tx: WriteTx, status: Status, context: WriteContext): StoreWriter {
   const { compress, hasPartialState, cache, policy } = context
+
   const prependRows = ({ block, parent, packed }: OlderRows): number => {
     assert(
       block.number === status.chainFrom - status.olderBlocks - 1,
       'backfilled blocks must be stored without gaps',
     )
+
+    // Remove what is left of an earlier block with this number: a retained block, or the postings that a wide run of
+    // the log index has kept since the block was pruned.
     replaceRetained(tx, block.number, compress)
-    unindexBlock(tx, block.number) // a wide run may still have its postings from before it was pruned
+    unindexBlock(tx, block.number)
+
     writePacked(tx, packed)
     status.olderBlocks += 1
     rejoinRetained(tx, status, { number: block.number, parentHash: parent })
     return status.chainFrom - status.olderBlocks
   }
+
   return {
     head: () => status.heads.head,
     apply(fullFrame) {
@@ -70,6 +77,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
         isHealFrame(frame.level) || !isInGap(tx, status, head.number),
         'a gap must be healed before a block is applied',
       )
+
       if (frame.level === 'healing') status.healingTo = header.number
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
       followBlock(tx, status, frame, context)
@@ -78,17 +86,23 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     undo() {
       const { head } = status.heads
       if (head.number <= status.historyFrom) throw tooDeep(head, status.historyFrom)
+
       if (head.number === status.indexed) {
         unindexBlock(tx, head.number)
         status.indexed -= 1
       }
+
+      // Rebuild the frame while undoing its state changes, and then remove the block's rows.
       const trieKeys = keysToUndo(tx, status)
       const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, context))
       removeBlock(tx, frame.block.header, frame.receipts)
+
       const parent = readHeader(tx, head.number - 1)
       assertStored(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
       status.heads = { ...status.heads, head: refOf(parent) }
       status.repairedAt = Math.min(status.repairedAt, parent.number)
+
+      // Revert the trie from the block's change set, or from its changed keys if it has none.
       if (trieKeys === undefined) undoInTrie(tx, head.number)
       else undoByKeys(tx, status, trieKeys, context)
       return frame
@@ -125,8 +139,10 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     indexed: () => status.indexed,
     index(rowsMax) {
       let rows = 0
-      while (status.indexed < status.heads.head.number && rows < rowsMax)
-        rows += 1 + indexBlock(tx, (status.indexed += 1))
+      while (status.indexed < status.heads.head.number && rows < rowsMax) {
+        status.indexed += 1
+        rows += 1 + indexBlock(tx, status.indexed)
+      }
       return status.indexed === status.heads.head.number
     },
     pruneHistory(number, rowsMax) {
@@ -145,9 +161,13 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     shouldWiden: () => wideningOf(status).moving > 0,
     widenHistory(rowsMax) {
       const widening = wideningOf(status)
+
+      // Before a segment's rows can be moved, its trie history must be converted to one row per key.
       if (widening.keyed < keyedTo(widening))
         status.widening = { ...widening, keyed: keyChangeSets(tx, widening, rowsMax) }
-      else status.widening = widening.moving > 0 ? widen(tx, widening, rowsMax) : widening
+      else if (widening.moving > 0) status.widening = widen(tx, widening, rowsMax)
+      else status.widening = widening
+
       return wideningOf(status).moving === 0
     },
   }

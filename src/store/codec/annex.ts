@@ -1,7 +1,8 @@
 /**
- * Storage encoding of what only an opaque block has: one that is without rules, or has parts of unknown layout. The
- * block's annex follows the RLP in its header's row, so a block with rules pays nothing for it. The annex of a
- * transaction is compressed with its group.
+ * Storage encoding of annexes. An *annex* is the extra data that is stored only for an *opaque* block: a
+ * block for which the master had no trusted rules, or which has parts of unknown layout. The block's annex
+ * follows the RLP in its header's row, so it takes no space in an ordinary block. The annex of a transaction
+ * is compressed with the transaction's group (rows/body-rows.ts).
  *
  *     header row  = RLP ‖ without rules 1 ‖ JSON of the BlockAnnex
  *     transaction = JSON for the transaction ‖ newline ‖ JSON for its receipt
@@ -13,19 +14,23 @@ import { payloadTo } from '#ethereum/chain/codec/rlp-scan.ts'
 import { isOpaque } from '#ethereum/chain/transaction/transaction.ts'
 import { concatBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
 
+const NEWLINE = 10
+
+/** The extra data of an opaque block. */
 export interface BlockAnnex {
   readonly withoutRules: boolean
   readonly hasUnknownParts: boolean
-  /** Absent if the frame had no `clientJson`. */
+  /** How the node's JSON for the block differs from Drover's. Absent if the frame had no `clientJson`. */
   readonly changes?: BlockJsonChanges
 }
 
+/** The extra data of one transaction in an opaque block, including how the node's JSON differs from Drover's. */
 export interface TransactionAnnex {
   readonly transaction?: FieldChanges | undefined
   readonly receipt?: FieldChanges | undefined
-  /** The transaction has an unknown layout. */
+  /** Set if the transaction has an unknown layout. */
   readonly isOpaque?: true | undefined
-  /** See `Receipt.raw`. */
+  /** The consensus bytes of a receipt of unknown layout (`Receipt.raw`). */
   readonly rawReceipt?: Hex | undefined
 }
 
@@ -34,10 +39,13 @@ export function blockAnnexOf(frame: BlockFrame): BlockAnnex | undefined {
   const annex = { withoutRules: frame.withoutRules === true, hasUnknownParts: hasUnknownParts(frame) }
   if (!annex.withoutRules && !annex.hasUnknownParts) return undefined
   if (frame.clientJson === undefined) return annex
+
+  // Leave out the changes to transactions and receipts, which go into the annex of each transaction.
   const { transactions: _transactions, receipts: _receipts, ...changes } = frame.clientJson
   return { ...annex, changes }
 }
 
+/** Encodes a header's row: its RLP, followed by the block's annex if it has one. */
 export function encodeHeaderRow(rlp: Uint8Array, annex: BlockAnnex | undefined): Uint8Array {
   if (annex === undefined) return rlp
   return concatBytes(rlp, Uint8Array.of(Number(annex.withoutRules)), utf8(JSON.stringify(annex)))
@@ -48,6 +56,7 @@ export function headerLengthIn(row: Uint8Array): number {
   return payloadTo(row, 0)
 }
 
+/** Decodes the annex in a header's row, or returns undefined if the row has none. */
 export function blockAnnexIn(row: Uint8Array): BlockAnnex | undefined {
   const at = headerLengthIn(row)
   return at === row.length ? undefined : JSON.parse(fromUtf8(row.subarray(at + 1)))
@@ -71,11 +80,13 @@ export function decodeTransactionAnnex(bytes: Uint8Array | undefined): Transacti
   return Object.assign({}, ...lines.map((line) => JSON.parse(line)))
 }
 
-/** Returns the part of a transaction's annex that does not concern its receipt. Most of a block's are the same. */
+/**
+ * Returns the first line of a transaction's annex, which does not concern its receipt. This line is the same
+ * for most transactions of a block.
+ */
 export function firstAnnexLine(bytes: Uint8Array): Uint8Array {
   return bytes.subarray(0, bytes.indexOf(NEWLINE))
 }
-const NEWLINE = 10
 
 /** Restores the consensus bytes of a stored receipt, if it has an unknown layout. */
 export function withRawReceipt<T extends object>(receipt: T, { rawReceipt }: TransactionAnnex): T {

@@ -1,7 +1,7 @@
 /**
  * Storage encoding of a block body: senders, transactions in their canonical encoding, ommers and
- * withdrawals. All other fields are derived from these. An opaque block continues with the annexes of its
- * transactions and its extra elements.
+ * withdrawals. All other fields are derived from these. The body of an opaque block (annex.ts) continues with
+ * the annexes of its transactions and its extra elements.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'
@@ -16,32 +16,39 @@ export interface Body {
   readonly ommers: readonly Uint8Array[]
   readonly withdrawals?: readonly Withdrawal[]
   readonly extraElements?: readonly Uint8Array[]
-  /** Only in an opaque block: the encoded annex of each transaction (annex.ts). */
+  /** The encoded annex of each transaction. Only an opaque block has them (annex.ts). */
   readonly annexes?: readonly Uint8Array[]
 }
 
 /** Initial capacity for everything except transactions, which in most blocks means withdrawals. */
 const INITIAL_BYTES = 256
 const ADDRESS_BYTES = 20
+/** The bytes that each transaction adds to its own encoding: its sender and its length prefix. */
+const TRANSACTION_OVERHEAD_BYTES = ADDRESS_BYTES + 4
 
 export function encodeBody(block: Block & Pick<Body, 'annexes'>): Uint8Array {
   const out = new ByteWriter(
-    block.transactions.reduce((sum, { raw }) => sum + 24 + raw.length, INITIAL_BYTES),
+    block.transactions.reduce((sum, { raw }) => sum + TRANSACTION_OVERHEAD_BYTES + raw.length, INITIAL_BYTES),
   )
+
   out.u32(block.transactions.length)
   for (const sender of block.senders) out.raw(sender)
   for (const transaction of block.transactions) out.sized(transaction.raw)
+
   out.u32(block.ommers.length)
   for (const ommer of block.ommers) out.sized(ommer.rlp)
+
   out.u8(block.withdrawals === undefined ? 0 : 1)
   if (block.withdrawals !== undefined) {
     out.u32(block.withdrawals.length)
     for (const withdrawal of block.withdrawals) writeWithdrawal(out, withdrawal)
   }
+
   if (block.annexes !== undefined) {
     for (const annex of block.annexes) out.sized(annex)
     for (const element of block.extraElements ?? []) out.sized(element)
   }
+
   return out.done()
 }
 
@@ -49,7 +56,8 @@ export function encodeBody(block: Block & Pick<Body, 'annexes'>): Uint8Array {
 export type TransactionVisitor = (bytes: Uint8Array, transactionAt: number, senderAt: number) => void
 
 /**
- * Visits each transaction of an encoded body in place. Creating views costs more than reading a few fields.
+ * Visits each transaction of an encoded body in place. It passes offsets, because creating a view would cost
+ * more than reading a few fields.
  */
 export function visitTransactions(bytes: Uint8Array, visit: TransactionVisitor): void {
   const count = getU32(bytes, 0)
@@ -66,11 +74,14 @@ export function decodeBody(bytes: Uint8Array): Body {
   const senders = times(count, () => from.raw(20))
   const transactions = times(count, () => from.sized())
   const ommers = times(from.u32(), () => from.sized())
-  const body: Body =
-    from.u8() === 0
-      ? { senders, transactions, ommers }
-      : { senders, transactions, ommers, withdrawals: times(from.u32(), () => readWithdrawal(from)) }
+
+  const hasWithdrawals = from.u8() !== 0
+  const body: Body = hasWithdrawals
+    ? { senders, transactions, ommers, withdrawals: times(from.u32(), () => readWithdrawal(from)) }
+    : { senders, transactions, ommers }
   if (from.ended) return body
+
+  // Only the body of an opaque block continues.
   const annexes = times(count, () => from.sized())
   const extraElements: Uint8Array[] = []
   while (!from.ended) extraElements.push(from.sized())

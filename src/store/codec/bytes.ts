@@ -11,11 +11,13 @@ export function u32(value: number): Uint8Array {
   return out
 }
 
+/** Writes a big-endian unsigned 32-bit integer at offset `at`. */
 export function putU32(out: Uint8Array, at: number, value: number): void {
   assert(
     value >= 0 && value <= 0xffff_ffff && Number.isInteger(value),
     'a stored integer must fit in 32 unsigned bits',
   )
+
   out[at] = value >>> 24
   out[at + 1] = value >>> 16
   out[at + 2] = value >>> 8
@@ -78,6 +80,7 @@ export class ByteWriter {
     return this.#bytes.subarray(0, this.#length)
   }
 
+  /** Reserves the next `count` bytes, growing the buffer if necessary, and returns their offset. */
   #claim(count: number): number {
     const at = this.#length
     this.#length += count
@@ -100,6 +103,7 @@ export class ByteReader {
     this.#at = at
   }
 
+  /** True once all bytes have been read. */
   get ended(): boolean {
     return this.#at === this.#bytes.length
   }

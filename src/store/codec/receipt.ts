@@ -2,7 +2,10 @@
  * Storage encoding of receipts and logs. Logs are stored in rows of their own instead of inside their
  * receipts, so a log query reads no receipts.
  *
- *   log row = topic count 1 ‖ transaction index 4 ‖ address 20 ‖ topics ‖ data
+ *   receipt list = count 4 ‖ receipts
+ *   receipt      = type 1 ‖ outcome ‖ cumulative gas 8 ‖ log count 4 ‖ tail 1 ‖ [created 20] ‖ extra, 8 each
+ *   outcome      = status 1, or STATE_ROOT 1 ‖ state root 32
+ *   log row      = topic count 1 ‖ transaction index 4 ‖ address 20 ‖ topics ‖ data
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Log, Receipt } from '#ethereum/chain/transaction/receipt.ts'
@@ -10,11 +13,18 @@ import { assertStored } from '#base/lib/assert.ts'
 import { shortLived } from '#base/lib/bytes.ts'
 import { ByteReader, ByteWriter, getU32, putU32 } from './bytes.ts'
 
+/** The first byte of an outcome that is a state root. A status is 0 or 1. */
 const STATE_ROOT = 2
-/** Offsets of the address and of the first topic in a log row. */
+/** Offsets within a receipt, counted from its cumulative gas, because the outcome before that varies in length. */
+const LOG_COUNT_AFTER_GAS = 8
+const TAIL_AFTER_GAS = 12
+
+/** The offset of the address in a log row. */
 export const LOG_ADDRESS_AT = 5
+/** The length of a log row's fixed fields, and so the offset of its first topic. */
 export const LOG_FIXED_BYTES = 25
 
+/** A stored receipt without its logs. */
 export interface ReceiptRow {
   readonly type: number
   readonly outcome: Receipt['outcome']
@@ -24,17 +34,25 @@ export interface ReceiptRow {
   readonly extra?: readonly bigint[]
 }
 
+/**
+ * Encodes the receipt list of a block.
+ *
+ * @param created the address of the contract that each transaction created, if any
+ */
 export function encodeReceipts(
   receipts: readonly Receipt[],
   created: readonly (Address | undefined)[],
 ): Uint8Array {
   const out = new ByteWriter(32 * receipts.length + 4)
   out.u32(receipts.length)
+
   receipts.forEach((receipt, i) => {
     out.u8(receipt.type)
     writeOutcome(out, receipt.outcome)
     out.u64(receipt.cumulativeGasUsed)
     out.u32(receipt.logs.length)
+
+    // The tail byte describes the optional fields that follow it (see `tailBytes`).
     const address = created[i]
     out.u8((address === undefined ? 0 : 1) + 2 * (receipt.extra?.length ?? 0))
     if (address !== undefined) out.raw(address)
@@ -57,11 +75,24 @@ export function skipReceipts(bytes: Uint8Array, from: ReceiptPosition, count: nu
   let { at, firstLogIndex } = from
   let gasAt: number | undefined
   for (let i = 0; i < count && at < bytes.length; i++) {
-    gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
-    firstLogIndex += getU32(bytes, gasAt + 8)
-    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
+    gasAt = gasOffset(bytes, at)
+    firstLogIndex += getU32(bytes, gasAt + LOG_COUNT_AFTER_GAS)
+    at = receiptEnd(bytes, gasAt)
   }
-  return gasAt === undefined ? from : { at, firstLogIndex, gasBefore: new ByteReader(bytes, gasAt).u64() }
+
+  if (gasAt === undefined) return from
+  return { at, firstLogIndex, gasBefore: new ByteReader(bytes, gasAt).u64() }
+}
+
+/** Returns the offset of the cumulative gas in the receipt that starts at `at`. */
+function gasOffset(bytes: Uint8Array, at: number): number {
+  return at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
+}
+
+/** Returns the end offset of the receipt whose cumulative gas is at `gasAt`. */
+function receiptEnd(bytes: Uint8Array, gasAt: number): number {
+  const tailAt = gasAt + TAIL_AFTER_GAS
+  return tailAt + 1 + tailBytes(bytes[tailAt] as number)
 }
 
 /** Decodes the receipt `count` receipts after `from`, or returns undefined if `bytes` ends before it. */
@@ -79,13 +110,13 @@ export function decodeReceipt(
 /** Decodes only the gas used by each receipt of an encoded list. */
 export function decodeGasUsed(bytes: Uint8Array): number[] {
   const gasUsed: number[] = []
-  let before = 0
-  for (let left = getU32(bytes, 0), at = 4; left > 0; left--) {
-    const gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
-    const sum = getU32(bytes, gasAt) * 2 ** 32 + getU32(bytes, gasAt + 4)
-    gasUsed.push(sum - before)
-    before = sum
-    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
+  let gasBefore = 0
+  for (let left = getU32(bytes, 0), at = FIRST_RECEIPT.at; left > 0; left--) {
+    const gasAt = gasOffset(bytes, at)
+    const cumulativeGas = getU32(bytes, gasAt) * 2 ** 32 + getU32(bytes, gasAt + 4)
+    gasUsed.push(cumulativeGas - gasBefore)
+    gasBefore = cumulativeGas
+    at = receiptEnd(bytes, gasAt)
   }
   return gasUsed
 }
@@ -108,12 +139,16 @@ function readRow(from: ByteReader): ReceiptRow {
   const type = from.u8()
   const outcome = readOutcome(from)
   const row = { type, outcome, cumulativeGasUsed: from.u64(), logCount: from.u32() }
+
   const tail = from.u8()
   if (tail === 0) return row
+
+  const hasAddress = (tail & 1) === 1
+  const extraCount = tail >> 1
   return {
     ...row,
-    ...((tail & 1) === 1 && { contractAddress: from.raw(20) }),
-    ...(tail > 1 && { extra: Array.from({ length: tail >> 1 }, () => from.u64()) }),
+    ...(hasAddress && { contractAddress: from.raw(20) }),
+    ...(extraCount > 0 && { extra: Array.from({ length: extraCount }, () => from.u64()) }),
   }
 }
 
@@ -138,10 +173,12 @@ function readOutcome(from: ByteReader): Receipt['outcome'] {
   return { status: kind }
 }
 
+/** Encodes a log row. The result is a `shortLived` array, which must not be retained. */
 export function encodeLog(log: Log, transactionIndex: number): Uint8Array {
   const { address, topics, data } = log
   const topicsEnd = LOG_FIXED_BYTES + 32 * topics.length
   const out = shortLived(topicsEnd + data.length)
+
   out[0] = topics.length
   putU32(out, 1, transactionIndex)
   out.set(address, LOG_ADDRESS_AT)

@@ -36,14 +36,19 @@ export function applyDelta(
     !hasPartialState || before !== undefined,
     'a frame for a partial-state store must include the previous values',
   )
+
+  // List the local slots of the cleared accounts, because the layer must set each of them to zero.
   const cleared = cellsOf(delta.cleared, 32)
   const wiped = cleared
     .flatMap((account) => [
       ...nonZeroSlots(tx, context.cache.at(tx, status), { account, number: head.number }),
     ])
     .sort(compareBytes)
+
+  // Merge older layers first if this one would exceed the limits.
   const listed = delta.accounts.count + delta.slots.count + wiped.length
   enforceLimits(tx, status, context, Math.min(listed, context.policy.changesMax))
+
   const layer = { number: head.number, undone: status.diffLayers.undone }
   const count = writeChanges(tx, layer, delta, {
     previous: hasPartialState ? before : undefined,
@@ -51,13 +56,18 @@ export function applyDelta(
     isHidden: (tagged) => status.lastClearedAt > 0 && clearedAt(tx, status, accountIn(tagged)) !== undefined,
   })
   if (hasPartialState) for (const account of cleared) markCleared(tx, status, account, head.number)
+
   const { diffLayers } = status
   status.heads = { ...status.heads, head }
   status.diffLayers = { ...diffLayers, blocks: diffLayers.blocks + 1, changes: diffLayers.changes + count }
+
+  // Merge at once if this block alone exceeds the limit.
   if (count > context.policy.changesMax) mergeAll(tx, status, context)
 }
 
+/** What a diff layer records in addition to the delta itself. */
 interface DeltaExtras {
+  /** The previous values of the delta's keys. Only a partial-state store records them. */
   readonly previous: ValuesBefore | undefined
   /** The tagged keys of the cleared accounts' local slots, in ascending order. They become zero. */
   readonly wiped: readonly Uint8Array[]
@@ -65,6 +75,7 @@ interface DeltaExtras {
   readonly isHidden: (tagged: Uint8Array) => boolean
 }
 
+/** Adds one change to the diff layer that is being written. Keys must be added in ascending order. */
 type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array, preimage?: Uint8Array) => void
 
 /**
@@ -79,7 +90,9 @@ function writeChanges(
 ): number {
   const changes = new ChangesWriter(tx, number)
   const sizes = { count: 0, keyBytes: 0, undone }
+
   values.clear()
+
   const add: Add = (tagged, after, before = NONE, preimage = NONE) => {
     changes.list(tagged)
     values.add(NONE, after)
@@ -88,14 +101,18 @@ function writeChanges(
     sizes.count += 1
     sizes.keyBytes += tagged.length
   }
+
   addAccounts(delta, extras.previous, add)
   addSlots(delta, extras, add)
+
+  // List the other parts of the delta too, so that undo can rebuild it.
   for (const account of cellsOf(delta.cleared, 32)) changes.list(withTag(Entry.cleared, account))
   for (const { hash, code } of delta.codes) {
     changes.list(withTag(Entry.code, hash))
     if (tx.get('code', partKey(hash, 0)) === undefined) putParts(tx, 'code', hash, code)
   }
   if (delta.preimages) changes.listPreimages(delta.preimages)
+
   changes.end()
   putValues(tx, number, sizes, values.done())
   return sizes.count
@@ -110,26 +127,36 @@ function addAccounts({ accounts }: Delta, previous: ValuesBefore | undefined, ad
   }
 }
 
+/** Adds the delta's slots and the wiped slots, merged in key order. */
 function addSlots({ slots, preimages }: Delta, { previous, wiped, isHidden }: DeltaExtras, add: Add): void {
   const tagged = new Uint8Array(SLOT_KEY_BYTES).fill(Tag.slot)
   const key = tagged.subarray(1)
-  let next = 0
+  let nextWiped = 0
+
   for (let i = 0; i < slots.count; i++) {
     fillSlotKey(key, slots, i)
-    while (next < wiped.length && compareBytes(wiped[next] as Uint8Array, tagged) < 0)
-      add(wiped[next++] as Uint8Array, NONE)
+
+    // First add the wiped slots that sort before this one.
+    while (nextWiped < wiped.length && compareBytes(wiped[nextWiped] as Uint8Array, tagged) < 0)
+      add(wiped[nextWiped++] as Uint8Array, NONE)
     assert(
-      next === wiped.length || !equalBytes(wiped[next] as Uint8Array, tagged),
+      nextWiped === wiped.length || !equalBytes(wiped[nextWiped] as Uint8Array, tagged),
       'a delta must list no slots of a cleared account',
     )
+
+    // A store with the full state records the preimage of a non-zero slot, but no previous value.
     const after = slotRow(slots, i)
     if (previous === undefined) {
-      add(tagged, after, NONE, preimages && after.length > 0 ? row(preimages.slotKeys, i, 32) : NONE)
+      const preimage = preimages && after.length > 0 ? row(preimages.slotKeys, i, 32) : NONE
+      add(tagged, after, NONE, preimage)
       continue
     }
-    // If the slot has a row after all, that takes precedence over the value before.
+
+    // Record `NO_ROW` instead of a previous zero if the account was cleared earlier (cleared-storage.ts). This is
+    // also safe if the slot does have a row, because reads and merges prefer a row to this value.
     const before = slotRow({ values: previous.slotValues }, i)
     add(tagged, after, before.length === 0 && isHidden(tagged) ? NO_ROW : before)
   }
-  for (const rest of wiped.slice(next)) add(rest, NONE)
+
+  for (const rest of wiped.slice(nextWiped)) add(rest, NONE)
 }

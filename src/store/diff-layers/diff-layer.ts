@@ -13,8 +13,12 @@ import { getU32, u32 } from '#store/codec/bytes.ts'
 import { partKey, appendParts, removeParts } from '#store/parts.ts'
 import { taggedBytes } from '#store/rows/rows.ts'
 
-/** Sorts after all other keys of `meta`. */
+/**
+ * The key prefix of the value lists. It sorts after all other keys of `meta`, so that the lists can be
+ * appended.
+ */
 const PREFIX = utf8('diff-layer')
+/** The length of a value list's header: `count 4 ‖ key bytes 4 ‖ value bytes 4 ‖ undone 4`. */
 const SIZES_BYTES = 16
 
 /** The sizes of one block's list. They precede the list, so that a reader allocates once. */
@@ -22,12 +26,14 @@ export interface Sizes {
   readonly count: number
   readonly keyBytes: number
   /**
-   * Identifies the list (see `DiffLayerStatus.undone`). The block hash cannot, because a feed that has lost a
-   * block may heal it with different changes.
+   * The value of `DiffLayerStatus.undone` when the list was written, which distinguishes it from other lists
+   * for the same block number. The block hash would not do, because a feed that has lost a block may heal it
+   * with different changes.
    */
   readonly undone: number
 }
 
+/** Stores the value list of a block's diff layer. */
 export function putValues(
   tx: WriteTx,
   block: number,
@@ -51,10 +57,13 @@ export class DiffLayer {
   readonly number: number
   readonly count: number
   readonly #undone: number
+
   readonly #keys: Uint8Array
   readonly #values: Uint8Array
+  /** The offset of each change in `#keys` and in `#values`. */
   readonly #keyAt: Uint32Array
   readonly #valueAt: Uint32Array
+
   /**
    * A Bloom filter with at least one word per key, since most reads are of keys that the block did not
    * change.
@@ -66,25 +75,33 @@ export class DiffLayer {
     this.#undone = getU32(sizes, 12)
     this.number = number
     this.count = getU32(sizes, 0)
-    const keys = (this.#keys = readRows(tx, 'changes', u32(number), getU32(sizes, 4)))
-    const values = (this.#values = readRows(tx, 'meta', prefixOf(number), SIZES_BYTES + getU32(sizes, 8)))
-    const filter = (this.#filter = new Int32Array(2 ** (32 - Math.clz32(this.count))))
+
+    const keys = readRows(tx, 'changes', u32(number), getU32(sizes, 4))
+    const values = readRows(tx, 'meta', prefixOf(number), SIZES_BYTES + getU32(sizes, 8))
+    this.#keys = keys
+    this.#values = values
+
+    // Record the offsets of each change and fill the filter, whose length is the next power of two above the count.
+    const filter = new Int32Array(2 ** (32 - Math.clz32(this.count)))
+    this.#filter = filter
     this.#keyAt = new Uint32Array(this.count)
     this.#valueAt = new Uint32Array(this.count)
     for (let i = 0, keyAt = 0, valueAt = SIZES_BYTES; i < this.count; i++) {
       this.#keyAt[i] = keyAt
       this.#valueAt[i] = valueAt
+
       const hash = hashOfKey(keys, keyAt)
       const word = hash & (filter.length - 1)
       filter[word] = (filter[word] as number) | bitsOf(hash)
+
       keyAt += taggedBytes(keys, keyAt)
       valueAt = skipValue(values, skipValue(values, skipValue(values, valueAt)))
     }
   }
 
   /**
-   * Reports whether the view `tx` holds this same layer. It must have a diff layer with this block
-   * number.
+   * Reports whether `tx` has this same layer, and not one that replaced it after an undo. `tx` must have a
+   * diff layer with this block number.
    */
   isIn(tx: Pick<ReadTx, 'get'>): boolean {
     return getU32(readSizes(tx, this.number), 12) === this.#undone
@@ -97,6 +114,7 @@ export class DiffLayer {
   find(tagged: Uint8Array, hash: number): number {
     const bits = bitsOf(hash)
     if (((this.#filter[hash & (this.#filter.length - 1)] as number) & bits) !== bits) return -1
+
     const i = this.firstFrom(tagged)
     return i < this.count && this.#compare(i, tagged) === 0 ? i : -1
   }
@@ -117,6 +135,7 @@ export class DiffLayer {
     return [this.#keys, this.#values.subarray(SIZES_BYTES)]
   }
 
+  /** Returns the tagged key of change `i`. */
   key(i: number): Uint8Array {
     const at = this.#keyAt[i] as number
     return this.#keys.subarray(at, at + taggedBytes(this.#keys, at))
@@ -127,6 +146,7 @@ export class DiffLayer {
     return this.#value(this.#valueAt[i] as number)
   }
 
+  /** Returns the value before change `i`. Only a partial-state store records it. */
   before(i: number): Uint8Array {
     return this.#value(skipValue(this.#values, this.#valueAt[i] as number))
   }
@@ -164,10 +184,12 @@ export function hashOfKey(bytes: Uint8Array, at: number): number {
   return mixed ^ (mixed >>> 16)
 }
 
+/** Returns the three bits that a key's hash sets in its word of the Bloom filter. */
 function bitsOf(hash: number): number {
   return (1 << (hash >>> 17)) | (1 << (hash >>> 22)) | (1 << (hash >>> 27))
 }
 
+/** Returns the offset after the length-prefixed value at `at`. */
 function skipValue(values: Uint8Array, at: number): number {
   return at + 1 + (values[at] as number)
 }
@@ -180,7 +202,7 @@ function prefixOf(block: number): Uint8Array {
   return concatBytes(PREFIX, u32(block))
 }
 
-/** The first `length` bytes of the numbered rows under a prefix. */
+/** Reads the first `length` bytes of the numbered rows under a prefix. */
 function readRows(
   tx: Pick<ReadTx, 'get'>,
   table: 'changes' | 'meta',

@@ -17,6 +17,7 @@ export type DiffLayers = readonly DiffLayer[]
 /** Caches the diff layers that this thread has loaded. */
 export class DiffLayerCache {
   #blocks: DiffLayers = []
+  /** The value of `DiffLayerStatus.undone` for which `#blocks` is valid. */
   #undone = 0
 
   /**
@@ -30,9 +31,12 @@ export class DiffLayerCache {
     const offset = first - (known[0]?.number ?? first)
     const isSameChain = undone === this.#undone
     if (isSameChain && offset === 0 && known.length === blocks) return known
+
+    // Reuse the cached layers and load the others. After an undo, check that a cached layer is still the stored one.
     this.#blocks = Array.from({ length: blocks }, (_, i) => {
-      const block = known[offset + i]
-      return block && (isSameChain || block.isIn(tx)) ? block : new DiffLayer(tx, first + i)
+      const cached = known[offset + i]
+      const isValid = cached !== undefined && (isSameChain || cached.isIn(tx))
+      return isValid ? cached : new DiffLayer(tx, first + i)
     })
     this.#undone = undone
     return this.#blocks
@@ -75,15 +79,17 @@ export function valueBeforeLayers(blocks: DiffLayers, tagged: Uint8Array): Uint8
 export function keysInLayers(blocks: DiffLayers, from: Uint8Array, count: number): Uint8Array[] {
   const keys: Uint8Array[] = []
   const changes = new SortedChanges(blocks, from)
-  for (let change = changes.peek(); change && keys.length < count; change = changes.next())
-    if (keys.length === 0 || !equalBytes(change.key, keys.at(-1) as Uint8Array)) keys.push(change.key)
+  for (let change = changes.peek(); change && keys.length < count; change = changes.next()) {
+    const isNewKey = keys.length === 0 || !equalBytes(change.key, keys.at(-1) as Uint8Array)
+    if (isNewKey) keys.push(change.key)
+  }
   return keys
 }
 
 /**
- * Yields the tagged keys of an account's local non-zero slots after block `number`, in no particular order. The
- * tables must contain no change of a later block. Between two results it skips only keys that a diff layer
- * changed.
+ * Yields the tagged keys of an account's local non-zero slots after block `number`, in no particular order.
+ * The tables must contain no change of a later block. Taking only the first result is cheap, because the keys
+ * that are skipped before a result are mostly those that a diff layer changed.
  */
 export function* nonZeroSlots(
   tx: Pick<ReadTx, 'seek' | 'next'>,
@@ -95,18 +101,23 @@ export function* nonZeroSlots(
     blocks.filter((block) => block.number <= number),
     prefix,
   )
+
+  // Yield the slots whose newest change in the layers is non-zero.
   for (let change = changes.peek(); change && equalBytes(change.key.subarray(0, prefix.length), prefix); ) {
     const { block, index, key } = change
     change = changes.next()
     const isNewest = change === undefined || !equalBytes(change.key, key)
     if (isNewest && block.after(index).length > 0) yield key
   }
+
+  // Yield the non-zero slots in the table that no layer has changed.
   for (let row = tx.seek('storage', account); row && rowIn(account, row); row = tx.next('storage')) {
     const tagged = concatBytes(SLOT_TAG, row.key)
     if (row.value.length > 0 && valueAfterLayers(blocks, tagged, number) === undefined) yield tagged
   }
 }
 
+/** One change of a diff layer: its tagged key, and its index in the layer `block`. */
 export interface Change {
   readonly block: DiffLayer
   readonly index: number
@@ -135,17 +146,22 @@ export class SortedChanges {
     return this.peek()
   }
 
+  /** Inserts a layer's change `index` among the cursors, unless the layer has no more changes. */
   #add(block: DiffLayer, index: number): void {
     if (index === block.count) return
     const cursors = this.#cursors
     const key = block.key(index)
+
+    // Find its position by binary search. The cursors descend by key, and then by block.
     let low = 0
     for (let high = cursors.length; low < high; ) {
       const middle = (low + high) >>> 1
       const other = cursors[middle] as Change
-      if ((compareBytes(other.key, key) || other.block.number - block.number) > 0) low = middle + 1
+      const order = compareBytes(other.key, key) || other.block.number - block.number
+      if (order > 0) low = middle + 1
       else high = middle
     }
+
     for (let i = cursors.length; i > low; i--) cursors[i] = cursors[i - 1] as Change
     cursors[low] = { block, index, key }
   }

@@ -1,14 +1,25 @@
 /** The policy that bounds the diff layers and paces their merge into the state tables. */
 
-/** Tests and the simulation use smaller values, so that short chains merge. */
+/**
+ * The limits of the diff layers. Tests and the simulation use smaller values, so that short chains merge too.
+ */
 export interface MergePolicy {
-  /** A merge covers the blocks up to a multiple of this (1, 2, 4, 8 or 16), once as many blocks lie above them. */
+  /**
+   * The number of blocks that are merged together, as one aligned run: 1, 2, 4, 8 or 16. A run is due once as
+   * many newer blocks lie above it.
+   */
   readonly runBlocks: number
-  /** Unmerged blocks above which each new block first merges a share. Up to 16 more may accumulate meanwhile. */
+  /**
+   * The number of unmerged blocks at which applying a block first performs part of a merge. Up to 16 more
+   * blocks may accumulate until that merge is complete.
+   */
   readonly blocksMax: number
-  /** Unmerged changes above which each new block first merges twice as many as it adds. */
+  /**
+   * The number of unmerged changes above which applying a block first merges twice as many changes as it
+   * adds.
+   */
   readonly changesMax: number
-  /** Changes merged per idle transaction. */
+  /** The number of changes that an idle writer merges in one transaction. */
   readonly stepChanges: number
 }
 

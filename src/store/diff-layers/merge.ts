@@ -17,8 +17,8 @@ import { removeValues } from './diff-layer.ts'
 import { type Change, SortedChanges, type DiffLayerCache } from './diff-layers.ts'
 
 /**
- * Changes per step when flushing with nothing else waiting for the store. Each step is committed separately,
- * because lmdb is slow after large transactions.
+ * The number of changes per step when all layers are merged at once. `flushDiffLayers` commits each step
+ * separately, because LMDB is slow after large transactions.
  */
 const FLUSH_CHANGES_MAX = 2_000
 
@@ -35,8 +35,8 @@ export interface MergeContext {
  */
 export function shouldMerge(status: Readonly<Status>, { runBlocks, changesMax }: MergePolicy): boolean {
   const { merge, changes } = status.diffLayers
-  const isDeep = endOfRun(status, runBlocks) + runBlocks <= status.heads.head.number
-  return merge !== undefined || isDeep || changes > 0.75 * changesMax
+  const isRunDue = endOfRun(status, runBlocks) + runBlocks <= status.heads.head.number
+  return merge !== undefined || isRunDue || changes > 0.75 * changesMax
 }
 
 /**
@@ -45,6 +45,8 @@ export function shouldMerge(status: Readonly<Status>, { runBlocks, changesMax }:
  */
 export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, changesMax: number): number {
   const { diffLayers, heads, historyFrom, chainFrom, widening } = status
+
+  // Resume the merge in progress, or start one for the oldest run of blocks, and take its next changes.
   const { to, next } = diffLayers.merge ?? {
     to: Math.min(endOfRun(status, context.policy.runBlocks), heads.head.number),
     next: new Uint8Array(0),
@@ -53,12 +55,43 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
   const sorted = new SortedChanges(run, next)
   const changes = takeChanges(sorted, changesMax)
   context.pageCache?.prefetch(changes, ({ key }) => tx.get(tableOf(key), key.subarray(1)))
+
   const history = new HistoryEntries()
+  const deletedSlots = applyChanges(tx, changes, history, context)
+  addToRun(tx, STATE_HISTORY, newestRun(to), history.all)
+
+  // Prune preimages only once some history has been pruned, because an archive needs all of them.
+  if (historyFrom > chainFrom)
+    prunePreimages(tx, { number: historyFrom, head: to, widening }, VISITS_PER_DELETION * deletedSlots)
+
+  // Record the key at which the next step resumes. If there is none, the run's layers are fully merged.
+  const rest = sorted.peek()
+  status.diffLayers = { ...diffLayers, merge: rest && { to, next: rest.key } }
+  if (rest === undefined) for (const block of run) removeDiffLayer(tx, status, block)
+  return history.all.length
+}
+
+/**
+ * Writes the newest value of each key to the state tables, and adds the value before each change to `history`.
+ * Returns the number of slot deletions, which only a store with the full state counts.
+ *
+ * @param changes ordered by key and then by block
+ */
+function applyChanges(
+  tx: WriteTx,
+  changes: readonly Change[],
+  history: HistoryEntries,
+  context: MergeContext,
+): number {
   const preimages = context.hasPartialState ? undefined : new PreimageWriter(tx)
   let deletedSlots = 0
+
   for (let i = 0, change = changes[0]; change !== undefined; ) {
+    // Start from the key's row or, if it has none, from the previous value that its first change recorded.
     const tagged = change.key
     let value = tx.get(tableOf(tagged), tagged.subarray(1)) ?? change.block.before(change.index)
+
+    // Go through all changes of this key, oldest first.
     do {
       history.add(tagged, change.block.number, value)
       const wasAbsent = value.length === 0
@@ -69,16 +102,10 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
       }
       change = changes[++i]
     } while (change !== undefined && equalBytes(change.key, tagged))
+
     putLatest(tx, tagged, value, context)
   }
-  addToRun(tx, STATE_HISTORY, newestRun(to), history.all)
-  // An archive has nothing to prune.
-  if (historyFrom > chainFrom)
-    prunePreimages(tx, { number: historyFrom, head: to, widening }, VISITS_PER_DELETION * deletedSlots)
-  const rest = sorted.peek()
-  status.diffLayers = { ...diffLayers, merge: rest && { to, next: rest.key } }
-  if (rest === undefined) for (const block of run) removeDiffLayer(tx, status, block)
-  return history.all.length
+  return deletedSlots
 }
 
 /** Takes the next `count` changes, and any further ones of the last key. */
@@ -100,11 +127,13 @@ export function enforceLimits(tx: WriteTx, status: Status, context: MergeContext
   const { runBlocks, blocksMax, changesMax } = context.policy
   const isFull = ({ diffLayers }: Status): boolean =>
     diffLayers.blocks >= blocksMax || diffLayers.changes + changes > changesMax
-  // Merge a fraction of a run, so that no single block pays for sixteen.
+
+  // Merge only a fraction of a run, so that no single block is delayed by the merge of a whole run.
   let left = Math.max(1, 2 * changes, status.diffLayers.changes / runBlocks)
   while (left > 0 && isFull(status)) left -= mergeStep(tx, status, context, left)
 }
 
+/** Merges all diff layers within the caller's transaction. */
 export function mergeAll(tx: WriteTx, status: Status, context: MergeContext): void {
   while (status.diffLayers.blocks > 0) mergeStep(tx, status, context, FLUSH_CHANGES_MAX)
 }
@@ -151,6 +180,7 @@ export function putLatest(
   else tx.put(tableOf(tagged), tagged.subarray(1), value)
 }
 
+/** Returns the last block of the aligned run that contains the oldest diff layer. */
 function endOfRun(status: Readonly<Status>, runBlocks: number): number {
   const first = mergedTo(status) + 1
   return first - (first % runBlocks) + runBlocks - 1

@@ -38,16 +38,22 @@ export function undoDelta(
   context: MergeContext,
 ): { readonly delta: Delta; readonly before?: ValuesBefore } {
   const { number } = status.heads.head
+
+  // Revert the state. If the head is partly merged, complete the merge first, so that its history is
+  // complete.
   if (status.diffLayers.merge?.to === number) mergeAll(tx, status, context)
   const restored =
     status.diffLayers.blocks > 0 ? dropDiffLayer(tx, status, context) : restore(tx, number, context)
   status.diffLayers = { ...status.diffLayers, undone: (status.diffLayers.undone + 1) >>> 0 }
+
+  // Read the block's change list, and remove it along with the block's markers of cleared storage.
   const entries = readChanges(tx, number)
   const { keys, cleared, preimages } = changedKeys(entries)
   assertStored(keys.length === restored.length, 'every listed change must have a history entry')
   removeParts(tx, 'changes', u32(number))
   unmarkCleared(tx, status, cleared)
-  // A delta lists no slots of a cleared account.
+
+  // Rebuild the delta. Leave out the slots of cleared accounts, which the change list has but a delta does not.
   const wiped = new Set(cleared.map((account) => wordKey(account)))
   const listed = restored.filter(({ tagged }) => tagged[0] !== Tag.slot || !wiped.has(wordKey(tagged, 1)))
   const after = listed.map(({ tagged, after: value }) => ({ tagged, value }))
@@ -61,19 +67,21 @@ export function undoDelta(
   return context.hasPartialState ? { delta, before: valuesBefore(listed) } : { delta }
 }
 
-interface KeyAfter {
+/** A tagged key with one of its values. */
+interface KeyRow {
   readonly tagged: Uint8Array
-  /** As stored; empty where absent. */
+  /** The value in its stored encoding, which is empty for an absent key. */
   readonly value: Uint8Array
 }
 
+/** One undone change. The values are in their stored encoding, which is empty for an absent key. */
 interface Restored {
   readonly tagged: Uint8Array
-  /** As stored; empty where absent. */
   readonly before: Uint8Array
   readonly after: Uint8Array
 }
 
+/** Undoes the head block while it is still a diff layer, and returns its changes. */
 function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: MergeContext): Restored[] {
   const block = new DiffLayer(tx, status.heads.head.number)
   const restored = Array.from({ length: block.count }, (_, i) => ({
@@ -81,21 +89,26 @@ function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: 
     before: block.before(i),
     after: block.after(i),
   }))
+
   if (hasPartialState) {
-    // Keep the previous values, so that a key that was known once never becomes missing again.
+    // Write the previous values to the tables, so that a key that was known once never becomes missing again.
+    // Skip the keys that an older layer has.
     const older = cache.at(tx, status).slice(0, -1)
     for (const { tagged, before } of restored)
       if (valueBeforeLayers(older, tagged) === undefined && !isNoRow(tagged, before))
         tx.insert(tableOf(tagged), tagged.subarray(1), before)
   }
+
   removeDiffLayer(tx, status, block)
   return restored
 }
 
+/** Undoes a merged block by restoring the state tables from history, and returns its changes. */
 function restore(tx: WriteTx, number: number, context: MergeContext): Restored[] {
   // The entries are in the newest run: only the history of finalized blocks is widened, and those are never
   // undone.
   const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
+
   return entries.map((entry) => {
     const tagged = entry.subarray(0, taggedBytes(entry, 0))
     const before = valueOf(entry)
@@ -121,7 +134,7 @@ function readCode(tx: WriteTx, hash: Uint8Array): Delta['codes'][number] {
   return { hash, code }
 }
 
-function accountColumns(rows: readonly KeyAfter[]): Delta['accounts'] {
+function accountColumns(rows: readonly KeyRow[]): Delta['accounts'] {
   const count = rows.length
   const hashes = columnOf(
     rows.map(({ tagged }) => accountIn(tagged)),
@@ -132,6 +145,7 @@ function accountColumns(rows: readonly KeyAfter[]): Delta['accounts'] {
   const balances = new Uint8Array(32 * count)
   const codeHashes = new Uint8Array(32 * count)
   const account = new Uint8Array(ACCOUNT_BYTES)
+
   rows.forEach(({ value }, i) => {
     if (value.length === 0) return
     decodeAccount(value, account)
@@ -143,7 +157,7 @@ function accountColumns(rows: readonly KeyAfter[]): Delta['accounts'] {
   return { count, hashes, exists, nonces, balances, codeHashes }
 }
 
-function slotColumns(rows: readonly KeyAfter[]): Delta['slots'] {
+function slotColumns(rows: readonly KeyRow[]): Delta['slots'] {
   const count = rows.length
   const accountHashes = columnOf(
     rows.map(({ tagged }) => accountIn(tagged)),
@@ -153,6 +167,7 @@ function slotColumns(rows: readonly KeyAfter[]): Delta['slots'] {
     rows.map(({ tagged }) => tagged.subarray(ACCOUNT_KEY_BYTES)),
     32,
   )
+
   const values = new Uint8Array(32 * count)
   rows.forEach(({ value }, i) => decodeSlot(value, values.subarray(32 * i, 32 * i + 32)))
   return { count, accountHashes, hashes, values }

@@ -15,7 +15,7 @@ import { trimRetained } from '#store/retained-blocks.ts'
 import { readHeader, removeBlock } from '#store/rows/chain-rows.ts'
 import { readStoredReceipts } from '#store/stored-block.ts'
 
-/** The rows of an empty block. */
+/** The number of rows that a block without transactions is assumed to have. */
 const BLOCK_ROWS = 8
 
 export interface BlockPruningContext {
@@ -33,25 +33,34 @@ export function pruneBlocks(
   { compress, hasPartialState, syncedAt }: BlockPruningContext,
 ): void {
   assert(number <= status.historyFrom, 'a block within the state history window must not be pruned')
+
   let below = 0
   for (let rows = 0; rows < rowsMax; ) {
     const oldest = nextBlock(tx, 'headers', 0)
     const header = oldest < number ? readHeader(tx, oldest) : undefined
     if (header === undefined) break
+
+    // Remove the block, but keep its hash, which `pruneHashes` removes later.
     const receipts = readStoredReceipts(tx, oldest, { compress }) ?? []
     removeBlock(tx, header, receipts)
     putParts(tx, 'blockHashes', u32(oldest), fromHex(header.hash))
+
     below = oldest + 1
     rows += receipts.reduce((sum, { logs }) => sum + 1 + logs.length, BLOCK_ROWS) + prunePostings(tx, below)
   }
   if (below === 0) return
+
+  // Record the new oldest block.
   if (!status.hasPrunedBlocks) upgradeSchema(tx)
   status.hasPrunedBlocks = true
   status.olderBlocks = Math.min(status.olderBlocks, status.chainFrom - below)
   status.indexed = Math.max(status.indexed, below - 1)
   trimRetained(tx, below)
-  // BLOCKHASH and fork choice read the newest hashes, and the start block's identifies the base state.
-  pruneHashes(tx, below - HASHES_BELOW_MIN, [status.chainFrom - Number(hasPartialState), syncedAt()])
+
+  // Prune old hashes. Keep the newest, which BLOCKHASH and fork choice read, and the hashes of the start block and of
+  // the synced state's block, which identify the base state.
+  const startBlock = hasPartialState ? status.chainFrom - 1 : status.chainFrom
+  pruneHashes(tx, below - HASHES_BELOW_MIN, [startBlock, syncedAt()])
 }
 
 function pruneHashes(tx: WriteTx, below: number, kept: readonly (number | undefined)[]): void {
@@ -59,6 +68,7 @@ function pruneHashes(tx: WriteTx, below: number, kept: readonly (number | undefi
     if (!kept.includes(at)) removeParts(tx, 'blockHashes', u32(at))
 }
 
+/** Returns the first block at or after `from` that has a row in the table, or Infinity if there is none. */
 function nextBlock(tx: WriteTx, table: 'headers' | 'blockHashes', from: number): number {
   const key = tx.seek(table, u32(from))?.key
   return key === undefined ? Number.POSITIVE_INFINITY : getU32(key, 0)

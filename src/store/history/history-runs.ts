@@ -15,9 +15,10 @@ import { fillingOrder, type RunLayout } from './runs.ts'
 
 const SEGMENT_BYTES = 4
 const BLOCK_BYTES = 4
-/** Reused for each row. */
+/** The buffer in which rows are packed. It is reused for each row. */
 const packed = new Uint8Array(PART_BYTES)
 
+/** The layout of state history, whose rows each hold as many entries as fit. */
 export const STATE_HISTORY: RunLayout<Uint8Array> = {
   table: 'history',
   compare: compareBytes,
@@ -25,7 +26,11 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
   unpack(row) {
     const bytes = row.value.slice()
     const entries: Uint8Array[] = []
-    for (let at = 0; at < bytes.length; ) entries.push(bytes.subarray(at, (at = endOf(bytes, at))))
+    for (let at = 0; at < bytes.length; ) {
+      const end = endOf(bytes, at)
+      entries.push(bytes.subarray(at, end))
+      at = end
+    }
     return entries
   },
   pack(tx, run, entries) {
@@ -43,13 +48,15 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
   },
 }
 
+/** Splits entries into consecutive groups that each fit into one row. */
 function inRows(entries: readonly Uint8Array[]): Uint8Array[][] {
   const rows: Uint8Array[][] = []
   let row: Uint8Array[] = []
   let capacity = 0
   for (const entry of entries) {
     if (entry.length > capacity) {
-      rows.push((row = []))
+      row = []
+      rows.push(row)
       capacity = PART_BYTES
     }
     row.push(entry)
@@ -58,7 +65,9 @@ function inRows(entries: readonly Uint8Array[]): Uint8Array[][] {
   return rows
 }
 
-/** Trie history has one row per entry: `segment 4 ‖ position ‖ block 4` → reference. */
+/**
+ * The layout of trie history, which has one row per entry: `segment 4 ‖ position ‖ block 4` → node reference.
+ */
 export const TRIE_HISTORY: RunLayout<Row> = {
   table: 'trieHistory',
   compare: (a, b) => compareBytes(a.key, b.key),
@@ -69,9 +78,13 @@ export const TRIE_HISTORY: RunLayout<Row> = {
   },
 }
 
+/** The size of the arrays that new entries share. */
 const CHUNK_BYTES = 8_192
 
-/** Collects new entries. They share arrays, because V8 allocates each array over 64 bytes outside its heap. */
+/**
+ * Collects new history entries. They share larger arrays, because V8 allocates each array over 64 bytes
+ * outside its heap.
+ */
 export class HistoryEntries {
   readonly all: Uint8Array[] = []
   #chunk = new Uint8Array(0)
@@ -79,11 +92,14 @@ export class HistoryEntries {
 
   add(tagged: Uint8Array, block: number, before: Uint8Array): void {
     const valueAt = tagged.length + BLOCK_BYTES + 1
-    if (this.#used + valueAt + before.length > this.#chunk.length) {
+    const length = valueAt + before.length
+    if (this.#used + length > this.#chunk.length) {
       this.#chunk = new Uint8Array(CHUNK_BYTES)
       this.#used = 0
     }
-    const entry = this.#chunk.subarray(this.#used, (this.#used += valueAt + before.length))
+    const entry = this.#chunk.subarray(this.#used, this.#used + length)
+    this.#used += length
+
     entry.set(tagged)
     putU32(entry, tagged.length, block)
     entry[valueAt - 1] = before.length
@@ -92,6 +108,7 @@ export class HistoryEntries {
   }
 }
 
+/** Returns the number of the block that made an entry's change. */
 export function blockOf(entry: Uint8Array): number {
   return getU32(entry, taggedBytes(entry, 0))
 }
@@ -114,12 +131,16 @@ export function findEntry(
 ): Uint8Array | undefined {
   const row = tx.seek('history', probe)
   if (row === undefined || getU32(row.key, 0) !== getU32(probe, 0)) return undefined
+
+  // Scan the row, and skip the entries that sort before the probe.
   const bytes = row.value
   const length = probe.length - SEGMENT_BYTES
   for (let at = 0; at < bytes.length; at = endOf(bytes, at)) {
     let same = 0
     while (same < length && bytes[at + same] === probe[SEGMENT_BYTES + same]) same++
-    if (same < length && (bytes[at + same] as number) < (probe[SEGMENT_BYTES + same] as number)) continue
+    const isBeforeProbe =
+      same < length && (bytes[at + same] as number) < (probe[SEGMENT_BYTES + same] as number)
+    if (isBeforeProbe) continue
     return same < sharedBytes ? undefined : bytes.subarray(at, endOf(bytes, at))
   }
   return undefined
@@ -130,6 +151,7 @@ function lengthAt(bytes: Uint8Array, at: number): number {
   return at + taggedBytes(bytes, at) + BLOCK_BYTES
 }
 
+/** Returns the end offset of the entry that starts at `at`. */
 function endOf(bytes: Uint8Array, at: number): number {
   const offset = lengthAt(bytes, at)
   return offset + 1 + (bytes[offset] as number)

@@ -18,6 +18,7 @@ import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
  */
 export const Entry = { ...Tag, code: 3, address: 4, slotAddress: 5, slotKey: 6, clearedAddress: 7 } as const
 
+/** The length of each kind of entry, including its tag. */
 const ENTRY_BYTES: Readonly<Record<number, number>> = {
   [Entry.cleared]: ACCOUNT_KEY_BYTES,
   [Entry.account]: ACCOUNT_KEY_BYTES,
@@ -29,6 +30,7 @@ const ENTRY_BYTES: Readonly<Record<number, number>> = {
   [Entry.clearedAddress]: 21,
 }
 
+/** The initial size of the row buffer of a `ChangesWriter`. */
 const FIRST_ROW_BYTES = 256
 
 /** Writes the changes of one block. */
@@ -44,6 +46,7 @@ export class ChangesWriter {
     this.#block = block
   }
 
+  /** Appends a tagged entry to the change list. */
   list(entry: Uint8Array): void {
     this.#reserve(entry.length)
     this.#row.set(entry, this.#length)
@@ -61,9 +64,11 @@ export class ChangesWriter {
     for (let i = 0; i < cleared.length / 20; i++) this.#listCell(Entry.clearedAddress, cleared, i)
   }
 
+  /** Appends cell `i` of a column as an entry with this tag. */
   #listCell(tag: number, column: Uint8Array, i: number): void {
     const width = (ENTRY_BYTES[tag] as number) - 1
     this.#reserve(1 + width)
+
     const row = this.#row
     const start = this.#length + 1
     row[start - 1] = tag
@@ -71,6 +76,7 @@ export class ChangesWriter {
     this.#length = start + width
   }
 
+  /** Ensures that the buffer has space for an entry, and starts a new row if the current one cannot hold it. */
   #reserve(bytes: number): void {
     if (this.#length + bytes > PART_BYTES) this.end()
     if (this.#length + bytes > this.#row.length) this.#widen()
@@ -83,6 +89,7 @@ export class ChangesWriter {
     this.#row = wider
   }
 
+  /** Writes the buffered entries as one row. Call it after the last entry. */
   end(): void {
     if (this.#length === 0) return
     const key = partKey(u32(this.#block), this.#part++)
@@ -91,6 +98,7 @@ export class ChangesWriter {
   }
 }
 
+/** Returns true if the address at offset `at` of a column equals the address before it. */
 function repeatsAddress(column: Uint8Array, at: number): boolean {
   for (let k = at; k < at + 20; k++) if (column[k] !== column[k - 20]) return false
   return true
@@ -112,12 +120,18 @@ export function changedKeys(entries: readonly Uint8Array[]): ChangedKeys {
   const cleared = entriesWith(Entry.cleared, entries)
   const addresses = entriesWith(Entry.address, entries)
   const slotKeys = entriesWith(Entry.slotKey, entries)
-  if (keys.length > 0 && addresses.length + slotKeys.length === 0) return { keys, cleared }
+
+  const lacksPreimages = keys.length > 0 && addresses.length + slotKeys.length === 0
+  if (lacksPreimages) return { keys, cleared }
+
+  // Repeat the address for each slot, because consecutive slots share one entry for it.
+
   const slotAddresses: Uint8Array[] = []
   let address: Uint8Array = new Uint8Array(0)
   for (const entry of entries)
     if (entry[0] === Entry.slotAddress) address = entry.subarray(1)
     else if (entry[0] === Entry.slotKey) slotAddresses.push(address)
+
   const preimages = {
     addresses: columnOf(addresses, 20),
     slotAddresses: columnOf(slotAddresses, 20),
@@ -132,6 +146,7 @@ export function entriesWith(tag: number, entries: readonly Uint8Array[]): Uint8A
   return entries.filter((entry) => entry[0] === tag).map((entry) => entry.subarray(1))
 }
 
+/** Splits a `changes` row into views of its entries. */
 function entriesOf(row: Uint8Array): Uint8Array[] {
   const entries: Uint8Array[] = []
   for (let at = 0; at < row.length; ) {

@@ -23,12 +23,14 @@ export function prune(tx: WriteTx, status: Readonly<Status>, rowsMax: number): b
   return true
 }
 
+/** Returns true if `prune` has rows to delete. */
 export function shouldPrune(tx: Seeks, status: Readonly<Status>): boolean {
   return oldRows(tx, status).some(([, oldestKey]) => oldestKey() !== undefined)
 }
 
+/** Lists the tables to prune, each with a function that returns the key of its next prunable row, or undefined. */
 function oldRows(tx: Seeks, status: Readonly<Status>) {
-  // A diff layer still needs its change list.
+  // Prune state history only up to the last merged block, because a diff layer still needs its change list.
   const stateTo = Math.min(status.historyFrom, mergedTo(status))
   return [
     ['changes', () => oldestList(tx, 'changes', stateTo)],
@@ -37,6 +39,7 @@ function oldRows(tx: Seeks, status: Readonly<Status>) {
   ] as const
 }
 
+/** Returns the first key of a table of change lists if it belongs to a block up to `to`, and otherwise undefined. */
 function oldestList(tx: Seeks, table: 'changes' | 'trieChanges', to: number): Uint8Array | undefined {
   const key = tx.seek(table, u32(0))?.key
   return key !== undefined && getU32(key, 0) <= to ? key.slice() : undefined

@@ -8,6 +8,7 @@
  */
 import type { ReadTx, Row, Table, WriteTx } from '#base/io/storage/key-value.ts'
 
+/** Describes how the entries of one kind of run are ordered and stored. */
 export interface RunLayout<Entry> {
   readonly table: Table
   compare(a: Entry, b: Entry): number
@@ -29,8 +30,12 @@ export function addToRun<Entry>(
   entries: readonly Entry[],
 ): void {
   for (let from = 0; from < entries.length; ) {
+    // Find the row that the next entry belongs in. If there is none, all remaining entries go after the run's
+    // end.
     const row = rowIn(run, tx.seek(layout.table, layout.probe(run, entries[from] as Entry)))
     if (row === undefined) return layout.pack(tx, run, entries.slice(from))
+
+    // Replace the row with its own entries plus the new ones that sort up to its last entry.
     const joined = layout.unpack(row)
     const last = joined.at(-1) as Entry
     tx.remove(layout.table, row.key.slice())
@@ -52,11 +57,17 @@ export function takeFromRun<Entry>(
     const key = row.key.slice()
     const before = taken.length
     const kept: Entry[] = []
-    for (const entry of layout.unpack(row)) (matches(entry) ? taken : kept).push(entry)
+    for (const entry of layout.unpack(row)) {
+      if (matches(entry)) taken.push(entry)
+      else kept.push(entry)
+    }
+
     if (taken.length > before) {
       tx.remove(layout.table, key)
       layout.pack(tx, run, kept)
     }
+
+    // Seek the smallest key after this row's.
     row = rowIn(run, tx.seek(layout.table, Uint8Array.of(...key, 0)))
   }
   return taken
@@ -72,8 +83,13 @@ export function moveToRun<Entry>(
   { from, to }: { readonly from: readonly Uint8Array[]; readonly to: Uint8Array },
   entriesMax: number,
 ): number {
+  // Read the start of each run. An entry may move only if no unread entry sorts before it, so the bound is the
+  // smallest last entry among the runs that were not read to their end.
   const starts = from.map((run) => readStart(tx, layout, run, entriesMax / from.length))
-  const [bound] = starts.flatMap(({ cut }) => (cut === undefined ? [] : [cut])).sort(layout.compare)
+  const cuts = starts.map(({ cut }) => cut).filter((cut) => cut !== undefined)
+  const [bound] = cuts.sort(layout.compare)
+
+  // Take the entries up to the bound out of their rows.
   const moved: Entry[] = []
   for (const { run, key, entries } of starts.flatMap(({ rows }) => rows)) {
     let count = 0
@@ -83,19 +99,23 @@ export function moveToRun<Entry>(
     )
       moved.push(entries[count++] as Entry)
     if (count === 0) continue
+
     tx.remove(layout.table, key)
     layout.pack(tx, run, entries.slice(count))
   }
+
   addToRun(tx, layout, to, moved.sort(layout.compare))
   return moved.length
 }
 
+/** The first rows of a run. */
 interface Start<Entry> {
   readonly rows: { readonly run: Uint8Array; readonly key: Uint8Array; readonly entries: Entry[] }[]
   /** The last entry that was read, if more follow. */
   readonly cut: Entry | undefined
 }
 
+/** Reads rows from the start of a run until they hold at least `entriesMax` entries. */
 function readStart<Entry>(
   tx: Pick<ReadTx, 'seek' | 'next'>,
   { table, unpack }: RunLayout<Entry>,

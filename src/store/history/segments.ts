@@ -17,6 +17,7 @@ import { moveToRun } from './runs.ts'
 /** Log2 of the number of blocks per segment, for each level. */
 const SHIFTS = [4, 7, 10, 13] as const
 export const LEVELS = SHIFTS.length
+/** The distance between the segment numbers of two levels. A segment number has its level in the top four bits. */
 const LEVEL_AT = 2 ** 28
 
 /** A level is used only if the history spans at least this many of its segments. */
@@ -34,8 +35,8 @@ export interface Widening {
   /** The level into which rows are being moved, starting at its block in `from`; 0 for none. */
   readonly moving: number
   /**
-   * Below this block, the trie's history has one row for each key. From this block on, it is still in the
-   * rows of `trieChanges`.
+   * The block below which trie history is *keyed*: it has one row of `trieHistory` for each key. From this
+   * block on, it is still in the per-block rows of `trieChanges`.
    */
   readonly keyed: number
 }
@@ -72,10 +73,12 @@ export function findPrunableRow(tx: Pick<ReadTx, 'seek'>, block: number): Uint8A
   return undefined
 }
 
+/** Returns the number of the segment that contains a block at a level. */
 function segmentOf(block: number, level: number): number {
   return level * LEVEL_AT + (block >>> (SHIFTS[level] as number))
 }
 
+/** Returns the number of blocks per segment at a level. */
 function blocksOf(level: number): number {
   return 2 ** (SHIFTS[level] as number)
 }
@@ -107,20 +110,30 @@ export function valueBefore(
 ): Uint8Array | undefined {
   let block = number + 1
   putU32(probe, probe.length - BLOCK_BYTES, block)
-  const up = widening.moving
-  let isMovingPassed = up === 0
+
+  const movingLevel = widening.moving
+  let hasSearchedMoving = movingLevel === 0
   while (block <= head) {
     const level = levelOf(block, widening)
-    if (!isMovingPassed && level === up - 1 && block < nextOf(up, widening) + blocksOf(up)) {
-      isMovingPassed = true
-      const moved = firstOf(tx, table, probe, segmentOf(block, up))
+
+    // On reaching the segments that are being moved, first search their target once, because it has the older changes.
+    if (!hasSearchedMoving && level === movingLevel - 1 && block < movingEnd(widening)) {
+      hasSearchedMoving = true
+      const moved = firstOf(tx, table, probe, segmentOf(block, movingLevel))
       if (moved !== undefined) return moved
     }
+
+    // Search the block's own segment, and continue at the first block of the next one.
     const found = firstOf(tx, table, probe, segmentOf(block, level))
     if (found !== undefined) return found
     block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
   }
   return undefined
+}
+
+/** Returns the first block after the segment that a move in progress is filling. */
+function movingEnd(widening: Widening): number {
+  return nextOf(widening.moving, widening) + blocksOf(widening.moving)
 }
 
 /** Estimates how many segments {@link valueBefore} searches for a key that has not changed. */
@@ -135,6 +148,7 @@ export function countSegments({ number, head, widening }: Parameters<typeof valu
   return count
 }
 
+/** Returns the previous value of the key's first change in one segment, at or after the probe's block. */
 function firstOf(
   tx: Pick<ReadTx, 'seek'>,
   table: HistoryTable,
@@ -146,6 +160,8 @@ function firstOf(
     const entry = findEntry(tx, probe, probe.length - SEGMENT_BYTES - BLOCK_BYTES)
     return entry && valueOf(entry)
   }
+
+  // Trie history has one row per entry. Accept the row if its key differs from the probe only in the block.
   const row = tx.seek(table, probe)
   if (row?.key.length !== probe.length) return undefined
   for (let i = 0; i < probe.length - BLOCK_BYTES; i++) if (row.key[i] !== probe[i]) return undefined
@@ -189,10 +205,15 @@ export function nextWidening(
 ): Widening {
   const { from, moving, keyed } = widening
   if (moving > 0) return widening
+
+  // For each level, skip the segments that are already pruned.
   const passed = from.map((next, i) => {
     const blocks = blocksOf(i + 1)
     return Math.max(next, Math.floor(historyFrom / blocks) * blocks)
   })
+
+  // Select the lowest level whose next segment is complete at the level below, and well below the finalized
+  // block.
   const ready = passed.findIndex((next, i) => {
     const blocks = blocksOf(i + 1)
     const below = i === 0 ? merged + 1 : (passed[i - 1] as number)
@@ -200,6 +221,8 @@ export function nextWidening(
     const isKeptLong = finalized - historyFrom >= RETAINED_SEGMENTS_MIN * blocks
     return isKeptLong && next + blocks <= Math.min(below, finalized + 1 - blocks / 4)
   })
+
+  // If no level is ready, `ready` is -1, and so `moving` stays 0.
   return { from: passed, moving: ready + 1, keyed: Math.max(keyed, passed[0] as number) }
 }
 
@@ -208,6 +231,7 @@ export function widen(tx: WriteTx, widening: Widening, rowsMax: number): Widenin
   const { from, moving, keyed } = widening
   assert(moving > 0, 'a segment must be selected before rows are moved')
   assert(keyed >= keyedTo(widening), 'trie history must be keyed before rows are moved')
+
   const first = nextOf(moving, widening)
   const narrow = blocksOf(moving - 1)
   const runs = {
@@ -216,8 +240,12 @@ export function widen(tx: WriteTx, widening: Widening, rowsMax: number): Widenin
     ),
     to: u32(segmentOf(first, moving)),
   }
-  if (moveToRun(tx, STATE_HISTORY, runs, rowsMax) > 0 || moveToRun(tx, TRIE_HISTORY, runs, rowsMax) > 0)
-    return widening
+
+  // Move state history first, and then trie history.
+  if (moveToRun(tx, STATE_HISTORY, runs, rowsMax) > 0) return widening
+  if (moveToRun(tx, TRIE_HISTORY, runs, rowsMax) > 0) return widening
+
+  // Nothing was left to move, so the segment is complete.
   return {
     from: from.map((next, i) => (i === moving - 1 ? next + blocksOf(moving) : next)),
     moving: 0,

@@ -20,6 +20,9 @@ import {
   runOf,
 } from './posting-runs.ts'
 
+/** A wider run is formed only once the index reaches this multiple of its width past its first block. */
+const JOIN_DEPTH_RATIO = 1.25
+
 type Seeks = Pick<ReadTx, 'seek' | 'next'>
 type Puts = Pick<WriteTx, 'put'>
 
@@ -40,11 +43,13 @@ export function indexReceipts(into: Puts, block: number, receipts: readonly Pick
   putPostings(into, block, postings)
 }
 
+/** Sorts and deduplicates `postings` in place, and writes them as the block's own run. Returns their number. */
 function putPostings(tx: Puts, block: number, postings: number[]): number {
   const sorted = new Float64Array(postings).sort()
   postings.length = 0
   for (let i = 0; i < sorted.length; i++)
     if (i === 0 || sorted[i] !== sorted[i - 1]) postings.push(sorted[i] as number)
+
   packPostings(tx, runOf(0, block), postings)
   return postings.length
 }
@@ -55,18 +60,25 @@ export function unindexBlock(tx: WriteTx, block: number): void {
     takeFromRun(tx, POSTINGS, runOf(level, block), (posting) => isOfBlock(posting, block))
 }
 
-/** Deletes the runs that end below `block`, and returns the number of their rows. Searches skip other pruned blocks. */
+/**
+ * Deletes the runs that end below `block`, and returns the number of their rows. A wider run may keep
+ * postings of pruned blocks, which searches skip.
+ */
 export function prunePostings(tx: WriteTx, block: number): number {
   let rows = 0
-  for (const [level, blocks] of RUN_BLOCKS.entries())
-    for (; firstRunFrom(tx, level, 0) + blocks <= block; rows++)
-      tx.remove('postings', (tx.seek('postings', runOf(level, 0)) as Row).key.slice())
+  for (const [level, blocks] of RUN_BLOCKS.entries()) {
+    while (firstRunFrom(tx, level, 0) + blocks <= block) {
+      const oldest = tx.seek('postings', runOf(level, 0)) as Row
+      tx.remove('postings', oldest.key.slice())
+      rows++
+    }
+  }
   return rows
 }
 
 /**
- * Selects the next runs to join. All blocks of the wider run must be indexed, and deep enough that undo is
- * rare.
+ * Selects the next runs to join into a wider one, or returns undefined if none is due. All blocks of the
+ * wider run must be indexed, and far enough below the head that they are rarely undone.
  */
 export function runsToJoin(
   tx: Seeks,
@@ -74,20 +86,27 @@ export function runsToJoin(
 ): { readonly from: readonly Uint8Array[]; readonly to: Uint8Array } | undefined {
   for (let level = 0; level + 1 < RUN_BLOCKS.length; level++) {
     const [narrow, wide] = RUN_BLOCKS.slice(level) as [number, number]
+
+    // Find the oldest narrow run, skipping a wide range that starts below the store's oldest block.
     const found = firstRunFrom(tx, level, Math.ceil((chainFrom - olderBlocks) / wide) * wide)
     const first = Math.floor(found / wide) * wide
-    if (first + 1.25 * wide > indexed) continue
+    if (first + JOIN_DEPTH_RATIO * wide > indexed) continue
+
     const from = Array.from({ length: wide / narrow }, (_, i) => runOf(level, first + i * narrow))
     return { from, to: runOf(level + 1, first) }
   }
   return undefined
 }
 
+/** Calls `visit` with the term hash of the address and of each topic, for all stored logs of a block. */
 function visitTerms(tx: Seeks, block: number, visit: (term: number, logIndex: number) => unknown): void {
   for (let row = tx.seek('logs', u32(block)); row !== undefined; row = tx.next('logs')) {
     if (getU32(row.key, 0) !== block) break
-    // The address and the topics are in a log's first part.
-    if (row.key[8] !== 0 || row.key[9] !== 0) continue
+
+    // Read only the first part of each log, which has the address and the topics.
+    const isFirstPart = row.key[8] === 0 && row.key[9] === 0
+    if (!isFirstPart) continue
+
     const index = getU32(row.key, 4)
     const { value } = row
     visit(termHash(ADDRESS, value, LOG_ADDRESS_AT, LOG_FIXED_BYTES), index)

@@ -18,8 +18,11 @@ type Seeks = Pick<ReadTx, 'seek' | 'next'>
 const NEAR_LOGS = 8
 const TOPIC_BYTES = 32
 
+/** A reusable buffer that holds one stored log at a time. */
 export class LogRow implements StoredLog {
-  /** Allocated on first use, because every view has a `LogRow` but few of them read logs. */
+  /**
+   * The log's row. It is allocated on first use, because every view has a `LogRow` but few of them read logs.
+   */
   bytes = new Uint8Array()
   dataTo = 0
   logIndex = 0
@@ -29,9 +32,11 @@ export class LogRow implements StoredLog {
   get transactionIndex(): number {
     return getU32(this.bytes, 1)
   }
+
   get topicCount(): number {
     return this.bytes[0] as number
   }
+
   get dataAt(): number {
     return LOG_FIXED_BYTES + TOPIC_BYTES * this.topicCount
   }
@@ -40,6 +45,7 @@ export class LogRow implements StoredLog {
   read(tx: Seeks, first: Row, logIndex: number): void {
     this.logIndex = logIndex
     this.dataTo = 0
+
     for (let part = first.value; ; ) {
       this.#append(part)
       if (part.length < PART_BYTES) break
@@ -47,6 +53,7 @@ export class LogRow implements StoredLog {
       assertStored(more !== undefined, 'all parts of a log must be stored')
       part = more.value
     }
+
     assertStored(this.dataAt <= this.dataTo, 'a log row must not be shorter than its layout')
   }
 
@@ -88,8 +95,8 @@ export function visitLogs(
 }
 
 /**
- * Like {@link visitLogs}, for the logs with the given ascending indexes. Returns false if `visit` stopped
- * early.
+ * Like {@link visitLogs}, for the logs with the given ascending indexes, or for all logs if that is `any`.
+ * Returns false if `visit` stopped early.
  */
 export function visitSomeLogs(
   tx: Seeks,
@@ -98,15 +105,24 @@ export function visitSomeLogs(
   row = new LogRow(),
 ): boolean {
   let shouldContinue = true
-  if (indexes === 'any') visitLogs(tx, number, (log) => (shouldContinue = visit(log)), row)
-  else
-    for (let at = 0, before = -NEAR_LOGS; at < indexes.length && shouldContinue; at++) {
-      const logIndex = indexes[at] as number
-      const found = logIndex - before < NEAR_LOGS ? nextLog(tx, logIndex) : seekLog(tx, number, logIndex)
-      row.read(tx, found, logIndex)
-      shouldContinue = visit(row)
-      before = logIndex
+  if (indexes === 'any') {
+    const visitAndRecord = (log: StoredLog): boolean => {
+      shouldContinue = visit(log)
+      return shouldContinue
     }
+    visitLogs(tx, number, visitAndRecord, row)
+    return shouldContinue
+  }
+
+  // The first log always needs a seek, so start with a previous index that is too far away.
+  let previous = -NEAR_LOGS
+  for (let at = 0; at < indexes.length && shouldContinue; at++) {
+    const logIndex = indexes[at] as number
+    const found = logIndex - previous < NEAR_LOGS ? nextLog(tx, logIndex) : seekLog(tx, number, logIndex)
+    row.read(tx, found, logIndex)
+    shouldContinue = visit(row)
+    previous = logIndex
+  }
   return shouldContinue
 }
 
@@ -121,6 +137,7 @@ export function copyLog({ bytes, addressAt, topicsAt, topicCount, dataAt, dataTo
   }
 }
 
+/** Positions the cursor on the first row of a log, and returns that row. */
 function seekLog(tx: Seeks, number: number, logIndex: number): Row {
   const key = new Uint8Array(10)
   putU32(key, 0, number)

@@ -17,26 +17,31 @@ const LISTED_LOGS_MAX = 944
 /** The search stops narrowing at this many candidates per block. */
 const FEW_LOGS = 4
 /**
- * Once the rarest position has matched more blocks than this, an untried position is read: it may be rarer.
+ * The number of matched blocks that is assumed for a position that has never been searched. Once the rarest
+ * position has matched more blocks than this, an untried position is read first, because it may be rarer.
  */
 const UNTRIED = 2 * EPOCH_BLOCKS
 
 /**
- * A log must have one of the addresses, and one of the topics at each position. An empty list matches
- * anything.
+ * The terms of a log filter. A log must have one of the addresses, and one of the topics at each position. An
+ * empty list matches anything.
  */
 export interface LogTerms {
   readonly addresses: readonly Uint8Array[]
   readonly topics: readonly (readonly Uint8Array[])[]
 }
 
-/** Block number → indexes of its candidate logs, both ascending. */
+/**
+ * Maps block numbers to the indexes of their candidate logs, both ascending. `any` means all logs of the
+ * block.
+ */
 export type Candidates = ReadonlyMap<number, readonly number[] | 'any'>
 
 type Found = Map<number, readonly number[] | 'any'>
 
+/** One position of a filter: the address or a topic. */
 interface Position {
-  /** Hashes of the alternatives. */
+  /** The term hashes of the values that the filter accepts at this position. */
   readonly terms: readonly number[]
   /** The number of blocks that this position has matched so far; undefined if it was never searched. */
   found: number | undefined
@@ -52,16 +57,17 @@ export class LogSearch {
   /** @param pace called at each seek and block, while the transaction stays open */
   constructor({ addresses, topics }: LogTerms, pace: Pace = unpaced) {
     this.#pace = pace
+
     // Initial order: third and fourth topics tend to be the rarest, and event signatures the most common.
     const [event, second, ...others] = topics.map((alternatives, i) =>
       position(ADDRESS + 1 + i, alternatives),
     )
-    this.#positions = [...others.toReversed(), second, position(ADDRESS, addresses), event].flatMap((each) =>
-      each === undefined || each.terms.length === 0 ? [] : [each],
+    this.#positions = [...others.toReversed(), second, position(ADDRESS, addresses), event].filter(
+      (each): each is Position => each !== undefined && each.terms.length > 0,
     )
   }
 
-  /** True if the query has no terms, so the index cannot narrow it. */
+  /** Returns true if the query has no terms, so that the index cannot narrow it. */
   isUnfiltered(): boolean {
     return this.#positions.length === 0
   }
@@ -69,20 +75,26 @@ export class LogSearch {
   /** Returns the candidates in blocks `from` to `to`, which must be in one epoch. No other log can match. */
   candidates(tx: Reads, from: number, to: number): Candidates {
     this.#positions.sort((a, b) => (a.found ?? UNTRIED) - (b.found ?? UNTRIED))
-    let left: Found | undefined
     const runs = runsOf(tx, { from, to })
+
+    // Narrow the candidates with one position after another, the rarest first.
+    let remaining: Found | undefined
     for (const each of this.#positions) {
+      // If few blocks remain, look each of them up instead of scanning the whole range.
       const ranges: BlockRange[] =
-        left !== undefined && left.size * each.terms.length * runs.length <= LOOKUPS_MAX
-          ? [...left.keys()].map((block) => ({ from: block, to: block }))
+        remaining !== undefined && remaining.size * each.terms.length * runs.length <= LOOKUPS_MAX
+          ? [...remaining.keys()].map((block) => ({ from: block, to: block }))
           : [{ from, to }]
       const found = read(tx, each, { runs, ranges }, this.#pace)
-      // If only single blocks were looked up, this count is a lower bound.
+
+      // Update the position's selectivity. If only single blocks were looked up, the count is a lower bound.
       each.found = (each.found ?? 0) + found.size
-      left = left === undefined ? found : intersect(left, found)
-      if (isFew(left)) break
+
+      remaining = remaining === undefined ? found : intersect(remaining, found)
+      if (isFew(remaining)) break
     }
-    return new Map([...(left ?? [])].sort(([a], [b]) => a - b))
+
+    return new Map([...(remaining ?? [])].sort(([a], [b]) => a - b))
   }
 }
 
@@ -99,6 +111,7 @@ function position(at: number, alternatives: readonly Uint8Array[]): Position {
   return { terms: [...new Set(alternatives.map((bytes) => termHash(at, bytes)))], found: undefined }
 }
 
+/** Reads the postings of one position's terms, and returns the matching logs by block. */
 function read(
   tx: Reads,
   { terms }: Position,
@@ -108,22 +121,28 @@ function read(
   const lists = new Map<number, number[]>()
   let list: number[] = []
   let listBlock = -1
-  const note = (block: number, logIndex: number): void => {
+  const addPosting = (block: number, logIndex: number): void => {
+    // Postings arrive grouped by block, so look a list up only when the block changes.
     if (block !== listBlock) {
       pace()
-      lists.set((listBlock = block), (list = lists.get(block) ?? []))
+      listBlock = block
+      list = lists.get(block) ?? []
+      lists.set(block, list)
     }
     if (list.length < LISTED_LOGS_MAX) list.push(logIndex)
   }
+
   for (const term of terms)
     for (const run of runs)
       for (const { from, to } of ranges) {
         pace()
-        visitPostings(tx, run, { term, from, to }, note)
+        visitPostings(tx, run, { term, from, to }, addPosting)
       }
+
   return new Map([...lists].map(([block, indexes]) => [block, ordered(indexes)]))
 }
 
+/** Returns a block's log indexes sorted and distinct, or `any` if the list may be incomplete. */
 function ordered(indexes: number[]): readonly number[] | 'any' {
   if (indexes.length === LISTED_LOGS_MAX || indexes.includes(ANY_LOG)) return 'any'
   const ascends = indexes.every((index, i) => i === 0 || index > (indexes[i - 1] as number))
@@ -147,6 +166,7 @@ function intersectIndexes(
 ): readonly number[] | 'any' {
   if (a === 'any') return b
   if (b === 'any') return a
+
   const common: number[] = []
   for (let i = 0, j = 0; i < a.length && j < b.length; ) {
     const one = a[i] as number
@@ -158,7 +178,7 @@ function intersectIndexes(
   return common
 }
 
-/** True if reading the remaining logs costs no more than another index search. */
+/** Returns true if reading the remaining logs costs no more than another index search. */
 function isFew(left: Found): boolean {
   let logs = 0
   for (const indexes of left.values()) {

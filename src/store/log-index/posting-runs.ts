@@ -12,18 +12,21 @@ import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 import { fillingOrder, rowIn, type RunLayout } from '#store/history/runs.ts'
 
+/** The number of blocks in an *epoch*: the aligned range that the widest run covers. */
 export const EPOCH_BLOCKS = 128
 /** Blocks per run, for each level. */
 export const RUN_BLOCKS: readonly number[] = [1, 16, EPOCH_BLOCKS]
-/** Represents this log index and all higher ones. */
+/** The highest log index that a posting can hold. It also represents all higher indexes. */
 export const ANY_LOG = 0xffff
 
+/** The number of values of a posting's log index. */
 const LOGS = ANY_LOG + 1
+/** The first key byte of the runs at level 0. */
 const FIRST_LEVEL = 0xf0
 const POSTING_BYTES = 8
 const ROW_POSTINGS = PART_BYTES / POSTING_BYTES
 
-// Reused for each row.
+// The buffer in which rows are encoded and decoded. It is reused for each row.
 const bytes = new Uint8Array(PART_BYTES)
 const view = new DataView(bytes.buffer)
 
@@ -35,9 +38,13 @@ export interface BlockRange {
   readonly to: number
 }
 
+/** The layout of the runs of the log index. */
 export const POSTINGS: RunLayout<number> = {
   table: 'postings',
-  compare: (a, b) => (a < b ? -1 : a > b ? 1 : 0),
+  compare(a, b) {
+    if (a < b) return -1
+    return a > b ? 1 : 0
+  },
   probe: keyOf,
   unpack({ value }) {
     bytes.set(value)
@@ -65,11 +72,11 @@ export function packPostings(tx: Pick<WriteTx, 'put'>, run: Uint8Array, postings
  * @param term a 48-bit term hash, of which the highest 30 bits are kept
  */
 export function postingOf(term: number, block: number, logIndex: number): number {
-  return (
-    (Math.floor(term / 2 ** 18) * EPOCH_BLOCKS + (block % EPOCH_BLOCKS)) * LOGS + Math.min(logIndex, ANY_LOG)
-  )
+  const shortTerm = Math.floor(term / 2 ** 18)
+  return (shortTerm * EPOCH_BLOCKS + (block % EPOCH_BLOCKS)) * LOGS + Math.min(logIndex, ANY_LOG)
 }
 
+/** Returns true if a posting belongs to this block. It must be from a run in the block's epoch. */
 export function isOfBlock(posting: number, block: number): boolean {
   return Math.floor(posting / LOGS) % EPOCH_BLOCKS === block % EPOCH_BLOCKS
 }
@@ -114,16 +121,22 @@ export function visitPostings(
   const { term, from, to } = wanted
   const least = postingOf(term, from, 0)
   const most = postingOf(term, to, ANY_LOG)
+
   for (let row = tx.seek('postings', keyOf(run, least)); row && rowIn(run, row); row = tx.next('postings')) {
     bytes.set(row.value)
     for (let at = 0, end = row.value.length; at < end; at += POSTING_BYTES) {
       const posting = view.getFloat64(at)
       if (posting > most) return
-      if (posting >= least) visit(from + ((posting - least) >>> 16), (posting - least) & ANY_LOG)
+      if (posting < least) continue
+
+      // The distance from `least` has the block's offset from `from` in its high bits, and the log index in its low 16.
+      const distance = posting - least
+      visit(from + (distance >>> 16), distance & ANY_LOG)
     }
   }
 }
 
+/** Returns the key of the row in `run` that ends with this posting. */
 function keyOf(run: Uint8Array, posting: number): Uint8Array {
   view.setFloat64(0, posting)
   return concatBytes(run, bytes.subarray(0, POSTING_BYTES))

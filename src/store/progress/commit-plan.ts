@@ -16,11 +16,11 @@ export interface CommitPlan {
   readonly undo: readonly BlockRef[]
   /** Blocks to apply, oldest first. */
   readonly apply: readonly BlockRef[]
-  /** Undone blocks whose frames are not needed. */
+  /** Undone blocks whose frames need not be kept as side-chain frames. */
   readonly dropped: readonly BlockHash[]
   /**
-   * Undone frames from this number on are invalid. `apply` may list the same blocks, so `undo` is emptied
-   * once it is done.
+   * The first block number whose undone frames are invalid, because the feed has replaced them. If it is set,
+   * `apply` may list the same blocks as `undo`, so `undo` is emptied once its steps are done.
    */
   readonly voidFrom?: number | undefined
   /** The heads that were served when the plan started. `decidedAt` is the feed position that decided them. */
@@ -28,6 +28,7 @@ export interface CommitPlan {
   readonly decidedAt: number
 }
 
+/** The next block to undo or to apply. */
 export type CommitStep = { readonly kind: 'undo' | 'apply'; readonly block: BlockRef }
 
 /** The plan's key in the side-chain table. It is shorter than any other key there. */
@@ -37,6 +38,7 @@ interface PlanReader {
   readonly catchingUpTo: number | undefined
   side(key: Uint8Array): Uint8Array | undefined
 }
+
 interface PlanWriter {
   putSide(key: Uint8Array, bytes: Uint8Array): void
   removeSide(key: Uint8Array): void
@@ -50,11 +52,13 @@ export function readPlan(storeView: PlanReader): CommitPlan | undefined {
   const bytes = storeView.side(PLAN_KEY)
   return bytes && (JSON.parse(fromUtf8(bytes)) as CommitPlan)
 }
+
 /** Stores a plan and marks the store as catching up, so that it is not served until the plan is removed. */
 export function putPlan(writer: PlanWriter, plan: CommitPlan): void {
   writer.putSide(PLAN_KEY, utf8(JSON.stringify(plan)))
   writer.setCatchingUpTo(plan.apply.at(-1)?.number ?? commonAncestorNumber(plan))
 }
+
 /** Removes the completed plan, so that the store can be served again. */
 export function removePlan(writer: PlanWriter): void {
   writer.removeSide(PLAN_KEY)
@@ -72,6 +76,9 @@ export function commonAncestorNumber({ undo, apply }: Pick<CommitPlan, 'undo' | 
 export function nextStep(plan: Pick<CommitPlan, 'undo' | 'apply'>, head: BlockRef): CommitStep | undefined {
   const undone = plan.undo.find((block) => sameBlock(block, head))
   if (undone !== undefined) return { kind: 'undo', block: undone }
+
+  // Apply the block after the head. If the head is not in `apply`, `applied` is -1, which selects the first
+  // block.
   const applied = plan.apply.findIndex((block) => sameBlock(block, head))
   const block = plan.apply[applied + 1]
   if (block === undefined) return undefined

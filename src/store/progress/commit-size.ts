@@ -4,24 +4,32 @@
  */
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 
-/** Rows of successive heads batched into one transaction: about one mainnet block (decision 19). */
+/**
+ * The most rows of successive heads that are batched into one transaction: about one mainnet block (decision
+ * 19).
+ */
 export const BATCHED_ROWS_MAX = 4_000
-/** Rows per transaction, because LMDB's dirty page list is bounded. A larger reorg takes several. */
+/**
+ * The most rows of one transaction, because LMDB's dirty page list is bounded. A larger reorg takes several
+ * transactions.
+ */
 export const ROWS_PER_COMMIT_MAX = 30_000
-/** Fixed cost of a block: header, hashes and fork-choice state. */
+/** The rows that every block writes: header, hashes and fork-choice state. */
 const BLOCK_OVERHEAD_ROWS = 20
-/** Assumed if the frame is not available. */
+/** The rows that are assumed for a block whose frame is not available. */
 const AVERAGE_BLOCK_ROWS = 3_000
 
 /** Estimates the rows that applying or undoing a frame writes, or those of an average block without one. */
 export function estimateRows(frame: Frame | undefined): number {
   if (frame === undefined) return AVERAGE_BLOCK_ROWS
+
   const { delta, receipts } = frame
-  // The new value and the previous one. The lists of changed keys share rows.
+  // Each changed key writes its new value and its previous one. The change list adds little, because its keys
+  // share rows.
   const state = 2 * (delta.accounts.count + delta.slots.count)
-  // The index packs hundreds of entries into a row, so it adds little.
+  // Each log writes one row. The log index adds little, because it packs hundreds of entries into a row.
   const logs = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
-  // For each transaction: body, receipt and the lookup entry from its hash to its position.
+  // Each transaction writes its body, its receipt, and the lookup entry from its hash to its position.
   return BLOCK_OVERHEAD_ROWS + state + 3 * receipts.length + logs
 }
 

@@ -9,6 +9,7 @@ export interface FeedProgress {
   readonly decidedAt: number
   /** keccak-256 of the last processed record. It detects a feed that was replaced at the same address. */
   readonly lastDigest: Uint8Array
+  /** The encoded state of the fork-choice machine. */
   readonly machine: Uint8Array
 }
 
@@ -19,6 +20,7 @@ const HEAD_BYTES = DECIDED_BYTES + DIGEST_BYTES
 /** Encodes feed progress as `decidedAt 8 ‖ lastDigest 32 ‖ fork-choice state`. */
 export function encodeFeedProgress({ decidedAt, lastDigest, machine }: FeedProgress): Uint8Array {
   assert(lastDigest.length === DIGEST_BYTES, 'a digest must have 32 bytes')
+
   const out = new Uint8Array(HEAD_BYTES + machine.length)
   new DataView(out.buffer).setBigUint64(0, BigInt(decidedAt))
   out.set(lastDigest, DECIDED_BYTES)

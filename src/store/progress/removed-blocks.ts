@@ -12,16 +12,21 @@ import { concatBytes, equalBytes, fromHex, fromUtf8, utf8 } from '#base/lib/byte
 
 export const REMOVED_SECONDS_MAX = 86_400
 export const REMOVED_BLOCKS_MAX = 4_096
-/** More than one, so that the queue shrinks, but few, because they are deleted in a block's transaction. */
+/**
+ * The most frames that one call prunes. It is more than one so that the queue shrinks, but small because they
+ * are deleted in a block's transaction.
+ */
 const DROPPED_AT_ONCE = 4
 
 interface Reader {
   side(key: Uint8Array): Uint8Array | undefined
 }
+
 interface Writer extends Reader {
   putSide(key: Uint8Array, bytes: Uint8Array): void
   removeSide(key: Uint8Array): void
 }
+
 type Entry = Pick<Header, 'hash' | 'timestamp' | 'number'>
 
 /** The bounds of the queue: `first` is inclusive and `next` is exclusive. */
@@ -29,7 +34,10 @@ interface QueueBounds {
   readonly first: number
   readonly next: number
 }
+
+/** The key of the queue's bounds. The keys of its entries begin with the same text. */
 const ENDS_KEY = utf8('removed')
+/** Follows the block hash in the key of a copy, which distinguishes it from the key of a side-chain frame. */
 const FRAME_SUFFIX = utf8('-')
 
 /**
@@ -46,10 +54,12 @@ export function removedFrame(reader: Reader, hash: BlockHash): Uint8Array | unde
  */
 export function retainRemoved(writer: Writer, { hash, timestamp, number }: Entry, frame: Uint8Array): void {
   if (removedFrame(writer, hash) !== undefined) return
+
   const { first, next } = read<QueueBounds>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
   writer.putSide(frameKey(hash), frame)
   write(writer, entryKey(next), { hash, timestamp, number })
   write(writer, ENDS_KEY, { first, next: next + 1 })
+
   pruneRemoved(writer, timestamp)
 }
 
@@ -62,10 +72,15 @@ export function pruneRemoved(writer: Writer, nowSeconds: number): void {
   for (let dropped = 0; dropped < DROPPED_AT_ONCE; dropped++) {
     const ends = read<QueueBounds>(writer, ENDS_KEY)
     if (ends === undefined) return
+
     const { first, next } = ends
     const oldest = read<Entry>(writer, entryKey(first))
     assertStored(oldest !== undefined, 'the queue of removed blocks must have no gaps')
-    if (next - first <= REMOVED_BLOCKS_MAX && nowSeconds - oldest.timestamp <= REMOVED_SECONDS_MAX) return
+
+    const isWithinLimits =
+      next - first <= REMOVED_BLOCKS_MAX && nowSeconds - oldest.timestamp <= REMOVED_SECONDS_MAX
+    if (isWithinLimits) return
+
     writer.removeSide(frameKey(oldest.hash))
     writer.removeSide(entryKey(first))
     if (first + 1 === next) writer.removeSide(ENDS_KEY)
@@ -81,7 +96,8 @@ export function pruneRemoved(writer: Writer, nowSeconds: number): void {
  */
 export function isRemovedBlockRow(rowKey: Uint8Array): boolean {
   const key = rowKey.subarray(1, -2)
-  return equalBytes(key.subarray(32), FRAME_SUFFIX) || equalBytes(key.subarray(0, ENDS_KEY.length), ENDS_KEY)
+  const isFrame = equalBytes(key.subarray(32), FRAME_SUFFIX)
+  return isFrame || equalBytes(key.subarray(0, ENDS_KEY.length), ENDS_KEY)
 }
 
 function frameKey(hash: BlockHash): Uint8Array {

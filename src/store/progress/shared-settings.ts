@@ -6,17 +6,25 @@ import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { CLIENT_SETTINGS, type ClientSettings } from '#ethereum/chain/client-settings.ts'
 import { TRACE_FORMATS, type TraceFormat } from '#ethereum/chain/trace-format.ts'
 
+/** The settings that are shared. Each has the cell at its index. */
 const NAMES = [...CLIENT_SETTINGS, 'highestGasCap'] as const
 type Learned = ClientSettings & { readonly highestGasCap?: number }
 
-/** Suggestions that are kept. A gateway's head is rarely more than one block behind a replica's. */
+/**
+ * The number of blocks whose suggested fees are kept. A gateway's head is rarely more than one block behind a
+ * replica's.
+ */
 const SUGGESTED_BLOCKS_MAX = 64
+
+/** The cells after the settings. `SUGGESTIONS` is the start of a ring with one entry for each block number. */
 const REVISION = NAMES.length
 const TRACE_FORMAT = REVISION + 1
 const SUGGESTIONS = TRACE_FORMAT + 1
+
 /**
- * The cells that follow a block number. Gateways still serve a head for a moment after a reorg has replaced it, so the
- * first block of each number keeps its fee. Its siblings share another.
+ * Offsets within an entry of the ring, whose first cell is the block number. The first block with that number keeps
+ * its own fee, because gateways still serve a head for a moment after a reorg has replaced it. All later blocks with
+ * that number (its siblings) share a second fee.
  */
 const FIRST_HASH = 1
 const FIRST_TIP = 2
@@ -34,11 +42,12 @@ export class SharedSettings {
     this.#cells = new BigInt64Array(buffer, byteOffset)
   }
 
-  /** Returns a counter that changes after the settings have. */
+  /** Returns a counter that is incremented after each change of the settings. */
   revision(): number {
     return this.#get(REVISION) ?? 0
   }
 
+  /** Returns the settings that the masters have announced. Settings that are not set are left out. */
   learned(): Learned & { readonly traceFormat?: TraceFormat } {
     const entries: [string, unknown][] = NAMES.map((name, i) => [name, this.#get(i)])
     entries.push(['traceFormat', TRACE_FORMATS[this.#get(TRACE_FORMAT) ?? -1]])
@@ -56,24 +65,36 @@ export class SharedSettings {
     this.#set(REVISION, this.revision() + 1)
   }
 
-  /** Returns the fee that was suggested at a block, or else at the nearest one, preferring those below it. */
+  /**
+   * Returns the fee that was suggested at a block. Without one, it uses the nearest block below, or else the
+   * nearest above. Returns undefined if there is no suggestion at all.
+   */
   suggestedTip({ number, hash }: BlockRef): number | undefined {
     const cell = cellOf(number)
     if (this.#get(cell) === number) return this.#tipIn(cell, hash)
-    const known = Array.from({ length: SUGGESTED_BLOCKS_MAX }, (_, i) => this.#get(cellOf(i)) ?? []).flat()
+
+    const numbers = Array.from({ length: SUGGESTED_BLOCKS_MAX }, (_, i) => this.#get(cellOf(i)))
+    const known = numbers.filter((other) => other !== undefined)
     if (known.length === 0) return undefined
+
     const below = known.filter((other) => other < number)
-    return this.#tipIn(cellOf(below.length > 0 ? Math.max(...below) : Math.min(...known)), hash)
+    const nearest = below.length > 0 ? Math.max(...below) : Math.min(...known)
+    return this.#tipIn(cellOf(nearest), hash)
   }
 
+  /** Records the priority fee that a node suggested at a block. */
   setSuggestedTip({ number, hash }: BlockRef, tip: number): void {
+    // Ignore a suggestion from a node that is so far behind that a newer block has this entry of the ring.
     const cell = cellOf(number)
     const known = this.#get(cell)
-    if (number < (known ?? 0)) return // from a node that is far behind
+    if (number < (known ?? 0)) return
+
+    // Take over an entry that is empty or belongs to an older block.
     if (number !== known) {
       this.#set(cell + FIRST_HASH, shortHash(hash))
       this.#set(cell + SIBLING_TIP, undefined)
     }
+
     const isFirst = this.#get(cell + FIRST_HASH) === shortHash(hash)
     if (isFirst) this.#set(cell + FIRST_TIP, tip)
     else this.#set(cell + SIBLING_TIP, tip)
@@ -84,6 +105,10 @@ export class SharedSettings {
     for (let i = 0; i < SUGGESTED_BLOCKS_MAX; i++) this.#set(cellOf(i), undefined)
   }
 
+  /**
+   * Returns the fee in a ring entry: the first block's if the hash matches, and otherwise that of its
+   * siblings, if any.
+   */
   #tipIn(cell: number, hash: BlockHash): number | undefined {
     const first = this.#get(cell + FIRST_TIP)
     return this.#get(cell + FIRST_HASH) === shortHash(hash) ? first : (this.#get(cell + SIBLING_TIP) ?? first)

@@ -20,6 +20,10 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { SHARED_SETTINGS_BYTES, SharedSettings } from './shared-settings.ts'
 import type { Rollbacks } from '#ethereum/chain/block/decided-head.ts'
 
+/**
+ * The index of each 64-bit field in the buffer. Optional numbers are mostly stored plus one, so that 0 means
+ * not set.
+ */
 const FIELDS = {
   sequence: 0,
   announced: 1,
@@ -63,30 +67,34 @@ const FIELDS = {
   badProducerBytes: 39,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
-/** Room for the id of a bad frame's master. A longer one is cut. */
+/** The space for the id of the master that published a bad frame. A longer id is truncated. */
 const PRODUCER_BYTES = 256
 
-/** Bytes of the shared buffer. */
+/** The size of the shared buffer. */
 export const SHARED_STATUS_BYTES = FIELDS_BYTES + PRODUCER_BYTES + SHARED_SETTINGS_BYTES
 
+/** Accessors for the status of a replica, which all of its threads share. */
 export interface SharedStatus {
   /** What the masters have announced about their nodes. */
   readonly settings: SharedSettings
+
   /** The sequence number of the newest commit, or of the one that is about to be made. */
   sequence(): number
   setSequence(sequence: number): void
+
   /** The highest block number that a master has announced and not retracted. */
   announcedNumber(): number
   /** Sets the announced number according to the records that the applier has processed. */
   announce(number: number): void
   /**
-   * Announces a block from a record that the applier has not processed yet. It counts until that record is
-   * applied.
+   * Announces a block from the record at `position`, which the applier has not processed yet.
+   * `announcedNumber` includes the block until that record is applied.
    */
   announceAhead(number: number, position: number): void
+
   /**
-   * One past the last feed position whose effects are all in the store. It never passes a head that is held
-   * back.
+   * One past the last feed position whose effects are all in the store. It does not pass a record whose head
+   * change is not committed yet.
    */
   applied(): number
   setApplied(position: number): void
@@ -96,44 +104,59 @@ export interface SharedStatus {
    */
   headAtMs(): number
   setHeadAtMs(wallMs: number): void
-  /** They are set before the commit that lowers a block. */
+  /**
+   * The latest rollbacks of the head and the safe block. They are set before the commit that lowers either
+   * block.
+   */
   rollbacks(): Rollbacks
   setRollbacks(rollbacks: Rollbacks): void
   rejoinProgress(): RejoinProgress
   setRejoinProgress(progress: RejoinProgress): void
+
   /** The end of the feed at startup, which is the target of catch-up. */
   feedEnd(): number
   setFeedEnd(position: number): void
-  /** The replica has reached the end that the feed had at startup. */
+  /** True once the replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
-  /** The replica is not ready yet, or is starting over. Its head may then be old, or on a removed branch. */
+  /**
+   * True if the replica is not ready yet, or is starting over. Its head may then be old, or on a removed
+   * branch.
+   */
   isCatchingUp(): boolean
+
   /** The condition under which the replica has stopped following the feed. Cheap enough to read on every request. */
   haltedBy(): ConditionCode | undefined
-  /** Two masters differ about a block, so the state may be wrong. Cheap enough to read on every request. */
+  /**
+   * True if two masters have derived different changes for a block, so that the state may be wrong. Cheap
+   * enough to read on every request.
+   */
   hasSuspectState(): boolean
   /** The replica's active conditions, as reported by its applier, state syncer, trie builder, backfill and repair. */
   conditions(): readonly ConditionCode[]
   /** The condition that is shown to callers. Cheap enough to read on every request. */
   shownCondition(): ConditionCode | undefined
+
   /** A counter that is incremented after each commit that changes the store's forks. */
   forksRevision(): number
   incrementForksRevision(): void
+
   setConditions(codes: readonly ConditionCode[]): void
   setStateSyncConditions(codes: readonly ConditionCode[]): void
   setTrieConditions(codes: readonly ConditionCode[]): void
   setBackfillConditions(codes: readonly ConditionCode[]): void
   setRepairConditions(codes: readonly ConditionCode[]): void
-  /** The frame of the condition `replica/bad-frame`. */
+  /** The frame that has caused the condition `replica/bad-frame`, if any. */
   badFrame(): BadFrame | undefined
   setBadFrame(frame: BadFrame | undefined): void
+
   /** Whole seconds since the last feed record was received. */
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
   /** The feed's retention as last observed, or undefined before the first observation. */
   feedRetention(): FeedRetention | undefined
   setFeedRetention(retention: FeedRetention): void
+
   /** The progress of block backfill, or undefined if there is no backfill. */
   backfillProgress(): DownloadProgress | undefined
   setBackfillProgress(progress: DownloadProgress): void
@@ -143,29 +166,40 @@ export interface SharedStatus {
   /** The progress of a copy from reth's database, or undefined unless the replica needs one and can read that file. */
   rethProgress(): DownloadProgress | undefined
   setRethProgress(progress: DownloadProgress | undefined): void
-  /** The replica lacks the full state, although it can get it. */
+
+  /** True if the replica lacks the full state, but has a source from which to get it. */
   awaitsState(): boolean
   setAwaitsState(awaits: boolean): void
-  /** The state sync thread has opened the synced state, so other threads may open it too. */
+  /** True once the state sync thread has opened the synced state, so that other threads may open it too. */
   isSyncedStateOpen(): boolean
   setSyncedStateOpen(): void
   /** True if this replica lacks state, and a complete replica can supply its keys. */
   hasStatePeer(): boolean
   setHasStatePeer(has: boolean): void
+
   /** The estimated time until the state trie is built. 0 if unknown. */
   trieSecondsLeft(): number
   setTrieSecondsLeft(seconds: number): void
-  /** The oldest block whose state must stay readable, for a snapshot or for the staged state. Otherwise Infinity. */
+
+  /**
+   * The oldest block whose state must stay readable for a snapshot or for the staged state, or Infinity if
+   * there is none.
+   */
   pinnedFrom(): number
   setPinnedFrom(number: number | undefined): void
   setStagedFrom(number: number | undefined): void
+
   /** Mean time to index the logs of one block, in microseconds. 0 if unknown. */
   indexUs(): number
   setIndexUs(us: number): void
-  /** A hint. The compute queue sets the count, and an RPC thread lowers it for each call that it is about to offload. */
+
+  /**
+   * True if a compute thread is probably idle. The compute queue sets the count of idle threads, and an RPC
+   * thread lowers it with `takeIdleComputeThread` for each call that it is about to offload.
+   */
   hasIdleComputeThread(): boolean
   takeIdleComputeThread(): void
-  /** The compute threads that are running, busy or not. */
+  /** The number of compute threads that are running, busy or not. */
   computeThreads(): number
   setComputeThreads(idle: number, all: number): void
 }
@@ -173,11 +207,17 @@ export interface SharedStatus {
 /** A frame that has failed verification. */
 export interface BadFrame {
   readonly number: number
-  /** The master that published it. Fork choice remembers that only for recent blocks. */
+  /**
+   * The id of the master that published the frame. It may be unknown, because fork choice keeps it only for
+   * recent blocks.
+   */
   readonly producer?: string | undefined
 }
 
-/** What a store has found out about a feed that has lost its tail (replica/sync/follow/rejoin.ts). */
+/**
+ * How far a store has compared its chain with a feed that has lost its newest records
+ * (replica/sync/follow/rejoin.ts).
+ */
 export interface RejoinProgress {
   /** The number of the feed's head, as far as the store has read. */
   readonly feedHead: number
@@ -187,6 +227,7 @@ export interface RejoinProgress {
 
 export const NO_REJOIN_PROGRESS: RejoinProgress = { feedHead: -1, common: -1 }
 
+/** The completed share of a download in thousandths, and its estimated remaining time. */
 interface DownloadProgress {
   readonly permille: number
   readonly secondsLeft: number
@@ -225,6 +266,7 @@ export function hasWrongBase(sharedStatus: SharedStatus): boolean {
   return sharedStatus.conditions().includes('trie/mismatch')
 }
 
+/** What the feed still retains, relative to the store's position. */
 export interface FeedRetention {
   /** The feed's first retained position. */
   readonly first: number
@@ -240,10 +282,28 @@ const HALTING_BITS = conditionBits(HALTING_CONDITIONS)
 const CATCHING_UP_BIT = conditionBits(['replica/catching-up'])
 const MASTERS_DIFFER_BIT = conditionBits(['feed/masters-differ'])
 
-/** 0 means not set. */
+/**
+ * The encoding of the `retention` field. 0 means not set, and a number of seconds is stored plus
+ * `RETENTION_SECONDS`.
+ */
 const RETENTION_UNKNOWN = 1
 const RETENTION_UNLIMITED = 2
 const RETENTION_SECONDS = 3
+
+function encodeRetention(seconds: number | undefined): number {
+  if (seconds === undefined) return RETENTION_UNKNOWN
+  if (seconds === Number.POSITIVE_INFINITY) return RETENTION_UNLIMITED
+  return RETENTION_SECONDS + Math.floor(seconds)
+}
+
+function decodeRetention(retention: number): number | undefined {
+  if (retention === RETENTION_UNKNOWN) return undefined
+  if (retention === RETENTION_UNLIMITED) return Number.POSITIVE_INFINITY
+  return retention - RETENTION_SECONDS
+}
+
+/** The highest estimate of a remaining time, because the link encodes it in four bytes. */
+const SECONDS_LEFT_MAX = 0xffff_ffff
 
 /**
  * Creates a view of the shared status in `buffer`, which must have `SHARED_STATUS_BYTES` bytes. All fields
@@ -252,10 +312,13 @@ const RETENTION_SECONDS = 3
 export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const numbers = new BigInt64Array(buffer)
   const producerBytes = new Uint8Array(buffer, FIELDS_BYTES, PRODUCER_BYTES)
+
   const load = (field: keyof typeof FIELDS): bigint => Atomics.load(numbers, FIELDS[field])
   const get = (field: keyof typeof FIELDS): number => Number(load(field))
-  const set = (field: keyof typeof FIELDS, value: number | bigint): void =>
-    void Atomics.store(numbers, FIELDS[field], BigInt(value))
+  const set = (field: keyof typeof FIELDS, value: number | bigint): void => {
+    Atomics.store(numbers, FIELDS[field], BigInt(value))
+  }
+
   const conditions = (): readonly ConditionCode[] =>
     conditionsIn(
       load('conditions') |
@@ -268,8 +331,12 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     const bits = load('conditions') & among
     return bits === 0n ? undefined : conditionsIn(bits)[0]
   }
+
+  /** Reads a block number that is stored plus one. Returns Infinity if it is not set. */
   const pinned = (field: keyof typeof FIELDS): number => (get(field) || Number.POSITIVE_INFINITY) - 1
+  /** Returns the number from `announceAhead` while its record is not applied, and otherwise 0. */
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
+
   return {
     settings: new SharedSettings(buffer, FIELDS_BYTES + PRODUCER_BYTES),
     sequence: () => get('sequence'),
@@ -296,7 +363,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     },
     rejoinProgress: () => ({ feedHead: get('rejoinFeedHead') - 1, common: get('rejoinCommon') - 1 }),
     setRejoinProgress({ feedHead, common }) {
-      set('rejoinCommon', common + 1) // first, so that it is never older than the head that is read with it
+      // Write `common` first, so that it is never older than the feed head that is read with it.
+      set('rejoinCommon', common + 1)
       set('rejoinFeedHead', feedHead + 1)
     },
     headAtMs: () => get('headAt'),
@@ -330,7 +398,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       const bytes = utf8(frame.producer ?? '').subarray(0, PRODUCER_BYTES)
       producerBytes.set(bytes)
       set('badProducerBytes', bytes.length)
-      set('badBlock', frame.number + 1) // last, so that a reader finds the master's id complete
+      // Write the block last, so that a reader which sees it also finds the master's id complete.
+      set('badBlock', frame.number + 1)
     },
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
@@ -339,7 +408,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       return permille < 0 ? undefined : { permille, secondsLeft: get('historySeconds') }
     },
     setBackfillProgress({ permille, secondsLeft }) {
-      set('historySeconds', Math.min(secondsLeft, 0xffff_ffff)) // the link encodes it in four bytes
+      set('historySeconds', Math.min(secondsLeft, SECONDS_LEFT_MAX))
       set('historyPermille', permille + 1)
     },
     baseProgress() {
@@ -347,7 +416,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       return permille < 0 ? undefined : { permille, secondsLeft: get('baseSeconds') }
     },
     setBaseProgress({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
-      set('baseSeconds', Math.min(secondsLeft, 0xffff_ffff))
+      set('baseSeconds', Math.min(secondsLeft, SECONDS_LEFT_MAX))
       set('basePermille', permille + 1)
     },
     rethProgress() {
@@ -355,7 +424,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       return permille < 0 ? undefined : { permille, secondsLeft: get('rethSeconds') }
     },
     setRethProgress({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
-      set('rethSeconds', Math.min(secondsLeft, 0xffff_ffff))
+      set('rethSeconds', Math.min(secondsLeft, SECONDS_LEFT_MAX))
       set('rethPermille', permille + 1)
     },
     awaitsState: () => get('awaitsState') === 1,
@@ -365,14 +434,16 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     hasStatePeer: () => get('hasStatePeer') === 1,
     setHasStatePeer: (has) => set('hasStatePeer', Number(has)),
     trieSecondsLeft: () => get('trieSeconds'),
-    setTrieSecondsLeft: (seconds) => set('trieSeconds', Math.min(Math.ceil(seconds), 0xffff_ffff)),
+    setTrieSecondsLeft: (seconds) => set('trieSeconds', Math.min(Math.ceil(seconds), SECONDS_LEFT_MAX)),
     pinnedFrom: () => Math.min(pinned('heldFrom'), pinned('stagedFrom')),
     setPinnedFrom: (number = -1) => set('heldFrom', number + 1),
     setStagedFrom: (number = -1) => set('stagedFrom', number + 1),
     indexUs: () => get('indexUs'),
     setIndexUs: (us) => set('indexUs', Math.round(us)),
     hasIdleComputeThread: () => get('idleComputeThreads') > 0,
-    takeIdleComputeThread: () => void Atomics.sub(numbers, FIELDS.idleComputeThreads, 1n),
+    takeIdleComputeThread() {
+      Atomics.sub(numbers, FIELDS.idleComputeThreads, 1n)
+    },
     computeThreads: () => get('computeThreads'),
     setComputeThreads(idle, all) {
       set('idleComputeThreads', idle)
@@ -381,32 +452,18 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     feedRetention() {
       const retention = get('retention')
       if (retention === 0) return undefined
-      const seconds =
-        retention === RETENTION_UNKNOWN
-          ? undefined
-          : retention === RETENTION_UNLIMITED
-            ? Number.POSITIVE_INFINITY
-            : retention - RETENTION_SECONDS
-      return { first: get('feedFirst'), seconds }
+      return { first: get('feedFirst'), seconds: decodeRetention(retention) }
     },
     setFeedRetention({ first, seconds }) {
       set('feedFirst', first)
-      const isUnlimited = seconds === Number.POSITIVE_INFINITY
-      set(
-        'retention',
-        seconds === undefined
-          ? RETENTION_UNKNOWN
-          : isUnlimited
-            ? RETENTION_UNLIMITED
-            : RETENTION_SECONDS + Math.floor(seconds),
-      )
+      set('retention', encodeRetention(seconds))
     },
   }
 }
 
 /** Messages from the applier to the RPC threads. */
 export type ApplierNotification =
-  /** The store is open, and may have just been created. Snapshots can be taken from now on. */
+  /** The store is open, and may have just been created. Views can be opened from now on. */
   | { readonly kind: 'opened' }
   /**
    * A commit, an announcement, readiness or a new position changed the shared status. `decided` has the

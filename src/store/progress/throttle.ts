@@ -6,8 +6,8 @@
 import type { Clock } from '#base/io/clock.ts'
 
 /**
- * No request takes longer than this. A longer interval means that the process was suspended, which caused no
- * load.
+ * The longest time that counts as the work of one request. A longer interval means that the process was
+ * suspended, which caused no load.
  */
 const WORK_MS_MAX = 30_000
 
@@ -15,7 +15,7 @@ const WORK_MS_MAX = 30_000
  * Creates a function that pauses in proportion to the time since the previous pause.
  *
  * @param percent the duty cycle: the share of time spent working, from 1 to 100
- * @param requests how many are usually sent between two pauses
+ * @param requests the number of requests that are usually sent between two pauses
  */
 export function createThrottle(
   percent: number,
@@ -25,8 +25,10 @@ export function createThrottle(
 ): () => Promise<void> {
   let resumedMs = clock.nowMs()
   return async () => {
-    if (percent < 100)
-      await clock.sleep(requests * pauseAfter((clock.nowMs() - resumedMs) / requests, percent), signal)
+    if (percent < 100) {
+      const workMsPerRequest = (clock.nowMs() - resumedMs) / requests
+      await clock.sleep(requests * pauseAfter(workMsPerRequest, percent), signal)
+    }
     resumedMs = clock.nowMs()
   }
 }

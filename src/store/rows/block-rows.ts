@@ -13,12 +13,13 @@ import { RowPacker, ValuePacker } from './packed-rows.ts'
 import { insertParts } from '#store/parts.ts'
 import { withPreimage } from '#store/preimages.ts'
 
+/** Everything that bulk apply writes for one block. */
 export interface BlockRows {
   readonly block: BlockRef
   readonly parent: BlockHash
   readonly timestamp: number
   readonly level: Level
-  /** The state root in its header. */
+  /** The state root in the block's header. */
   readonly stateRoot: Uint8Array
   /** Packed rows of the chain's tables and of `code`, and their number. */
   readonly chain: Uint8Array
@@ -26,23 +27,30 @@ export interface BlockRows {
   /** Packed latest values. Keys are hashed, and slot values are encoded by `withPreimage`. */
   readonly accounts: Uint8Array
   readonly slots: Uint8Array
-  /** n × 32: hashes of the accounts whose previous slots are deleted. */
+  /** The concatenated 32-byte hashes of the accounts whose previous slots are deleted. */
   readonly cleared: Uint8Array
 }
 
+/** The key lengths in `accounts` and `slots`, in bytes. */
 export const ACCOUNT_KEY = 32
 export const SLOT_KEY = 64
 
-/** Reused for every block, because new arrays per block would create as much garbage as there are rows. */
+/**
+ * The packers are reused for every block, because new arrays per block would create as much garbage as there
+ * are rows.
+ */
 const chain = new RowPacker()
 const values = new ValuePacker()
 
 /** Encodes a frame as packed chain rows and latest state values. */
 export function blockRows(frame: Frame, compress: Compressor): BlockRows {
   const { header } = frame.block
-  chain.clear() // an earlier frame may have thrown
+
+  // Clear the packer before use, because it still has the rows of an earlier frame, even of one that threw.
+  chain.clear()
   putBlock(chain, frame, compress)
   for (const { hash, code } of frame.delta.codes) insertParts(chain, 'code', hash, code)
+
   return {
     block: refOf(header),
     parent: header.parentHash,

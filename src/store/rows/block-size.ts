@@ -8,6 +8,7 @@ import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'
 import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
 
+/** The parts of a block that determine its size. */
 export type Sized = Pick<Block, 'header' | 'ommers' | 'withdrawals' | 'extraElements'> & {
   /** Each transaction in its canonical encoding. */
   readonly transactions: readonly Uint8Array[]
@@ -35,8 +36,8 @@ function listLength(items: readonly number[]): number {
 }
 
 /**
- * The length of an item of more than one byte, including its prefix. Above 55 bytes the prefix also contains
- * the bytes of the length.
+ * Returns the RLP length of an item whose content has more than one byte, including its prefix. Above 55
+ * bytes, the prefix also contains the bytes of the length.
  */
 function withPrefix(length: number): number {
   if (length <= 55) return 1 + length

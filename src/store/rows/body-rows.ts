@@ -7,8 +7,8 @@
  *     index = transaction count 4 ‖ block size 4 ‖ position of each group's first receipt
  *     position = offset in the list of receipts 4 ‖ logs before it 4 ‖ gas before it 8
  *
- * A small body is `provenance 35 ‖ its only group`. Earlier releases wrote no index, and had transactions in the last
- * group. They follow the offsets, and so can read this layout too.
+ * A small body is `provenance 35 ‖ its only group`. Earlier releases wrote no index, and had transactions in
+ * the last group. Those releases can read this layout too, because they locate the groups by their offsets.
  */
 import { type Block, type Frame, LEVELS, SOURCES } from '#ethereum/chain/block/frame.ts'
 import { assertStored } from '#base/lib/assert.ts'
@@ -26,12 +26,15 @@ export const GROUP_TRANSACTIONS = 32
 
 const CODECS = ['stored', 'zstd'] as const
 const PROVENANCE_BYTES = 35
-/** Marks a body with several groups. It takes the position of the codec byte. */
+/** The byte that marks a body with several groups. A small body has its codec byte at the same offset. */
 const GROUPED = 0xff
+/** The offset of the groups' offsets, which follow the `GROUPED` byte and the group count. */
 const OFFSETS_AT = PROVENANCE_BYTES + 5
+/** The length of the transaction count and the block size at the start of the index. */
 const TOTALS_BYTES = 8
+/** The length of one receipt position in the index. */
 const POSITION_BYTES = 16
-/** The length of what `pack` puts before the bytes. */
+/** The length of the codec byte and the raw length, which `pack` puts before the bytes. */
 export const PACK_PREFIX_BYTES = 5
 
 type Gets = Pick<ReadTx, 'get'>
@@ -44,7 +47,11 @@ export interface Group<T = Uint8Array> extends Pick<Body, 'senders' | 'annexes'>
 /** Facts about a frame that are stored so that undo can return the original frame. */
 export type Provenance = Pick<Frame, 'senders' | 'source' | 'level' | 'deltaHash'>
 
-/** @param receipts the block's encoded list of receipts */
+/**
+ * Encodes the stored value of a block's body.
+ *
+ * @param receipts the block's encoded list of receipts
+ */
 export function bodyValue(
   frame: Provenance & { readonly block: Block & Pick<Body, 'annexes'> },
   receipts: Uint8Array,
@@ -53,13 +60,21 @@ export function bodyValue(
   const { block } = frame
   const last = Math.ceil(block.transactions.length / GROUP_TRANSACTIONS)
   if (last <= 1) return concatBytes(encodeProvenance(frame), pack(encodeBody(block), compress))
+
+  // Compress each group of transactions, and add a last, uncompressed group for the rest of the body.
   const groups = Array.from({ length: last }, (_, i) =>
     pack(encodeBody({ header: block.header, ommers: [], ...groupOf(block, i) }), compress),
   )
   groups.push(pack(encodeBody({ ...block, ...groupOf(block, last) })))
+
   const index = encodeIndex(block, receipts, groups.length)
   let at = indexAt(groups.length) + index.length
-  const offsets = [at, ...groups.map(({ length }) => (at += length))]
+  const offsets = [at]
+  for (const { length } of groups) {
+    at += length
+    offsets.push(at)
+  }
+
   return concatBytes(
     encodeProvenance(frame),
     Uint8Array.of(GROUPED),
@@ -74,6 +89,7 @@ function encodeIndex(block: Block, receipts: Uint8Array, groupCount: number): Ui
   const out = new ByteWriter(TOTALS_BYTES + POSITION_BYTES * groupCount)
   out.u32(block.transactions.length)
   out.u32(blockSize({ ...block, transactions: block.transactions.map(({ raw }) => raw) }))
+
   for (let i = 0, position = FIRST_RECEIPT; i < groupCount; i++) {
     out.u32(position.at)
     out.u32(position.firstLogIndex)
@@ -83,6 +99,7 @@ function encodeIndex(block: Block, receipts: Uint8Array, groupCount: number): Ui
   return out.done()
 }
 
+/** Returns the offset of the index in a body with this many groups. */
 function indexAt(groupCount: number): number {
   return OFFSETS_AT + 4 * (groupCount + 1)
 }
@@ -95,11 +112,15 @@ function readIndex(
 ): ByteReader | undefined {
   const row = tx.get('bodies', partKey(u32(number), 0))
   if (row?.[PROVENANCE_BYTES] !== GROUPED) return undefined
+
+  // The index ends where the first group starts.
   const from = indexAt(getU32(row, PROVENANCE_BYTES + 1)) + at
   const to = from + length
   if (to > getU32(row, OFFSETS_AT)) return undefined
+
+  const isInFirstRow = to <= row.length
   return new ByteReader(
-    to <= row.length ? copyOf(row, from, length) : getRange(tx, 'bodies', u32(number), { from, to }),
+    isInFirstRow ? copyOf(row, from, length) : getRange(tx, 'bodies', u32(number), { from, to }),
   )
 }
 
@@ -111,6 +132,7 @@ export function readBodySummary(
 ): { readonly count: number; readonly size: number; readonly last: Body } | undefined {
   const index = readIndex(tx, number, { at: 0, length: TOTALS_BYTES })
   if (index === undefined) return undefined
+
   const count = index.u32()
   const group = Math.ceil(count / GROUP_TRANSACTIONS)
   return { count, size: index.u32(), last: readGroup(tx, { number, group }, compress) }
@@ -122,6 +144,7 @@ export function locateReceipts(
   number: number,
   group: number,
 ): (ReceiptPosition & { readonly to: number }) | undefined {
+  // Read the group's position and the first field of the next one, which is where the group's receipts end.
   const index = readIndex(tx, number, {
     at: TOTALS_BYTES + POSITION_BYTES * group,
     length: POSITION_BYTES + 4,
@@ -129,6 +152,7 @@ export function locateReceipts(
   return index && { at: index.u32(), firstLogIndex: index.u32(), gasBefore: index.u64(), to: index.u32() }
 }
 
+/** Reads a whole body with all its groups joined, or returns undefined if it is not stored. */
 export function readBody(
   tx: Gets,
   number: number,
@@ -137,6 +161,7 @@ export function readBody(
   const value = getParts(tx, 'bodies', u32(number))
   if (value === undefined) return undefined
   const groups = groupsIn(value, compress).map(decodeBody)
+
   const joined = (list: keyof Group) =>
     new Array<Uint8Array>().concat(...groups.map((group) => group[list] ?? []))
   const body = {
@@ -175,11 +200,13 @@ export function readGroup(
   const head = range(PROVENANCE_BYTES, OFFSETS_AT)
   const isGrouped = head[0] === GROUPED
   if (group >= (isGrouped ? getU32(head, 1) : 1)) return { senders: [], transactions: [], ommers: [] }
+
   if (!isGrouped) return decodeBody(readGroups(tx, number, compress)[0] as Uint8Array)
   const offsets = range(OFFSETS_AT + 4 * group, OFFSETS_AT + 4 * group + 8)
   return decodeBody(unpack(range(getU32(offsets, 0), getU32(offsets, 4)), compress))
 }
 
+/** Returns one group's share of a block's senders, transactions and annexes. */
 export function groupOf<T>({ senders, transactions, annexes }: Group<T>, group: number): Group<T> {
   const from = group * GROUP_TRANSACTIONS
   const to = (group + 1) * GROUP_TRANSACTIONS
@@ -190,6 +217,7 @@ export function groupOf<T>({ senders, transactions, annexes }: Group<T>, group: 
   }
 }
 
+/** Decompresses all groups of a stored body. */
 function groupsIn(value: Uint8Array, compress: Compressor): Uint8Array[] {
   if (value[PROVENANCE_BYTES] !== GROUPED) return [unpack(value.subarray(PROVENANCE_BYTES), compress)]
   const offsetOf = (i: number): number => getU32(value, OFFSETS_AT + 4 * i)
@@ -225,6 +253,7 @@ export function pack(raw: Uint8Array, compress?: Compressor): Uint8Array {
   return concatBytes(Uint8Array.of(CODECS.indexOf(compress?.codec ?? 'stored')), u32(raw.length), bytes)
 }
 
+/** Returns the original bytes of a result of {@link pack}. */
 export function unpack(packed: Uint8Array, compress: Compressor): Uint8Array {
   const codec = CODECS[packed[0] as number]
   assertStored(codec !== undefined, 'a packed row must have a known codec')

@@ -41,7 +41,9 @@ import {
 
 type Gets = Pick<ReadTx, 'get'>
 
+/** The length of a transaction's location: `block 4 ‖ index 4`. */
 const LOCATION_BYTES = 8
+/** The number of leading bytes of a transaction hash that form its key in the lookup index. */
 const PREFIX_BYTES = 8
 const HASH_BYTES = 32
 
@@ -52,6 +54,7 @@ export interface BlockSink extends Pick<WriteTx, 'append'> {
   location(prefix: Uint8Array, location: Uint8Array): void
 }
 
+/** Returns a sink that writes directly into a transaction. */
 export function sinkInto(tx: WriteTx): BlockSink {
   return {
     append: (table, key, value) => tx.append(table, key, value),
@@ -60,22 +63,28 @@ export function sinkInto(tx: WriteTx): BlockSink {
   }
 }
 
+/** Writes all rows of a block: header, hashes, body, receipts, logs and the locations of its transactions. */
 export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress: Compressor): void {
   const { header, transactions, senders } = frame.block
   const block = u32(header.number)
   const annex = blockAnnexOf(frame)
-  // Uncommitted transactions are indexed past the end of the body, so that a lookup is forwarded and not denied.
+
+  // The node may list transactions that no root commits to. Index their hashes past the end of the body, so that a
+  // lookup of one is forwarded to a node instead of finding nothing.
   const uncommitted = frame.clientJson?.uncommitted?.map((hash) => fromHex(hash)) ?? []
   const hashes = [...transactions.map((transaction) => transaction.hash), ...uncommitted]
   putHeader(into, header, { hashes, annex })
+
   const body = annex ? { ...frame.block, annexes: encodeTransactionAnnexes(frame) } : frame.block
   const created = transactions.map((transaction, i) =>
     contractAddressOf(transaction, senders[i] as Address, frame.receipts[i]),
   )
   const receipts = encodeReceipts(frame.receipts, created)
   appendParts(into, 'bodies', block, bodyValue({ ...frame, block: body }, receipts, compress))
-  // Not compressed: a receipt takes 15 bytes here, and the body's index points into the list.
+  // Store the receipts uncompressed, because each takes only 15 bytes, and the body's index points into the
+  // list.
   appendParts(into, 'receipts', block, pack(receipts))
+
   const key = logPrefix(header.number, 0)
   let logIndex = 0
   frame.receipts.forEach((receipt, index) => {
@@ -84,6 +93,7 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
       appendParts(into, 'logs', key, encodeLog(log, index))
     }
   })
+
   hashes.forEach((hash, index) =>
     into.location(hash.slice(0, PREFIX_BYTES), encodeLocation(header.number, index)),
   )
@@ -97,6 +107,7 @@ export function putHash(tx: Pick<WriteTx, 'append'>, number: number, hash: Uint8
   appendParts(tx, 'blockHashes', u32(number), hash)
 }
 
+/** Writes a block's header with its annex, its row of hashes, and the lookup from its hash to its number. */
 export function putHeader(
   into: BlockSink,
   header: Header,
@@ -118,8 +129,10 @@ export function removeBlock(tx: WriteTx, header: Header, receipts: readonly Pick
   readTransactionHashes(tx, header.number)?.forEach((hash, index) => {
     removeLocation(tx, hash, header.number, index)
   })
+
   const logCount = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
   for (let i = 0; i < logCount; i++) removeParts(tx, 'logs', logPrefix(header.number, i))
+
   for (const table of ['headers', 'bodies', 'receipts', 'blockHashes'] as const) {
     removeParts(tx, table, block)
   }
@@ -137,6 +150,7 @@ export function readBlockAnnex(tx: Gets, number: number): BlockAnnex | undefined
   return row && blockAnnexIn(row)
 }
 
+/** Implements `StoreView.isWithoutRules`. It reads the flag byte after the header's RLP (codec/annex.ts). */
 export function isWithoutRules(tx: Gets, number: number): boolean {
   const row = readAnnexedRow(tx, number)
   return row !== undefined && row[headerLengthIn(row)] === 1
@@ -162,6 +176,7 @@ export function readJoinedHashes(tx: Gets, number: number): Uint8Array | undefin
 
 export function readTransactionHashes(tx: Gets, number: number): Hash32[] | undefined {
   const bytes = readJoinedHashes(tx, number)
+
   if (bytes === undefined) return undefined
   const hashes: Hash32[] = []
   for (let at = 0; at < bytes.length; at += 32) hashes.push(bytes.subarray(at, at + 32))
@@ -189,6 +204,7 @@ export function readReceiptRow(
     const list = readReceiptList(tx, number, compress)
     return list && decodeReceipt(list, FIRST_RECEIPT, index)
   }
+
   const { at, to, firstLogIndex, gasBefore } = group
   const bytes = getRange(tx, 'receipts', u32(number), {
     from: PACK_PREFIX_BYTES + at,
@@ -208,10 +224,14 @@ function readTransactionHash(tx: Gets, number: number, index: number): Hash32 {
   return getRange(tx, 'blockHashes', u32(number), { from, to: from + HASH_BYTES })
 }
 
-/** The hashes of a block and its transactions. Neighbouring hashes share one read. */
+/**
+ * Reads the hashes of a block and its transactions. It caches the last row, so that neighbouring hashes share
+ * one read.
+ */
 export class BlockHashes {
   readonly #tx: Gets
   readonly #number: number
+  /** The number of the cached `#part`, or -1 before the first read. */
   #at = -1
   #part: Uint8Array | undefined
 
@@ -220,7 +240,7 @@ export class BlockHashes {
     this.#number = number
   }
 
-  /** The block's own hash; undefined where the block is not stored. */
+  /** Returns the block's own hash, or undefined if the block is not stored. */
   block(): Uint8Array | undefined {
     return this.#hash(0)
   }
@@ -235,6 +255,7 @@ export class BlockHashes {
       this.#part = this.#tx.get('blockHashes', partKey(u32(this.#number), wanted))?.slice()
       this.#at = wanted
     }
+
     const from = at % PART_BYTES
     return this.#part && this.#part.length > from ? this.#part.subarray(from, from + HASH_BYTES) : undefined
   }
@@ -246,7 +267,10 @@ export function readTimestamp(tx: Gets, number: number): number | undefined {
   return rlp && timestampIn(rlp)
 }
 
-/** Finds a transaction among the blocks that `hasBlock` accepts. A retained block of another branch may have it too. */
+/**
+ * Finds a transaction's location among the blocks that `hasBlock` accepts. The filter is needed because a
+ * retained block of another branch may contain the same transaction (retained-blocks.ts).
+ */
 export function findTransaction(
   tx: Gets,
   hash: Hash32,
@@ -254,6 +278,7 @@ export function findTransaction(
 ): { number: number; index: number } | undefined {
   const locations = tx.get('transactions', hash.slice(0, PREFIX_BYTES))?.slice()
   if (locations === undefined) return undefined
+
   for (let at = 0; at < locations.length; at += LOCATION_BYTES) {
     const location = { number: getU32(locations, at), index: getU32(locations, at + 4) }
     if (!hasBlock(location.number)) continue
@@ -269,9 +294,11 @@ export function findTransaction(
  */
 export function addLocation(tx: WriteTx, key: Uint8Array, location: Uint8Array): void {
   if (tx.insert('transactions', key, location)) return
+
+  // Do not add the location twice, because an interrupted bulk run writes its blocks again.
   const others = tx.get('transactions', key)?.slice() ?? new Uint8Array()
   for (let at = 0; at < others.length; at += LOCATION_BYTES)
-    if (equalBytes(others.subarray(at, at + LOCATION_BYTES), location)) return // a bulk run can repeat
+    if (equalBytes(others.subarray(at, at + LOCATION_BYTES), location)) return
   tx.put('transactions', key, concatBytes(others, location))
 }
 
@@ -284,6 +311,7 @@ function removeLocation(tx: WriteTx, hash: Hash32, number: number, index: number
     const other = locations.subarray(at, at + LOCATION_BYTES)
     if (!equalBytes(other, location)) kept.push(other)
   }
+
   if (kept.length === 0) tx.remove('transactions', key)
   else tx.put('transactions', key, concatBytes(...kept))
 }
@@ -295,6 +323,7 @@ function encodeLocation(number: number, index: number): Uint8Array {
   return location
 }
 
+/** Returns the key prefix of a log's rows, which has the same layout as a transaction's location. */
 function logPrefix(number: number, logIndex: number): Uint8Array {
   return encodeLocation(number, logIndex)
 }

@@ -10,11 +10,12 @@ import { indexReceipts } from '#store/log-index/log-postings.ts'
 import { type BlockSink, putBlock } from './chain-rows.ts'
 import { RowPacker } from './packed-rows.ts'
 
+/** Everything that backfill writes for one block. */
 export interface OlderRows {
   readonly block: BlockRef
   readonly parent: BlockHash
   readonly isWithoutRules: boolean
-  /** See packed-rows.ts. The array has a buffer of its own. */
+  /** The rows, packed as in packed-rows.ts. The array has a buffer of its own. */
   readonly packed: Uint8Array
 }
 
@@ -26,23 +27,33 @@ const WITHOUT_DELTA = {
   deltaHash: new Uint8Array(32),
 } as const
 
-/** Reused for every block. */
+/** The packers are reused for every block. `laterRows` are written after `rows`. */
 const rows = new RowPacker()
 const laterRows = new RowPacker()
 
 /** Encodes a block and its receipts as the rows that `StoreWriter.prependRows` takes. */
 export function olderRows(frame: BlockFrame, compress: Compressor): OlderRows {
   const { header } = frame.block
-  for (const packer of [rows, laterRows]) packer.clear() // an earlier frame may have thrown
+
+  // Clear the packers before use, because they still have the rows of an earlier frame, even of one that threw.
+  for (const packer of [rows, laterRows]) packer.clear()
+
+  // LMDB leaves pages half empty when ascending rows are inserted before existing ones. So write every second row
+  // later, when it fills those pages.
   let count = 0
   const sink: BlockSink = {
-    // LMDB leaves pages half empty if ascending rows go before others. Every second row therefore comes later, and fills them.
-    append: (table, key, value) => (count++ % 2 === 0 ? rows : laterRows).put(table, key, value),
+    append(table, key, value) {
+      const packer = count % 2 === 0 ? rows : laterRows
+      count++
+      packer.put(table, key, value)
+    },
     put: (table, key, value) => rows.put(table, key, value),
     location: (prefix, location) => rows.location(prefix, location),
   }
+
   putBlock(sink, { ...frame, ...WITHOUT_DELTA }, compress)
   indexReceipts(rows, header.number, frame.receipts)
+
   return {
     block: refOf(header),
     parent: header.parentHash,

@@ -10,8 +10,10 @@ import { assert, assertStored } from '#base/lib/assert.ts'
 import { TABLES, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
 import { addLocation, type BlockSink } from './chain-rows.ts'
 
+/** The operations with which a packed row can be written. A row's first byte is an index into this list. */
 const KINDS = ['put', 'append', 'insert', 'location'] as const
 type Kind = (typeof KINDS)[number]
+/** The length of a row's fields before its key. */
 const HEAD_BYTES = 6
 const INITIAL_BYTES = 32 * 1024
 /** Up to this length, a loop is faster than `set`. */
@@ -26,13 +28,16 @@ export class RowPacker implements BlockSink {
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
     this.#add('put', table, key, value)
   }
+
   append(table: Table, key: Uint8Array, value: Uint8Array): void {
     this.#add('append', table, key, value)
   }
+
   /** Adds a row whose value is determined by its key, and which may already exist. */
   insert(table: Table, key: Uint8Array, value: Uint8Array): void {
     this.#add('insert', table, key, value)
   }
+
   location(prefix: Uint8Array, location: Uint8Array): void {
     this.#add('location', 'transactions', prefix, location)
   }
@@ -40,10 +45,12 @@ export class RowPacker implements BlockSink {
   count(): number {
     return this.#count
   }
+
   /** Returns a copy of the packed rows. */
   done(): Uint8Array {
     return this.#bytes.slice(0, this.#length)
   }
+
   /** Removes all rows. */
   clear(): void {
     this.#length = 0
@@ -54,6 +61,7 @@ export class RowPacker implements BlockSink {
     const at = this.#length
     const end = at + HEAD_BYTES + key.length + value.length
     if (end > this.#bytes.length) this.#grow(end)
+
     const bytes = this.#bytes
     bytes[at] = KINDS.indexOf(kind)
     bytes[at + 1] = TABLES.indexOf(table)
@@ -63,6 +71,7 @@ export class RowPacker implements BlockSink {
     bytes[at + 5] = value.length
     copy(key, bytes, at + HEAD_BYTES)
     copy(value, bytes, at + HEAD_BYTES + key.length)
+
     this.#length = end
     this.#count++
   }
@@ -72,6 +81,7 @@ export class RowPacker implements BlockSink {
   }
 }
 
+/** Returns a copy of `bytes` that has at least `needed` bytes, and at least twice its length. */
 function larger(bytes: Uint8Array<ArrayBuffer>, needed: number): Uint8Array<ArrayBuffer> {
   const out = new Uint8Array(Math.max(2 * bytes.length, needed))
   out.set(bytes)
@@ -84,12 +94,14 @@ export function writePacked(tx: WriteTx, packed: Uint8Array): void {
     const kind = KINDS[packed[at] as number]
     const table = TABLES[packed[at + 1] as number]
     assertStored(kind !== undefined && table !== undefined, 'a packed row must have a known kind and table')
+
     const keyFrom = at + HEAD_BYTES
     const keyTo = keyFrom + u16(packed, at + 2)
     at = keyTo + u16(packed, at + 4)
     assertStored(at <= packed.length, 'packed rows must not be truncated')
     const key = packed.subarray(keyFrom, keyTo)
     const value = packed.subarray(keyTo, at)
+
     if (kind === 'append') tx.append(table, key, value)
     else if (kind === 'location') addLocation(tx, key, value)
     else if (kind === 'insert') tx.insert(table, key, value)
@@ -111,6 +123,7 @@ export class ValuePacker {
     let at = this.#length
     const end = at + key.length + 1 + value.length
     if (end > this.#bytes.length) this.#bytes = larger(this.#bytes, end)
+
     for (let i = 0; i < key.length; i++) this.#bytes[at++] = key[i] as number
     this.#bytes[at++] = value.length
     for (let i = 0; i < value.length; i++) this.#bytes[at++] = value[i] as number
@@ -121,6 +134,7 @@ export class ValuePacker {
   done(): Uint8Array {
     return this.#bytes.slice(0, this.#length)
   }
+
   /** Removes all rows. */
   clear(): void {
     this.#length = 0

@@ -8,16 +8,20 @@ import { assertStored } from '#base/lib/assert.ts'
 import { concatBytes, copyOf, fromHex } from '#base/lib/bytes.ts'
 
 /**
- * A tagged key is `tag ‖ account hash` or `tag ‖ account hash ‖ slot hash`. `changes` and `history` contain the same
- * bytes. `cleared` stands for an account's whole storage (cleared-storage.ts), and has no history.
+ * The tags of state keys. A tagged key is `tag ‖ account hash` or `tag ‖ account hash ‖ slot hash`, and has
+ * this form in both `changes` and `history`. The tag `cleared` denotes an account's whole storage
+ * (cleared-storage.ts), and has no history.
  */
 export const Tag = { cleared: 0, account: 1, slot: 2 } as const
+/** The lengths of tagged keys, including the tag. */
 export const ACCOUNT_KEY_BYTES = 33
 export const SLOT_KEY_BYTES = 65
 
 export const ACCOUNT_VALUE_BYTES_MAX = 73
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
+/** The parts of an account's flags byte: the contract bit, and the length of the nonce. */
 const CONTRACT = 0x80
+const NONCE_LENGTH_MASK = 15
 
 /** Returns the length of the tagged key that starts at `at`. */
 export function taggedBytes(bytes: Uint8Array, at: number): number {
@@ -51,11 +55,14 @@ export function encodeAccount(
   codeHash: Uint8Array,
   i = 0,
 ): Uint8Array {
+  // Find the significant bytes of the nonce and the balance in their columns.
   const nonceTo = 8 * i + 8
   const to = 32 * i + 32
   const nonceFrom = afterZeros(nonce, 8 * i, nonceTo)
   const balanceFrom = afterZeros(balance, 32 * i, to)
   const isContract = !isEmptyCode(codeHash, 32 * i)
+
+  // Compute where each field ends in the row, because `copy` aligns to the end.
   const nonceEnd = 1 + nonceTo - nonceFrom
   const codeEnd = nonceEnd + (isContract ? 32 : 0)
   const out = new Uint8Array(codeEnd + to - balanceFrom)
@@ -77,9 +84,12 @@ export function decodeAccount(row: Uint8Array, out: Uint8Array): void {
     row.length > 0 && row.length <= ACCOUNT_VALUE_BYTES_MAX,
     'a stored account must have a valid length',
   )
+
   const flags = row[0] as number
-  const nonceEnd = 1 + (flags & 15)
+  const nonceEnd = 1 + (flags & NONCE_LENGTH_MASK)
   const codeEnd = nonceEnd + (flags & CONTRACT ? 32 : 0)
+
+  // `out` has the layout `nonce 8 ‖ balance 32 ‖ code hash 32`.
   out.fill(0, 0, 40)
   copy(row, 1, nonceEnd, out, 8)
   if (flags & CONTRACT) copy(row, nonceEnd, codeEnd, out, ACCOUNT_BYTES)
@@ -90,7 +100,8 @@ export function decodeAccount(row: Uint8Array, out: Uint8Array): void {
 /** Returns a view of a stored account's code hash, or undefined if the account has no code. */
 export function codeHashIn(row: Uint8Array): Uint8Array | undefined {
   const flags = row[0] as number
-  return flags & CONTRACT ? row.subarray(1 + (flags & 15), 33 + (flags & 15)) : undefined
+  const nonceEnd = 1 + (flags & NONCE_LENGTH_MASK)
+  return flags & CONTRACT ? row.subarray(nonceEnd, nonceEnd + 32) : undefined
 }
 
 /**
@@ -129,14 +140,14 @@ export function lookUpSlot(row: Uint8Array | undefined, out: Uint8Array): Lookup
 }
 
 /**
- * Copies `row[from, to)` so that it ends before `end` of `out`. A loop, because a subarray costs more for
- * short rows.
+ * Copies `row[from, to)` into `out`, so that the copy ends at offset `end`. It uses a loop, because creating
+ * a subarray costs more for short rows.
  */
 function copy(row: Uint8Array, from: number, to: number, out: Uint8Array, end: number): void {
   for (let i = from, at = end - (to - from); i < to; i++, at++) out[at] = row[i] as number
 }
 
-/** The position of the first byte that is not zero, or `to`. */
+/** Returns the offset of the first non-zero byte in `bytes[from, to)`, or `to` if there is none. */
 function afterZeros(bytes: Uint8Array, from: number, to: number): number {
   let at = from
   while (at < to && bytes[at] === 0) at++

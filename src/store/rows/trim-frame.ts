@@ -17,6 +17,7 @@ const NONE_BEFORE = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NO
  */
 export function trimFrame(frame: Frame, holds: Part): Frame {
   if (holds === 'all') return frame
+
   if (holds === 'state')
     return {
       ...frame,
@@ -26,6 +27,7 @@ export function trimFrame(frame: Frame, holds: Part): Frame {
         clientJson: { block: {}, header: frame.clientJson.header, logs: {}, transactions: [], receipts: [] },
       }),
     }
+
   const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
   return { ...frame, delta, deltaHash: deltaHash(delta), ...(frame.before && { before: NONE_BEFORE }) }
 }
