@@ -2,8 +2,9 @@
  * Reads the base state of a partial-state store: the keys that have no row in the store itself.
  *
  * A key is looked up in the synced state first or, if the store is based on a snapshot, in that snapshot's
- * chunks. If these do not cover the key yet, it is looked up in the base store, which caches state fetched on
- * demand. The first two are skipped while they are known to be wrong.
+ * chunks. If that source does not cover the key yet, the key is looked up in the base store, which caches
+ * state fetched on demand. The synced state and the snapshot are skipped while the repair marker records that
+ * the state is wrong.
  */
 import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -22,7 +23,7 @@ import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } fro
 
 /** The approximate number of entries in a pack of the synced state, or in a page of a chunk. */
 const PAGE_ENTRIES = 32
-/** Hashes of verified code to remember, in about 2 MB. */
+/** The maximum number of hashes of verified code to remember. They take about 2 MB. */
 const VERIFIED_CODES_MAX = 16_384
 
 /**
@@ -32,18 +33,21 @@ export interface BaseSources {
   readonly copy?: Pick<KeyValue, 'read'> | undefined
   readonly base?: ReadonlyBaseStore | undefined
   readonly chunks?: ((id: string) => ChunkReader) | undefined
-  /** The code that has matched its hash before, and is not hashed again. */
+  /** The hashes of code that has already been verified, so that it is not hashed on every read. */
   readonly verifiedCodes?: Set<string>
 }
 
+/** Reads the base state from all of its sources, for one view of the store. The caller must release it. */
 export class BaseLayers implements BaseReader {
   /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
   readonly syncMarker: StateSyncMarker | undefined
+
   readonly #copy: ReadTx | undefined
   readonly #chunks: ChunkReader | undefined
   readonly #openBase: () => BaseReader | undefined
   readonly #repair: RepairMarker
   readonly #verifiedCodes: Set<string>
+
   /** The newest block at which a part of the synced state or the snapshot was read. */
   readonly #readAt: number
   readonly #hasSnapshot: boolean
@@ -56,11 +60,14 @@ export class BaseLayers implements BaseReader {
   ) {
     this.#repair = readRepairMarker(store)
     this.#verifiedCodes = verifiedCodes
+
     this.#chunks = snapshot && chunks?.(snapshot.id)
     this.#copy = snapshot ? undefined : copy?.read()
+
     const marker = this.#copy && readSyncMarker(this.#copy)
-    const isKept = marker !== undefined && marker.copyNumber >= this.#repair.copyNumberMin
-    this.syncMarker = isKept && isValidFor(marker, chain) ? marker : undefined
+    const isNotDiscarded = marker !== undefined && marker.copyNumber >= this.#repair.copyNumberMin
+    this.syncMarker = isNotDiscarded && isValidFor(marker, chain) ? marker : undefined
+
     this.#readAt = (snapshot?.block ?? this.syncMarker?.readAt)?.number ?? 0
     this.#hasSnapshot = snapshot !== undefined
     this.#openBase = () => (this.#base ??= base?.reader((snapshot?.block ?? chain.first()).hash))
@@ -69,11 +76,15 @@ export class BaseLayers implements BaseReader {
   /**
    * Reads a hashed key, as `BaseReader` does.
    *
-   * @param clearedAt a later block that clears the key's storage. Copies of the state from then on lack its value.
+   * @param clearedAt the number of a block that clears the key's storage, after the block that is being read.
+   * A synced state or snapshot that was read at that block or later lacks the key's old value, and is
+   * skipped.
    */
   value(key: Uint8Array, clearedAt = Number.POSITIVE_INFINITY): Uint8Array | undefined {
     if (this.#readAt < clearedAt) return this.#value(key) ?? this.#openBase()?.value(key)
-    // The base store has the state of the snapshot's block or, without a snapshot, of the start block.
+
+    // The base store has the state of the snapshot's block, which is too new as well. Without a snapshot it has the
+    // state of the start block, which still has the old value.
     return this.#hasSnapshot ? undefined : this.#openBase()?.value(key)
   }
 
@@ -98,17 +109,23 @@ export class BaseLayers implements BaseReader {
     const pagesMax = Math.ceil(entriesMax / PAGE_ENTRIES)
     if (this.#copy && this.syncMarker && isEnd(this.syncMarker.next))
       return decodeRange(readPacks(this.#copy, this.syncMarker, { from, packsMax: pagesMax }), from)
+
     const found = this.#chunks?.range(from, pagesMax)
     if (found === undefined) return undefined
+
     const entries = found.rows
       .filter(({ key }) => kindOf(key) !== 'code')
       .map(({ key, value }) => ({ ...splitKey(key), value }))
     return { from, to: found.to ?? END_KEY, entries }
   }
 
-  /** Returns the synced state if it has the value of every key that `value` may be asked for. */
+  /**
+   * Returns the synced state if it is complete and trusted, so that it alone can answer every call of
+   * `value`.
+   */
   get completeCopy(): ReadTx | undefined {
     const isComplete = this.syncMarker !== undefined && isEnd(this.syncMarker.next)
+
     return isComplete && this.#repair.verdict === 'trusted' ? this.#copy : undefined
   }
 
@@ -117,18 +134,23 @@ export class BaseLayers implements BaseReader {
     this.#base?.release()
   }
 
+  /** Reports whether the code matches its hash, and remembers the hash if it does. */
   #isIntact(code: Uint8Array, hash: Hash32): boolean {
     const verified = this.#verifiedCodes
     const key = wordKey(hash)
     if (verified.has(key)) return true
+
     if (!equalBytes(keccak256(code), hash)) return false
+
     if (verified.size === VERIFIED_CODES_MAX) verified.clear()
     verified.add(key)
     return true
   }
 
+  /** Reads a key from the synced state or the snapshot. Returns undefined if neither can provide it. */
   #value(key: Uint8Array): Uint8Array | undefined {
     if (this.#repair.verdict !== 'trusted') return undefined
+
     return this.#copy && this.syncMarker
       ? readSyncedValue(this.#copy, this.syncMarker, key)
       : this.#chunks?.(key)

@@ -23,10 +23,11 @@ import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 
 /** Version of the row format. A base store outlives releases, so a later release must migrate older rows. */
 const FORMAT = 1
+/** The key of the `meta` row that holds the store's name: its format and start block (`nameOf`). */
 const NAME_KEY = utf8('name')
 const ABSENT = new Uint8Array(0)
 const CACHED_TABLES = ['accounts', 'storage', 'code'] as const
-/** Rows evicted in one transaction. */
+/** The number of rows to evict in one transaction. */
 const EVICTED_ROWS = 256
 
 export interface BaseStore extends ReadonlyBaseStore {
@@ -47,12 +48,16 @@ export interface ReadonlyBaseStore {
 
 /** Reads base state from one read transaction. The caller must release it within a second. */
 export interface BaseReader {
-  /** Reads a hashed key's value in its stored encoding: empty if it is absent, and undefined if it is missing. */
+  /**
+   * Reads a hashed key's value in its stored encoding. The result is empty if the key does not exist in the
+   * state, and undefined if its value is not stored here.
+   */
   value(key: Uint8Array): Uint8Array | undefined
   code(codeHash: Hash32): Uint8Array | undefined
   release(): void
 }
 
+/** An account, slot or bytecode that has been fetched and proven. */
 export type FetchedValue =
   /**
    * `account` has the `ACCOUNT_BYTES` layout of `StateView`, or is undefined if the account does not exist.
@@ -64,27 +69,34 @@ export type FetchedValue =
 
 /** Opens the base store in `kv` for reading and writing. Its rows take at most `bytesMax` after each insertion. */
 export function openBaseStore(kv: KeyValue, bytesMax = Number.POSITIVE_INFINITY): BaseStore {
-  let named: string | undefined
+  let checkedName: string | undefined
+  // The key at which the next eviction from each table starts.
   const cursors = new Map<Table, Uint8Array | undefined>()
   const bytes = (): number => CACHED_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0)
-  // Evicting a large excess row by row would block the thread.
+
+  // Empty a store that is already above the limit, because evicting a large excess row by row would block the thread.
   if (bytes() > bytesMax) emptyTables(kv)
+
   return {
     ...openReadonlyBaseStore(kv),
+
     insert(first, found) {
+      // Discard the rows if they belong to another start block.
       const name = nameOf(first)
-      if (named !== name && reading(kv, nameIn) !== name) {
+      if (checkedName !== name && reading(kv, nameIn) !== name) {
         emptyTables(kv)
         kv.write((tx) => tx.put('meta', NAME_KEY, utf8(name)))
       }
-      named = name
+      checkedName = name
+
       kv.write((tx) => {
         for (const one of found) insertValue(tx, one)
       })
+
       while (bytes() > bytesMax) {
-        const table = CACHED_TABLES.reduce((a, b) => (kv.bytes(a) >= kv.bytes(b) ? a : b))
-        const next = kv.write((tx) => evict(tx, table, cursors.get(table)), 'reserve')
-        cursors.set(table, next)
+        const largest = CACHED_TABLES.reduce((a, b) => (kv.bytes(a) >= kv.bytes(b) ? a : b))
+        const next = kv.write((tx) => evict(tx, largest, cursors.get(largest)), 'reserve')
+        cursors.set(largest, next)
       }
     },
   }
@@ -103,26 +115,31 @@ export function openReadonlyBaseStore(kv: Pick<KeyValue, 'read'>): ReadonlyBaseS
 /** Removes some rows from the key `from` on. Returns the next key, or undefined at the end of the table. */
 function evict(tx: WriteTx, table: Table, from: Uint8Array = new Uint8Array(1)): Uint8Array | undefined {
   const keys: Uint8Array[] = []
-  // The parts of one bytecode share its hash as their prefix, and must go together.
+  // The parts of one bytecode share its hash as their prefix, and must be evicted together.
   const isSameCode = (key: Uint8Array): boolean =>
     table === 'code' && key.subarray(0, HASH_BYTES).every((byte, i) => byte === keys.at(-1)?.[i])
+
   let row = tx.seek(table, from)
   for (; row && (keys.length < EVICTED_ROWS || isSameCode(row.key)); row = tx.next(table))
     keys.push(row.key.slice())
   const next = row?.key.slice()
+
   for (const key of keys) tx.remove(table, key)
   return next
 }
 
+/** Returns the name that identifies the rows of this format for the start block `first`. */
 function nameOf(first: BlockHash): string {
   return `${FORMAT} ${first}`
 }
 
+/** Reads the stored name, or returns undefined if nothing has been inserted yet. */
 function nameIn(tx: ReadTx): string | undefined {
   const row = tx.get('meta', NAME_KEY)
   return row && fromUtf8(row)
 }
 
+/** Creates a reader that finds no key, and releases `tx` when it is released. */
 function bindEmpty(tx: ReadTx): BaseReader {
   return { value: () => undefined, code: () => undefined, release: () => tx.release() }
 }
@@ -135,6 +152,7 @@ function insertValue(tx: WriteTx, one: FetchedValue): void {
         account === undefined || account.length === ACCOUNT_BYTES,
         'an account must be ACCOUNT_BYTES long',
       )
+
       const row = account
         ? encodeAccount(account.subarray(0, 8), account.subarray(8, 40), account.subarray(40))
         : ABSENT

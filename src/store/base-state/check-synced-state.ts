@@ -31,18 +31,21 @@ export function checkSyncedState(
   const block = storeView.heads.head.number
   if (storeView.isInGap(block))
     throw new Fault('check/incomplete', 'cannot check a store within a gap: let the replica catch up first')
+
   const state = storeView.stateAt(block)
   const result = computeStateRoot(
     entriesAtHead(storeView, copy, deps),
     (hash) => state.code(hash) !== undefined,
   )
   if (result.kind === 'differs') return result
+
   const expected = storeView.header(block)?.stateRoot as Uint8Array
   if (!equalBytes(result.root, expected))
     return difference(`the state root of block ${block}`, expected, result.root)
   return { ...result, kind: 'equal', block }
 }
 
+/** Yields all entries of the state at the head in key order: the synced state, overlaid with the local rows. */
 function* entriesAtHead(storeView: StoreView, copy: BaseSources['copy'], deps: CheckDeps): Generator<Entry> {
   const marker = storeView.stateSyncMarker()
   if (copy === undefined || marker === undefined || !isEnd(marker.next))
@@ -50,12 +53,16 @@ function* entriesAtHead(storeView: StoreView, copy: BaseSources['copy'], deps: C
       'check/incomplete',
       'cannot check a partial-state store before state sync is complete: let the replica finish with --state sync or --state-from',
     )
+
+  // Copy the local rows to an overlay in the scratch store.
   const scratch = deps.scratch()
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
     const { rows, next } = storeView.localRows(storeView.heads.head.number, { from, rowsMax: ROWS_AT_ONCE })
     scratch.write((tx) => putOverlay(tx, rows))
     from = next
   }
+
+  // Read the synced state range by range, and apply the overlay to each.
   for (let from = FIRST_KEY; !isEnd(from); ) {
     const synced = readRange(copy, { from, packsMax: PACKS_AT_ONCE })
     const range = reading(scratch, (tx) => applyOverlay(tx, synced, ROWS_AT_ONCE))

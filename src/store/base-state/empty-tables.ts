@@ -14,11 +14,14 @@ export function emptyTables(
   keptTables: readonly Table[] = [],
 ): void {
   for (const table of TABLES) if (table !== 'meta' && !keptTables.includes(table)) kv.clear(table)
+
   if (keep === undefined) kv.clear('meta')
   else if (keep !== 'meta') emptyMeta(kv, keep)
 }
 
-/** Removes all other rows of `meta` one by one, which is cheap because the table is small. */
+/**
+ * Removes all rows of `meta` except `keep`. It does so one by one, which is cheap because the table is small.
+ */
 function emptyMeta(kv: KeyValue, keep: Uint8Array): void {
   kv.write((tx) => {
     const keys: Uint8Array[] = []

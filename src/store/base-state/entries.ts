@@ -8,11 +8,12 @@ import { compareBytes, concatBytes, equalBytes } from '#base/lib/bytes.ts'
 
 export const HASH_BYTES = 32
 export const FIRST_KEY: Uint8Array = new Uint8Array(HASH_BYTES)
-/** Sorts after all real keys. */
+/** A key that sorts after all real keys. */
 export const END_KEY: Uint8Array = new Uint8Array(2 * HASH_BYTES + 1).fill(0xff)
 /** The `slot` of an account's own entry. */
 export const NO_SLOT: Uint8Array = new Uint8Array(0)
 
+/** An account or a slot of the state. `account` and `slot` are hashes. */
 export interface Entry {
   readonly account: Uint8Array
   readonly slot: Uint8Array
@@ -39,7 +40,8 @@ export function splitKey(key: Uint8Array): Pick<Entry, 'account' | 'slot'> {
 
 /** Compares two entries by their keys, like `compareBytes`. */
 export function compareEntries(a: Omit<Entry, 'value'>, b: Omit<Entry, 'value'>): number {
-  return (a.account === b.account ? 0 : compareBytes(a.account, b.account)) || compareBytes(a.slot, b.slot)
+  const byAccount = a.account === b.account ? 0 : compareBytes(a.account, b.account)
+  return byAccount || compareBytes(a.slot, b.slot)
 }
 
 /** Reports whether `key` has the length of an account or slot key, or is `END_KEY`. */
@@ -70,15 +72,19 @@ export function nextHash(hash: Uint8Array): Uint8Array {
  * Returns the fraction of the account hash space that lies below `key`. The result is 1 only for `END_KEY`.
  */
 export function fractionBelow(key: Uint8Array): number {
-  return isEnd(key) ? 1 : key.slice(0, 4).reduce((sum, byte) => 256 * sum + byte, 0) / 2 ** 32
+  if (isEnd(key)) return 1
+
+  const firstWord = key.slice(0, 4).reduce((sum, byte) => 256 * sum + byte, 0)
+  return firstWord / 2 ** 32
 }
 
 /** Merges sorted changes into a range, and drops the entries beyond its end. An empty value deletes its key. */
 export function withChanges(range: Range, changes: readonly Entry[]): Range {
   if (changes.length === 0) return range
+
   const { to } = range
   const end = splitKey(to)
-  // The sort is stable, so a change precedes the entry that it replaces.
+  // Keep only the first entry of each key. That is the change, if there is one, because the sort is stable.
   const entries = [...changes, ...range.entries]
     .sort(compareEntries)
     .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)

@@ -1,7 +1,8 @@
 /**
  * A join point lets an empty store start in the middle of a feed. It captures another store at one feed
  * position, without any account state: the head, the fork-choice state and the side-chain frames. The new
- * store cannot undo that head, so only an on-demand replica, which can start over, takes one that is not finalized.
+ * store cannot undo that head. Therefore only an on-demand replica, which can start over after a reorg, uses
+ * a join point whose head is not finalized.
  */
 import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import {
@@ -30,12 +31,14 @@ import { getParts } from '#store/parts.ts'
 import { HASH_BYTES } from './entries.ts'
 
 /**
- * 32 MB, half of the largest message. Side-chain frames are dropped once their height is finalized, so a
- * later join point is smaller.
+ * The maximum number of side-chain rows in a join point. They take 32 MB, half of the largest message.
+ * Side-chain frames are dropped once their height is finalized, so a store that has too many can provide a
+ * join point later.
  */
 const SIDE_ROWS_MAX = 16_384
 /**
- * Fork choice tracks 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized block
+ * The bounds on the number of block hashes below the head in a join point. They cover what fork choice
+ * tracks: 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized block
  * (cluster/feed/fork-choice/tree.ts).
  */
 export const HASHES_BELOW_MIN = 2_048
@@ -63,24 +66,37 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   const header = readHeader(tx, head.number)
   const machine = readMachine(tx)
   if (!identity || !header || !machine) return undefined
-  if (identity.holds !== undefined) return undefined // its side-chain frames are incomplete
+
+  // A store that holds only the state or only the index has incomplete side-chain frames.
+  if (identity.holds !== undefined) return undefined
+
+  const side = readSideRows(tx)
+  if (side === undefined) return undefined
+
+  const unfinalizedBlocks = head.number - finality.finalized.number
+  const hashCount = Math.min(Math.max(HASHES_BELOW_MIN, unfinalizedBlocks), HASHES_BELOW_MAX)
+  const forks = getParts(tx, 'meta', FORKS_KEY)
+  const joined = { position, machine, finality, side, ...(forks && { forks }) }
+  return { identity, header, hashesBelow: readHashesBelow(tx, head.number, hashCount), joined }
+}
+
+/** Copies the rows of the side-chain frames. Returns undefined if there are more than `SIDE_ROWS_MAX`. */
+function readSideRows(tx: ReadTx): Row[] | undefined {
   const side: Row[] = []
   for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
     if (isRemovedBlockRow(row.key)) continue
-    if (side.push({ key: row.key.slice(), value: row.value.slice() }) > SIDE_ROWS_MAX) return undefined
+
+    side.push({ key: row.key.slice(), value: row.value.slice() })
+    if (side.length > SIDE_ROWS_MAX) return undefined
   }
-  const count = Math.min(
-    Math.max(HASHES_BELOW_MIN, head.number - finality.finalized.number),
-    HASHES_BELOW_MAX,
-  )
-  const forks = getParts(tx, 'meta', FORKS_KEY)
-  const joined = { position, machine, finality, side, ...(forks && { forks }) }
-  return { identity, header, hashesBelow: readHashesBelow(tx, head.number, count), joined }
+  return side
 }
 
 /** Reads up to `countMax` block hashes below the block `above`, in ascending order. */
 function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Array {
   const hashes = new Uint8Array(HASH_BYTES * Math.min(countMax, above))
+
+  // Fill the array from its end, down to the first block whose hash is not stored.
   let from = hashes.length
   for (let number = above - 1; from > 0; number--) {
     const hash = readBlockHash(tx, number)
@@ -88,6 +104,7 @@ function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Arra
     from -= HASH_BYTES
     hashes.set(hash, from)
   }
+
   return hashes.subarray(from)
 }
 
@@ -95,8 +112,13 @@ function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Arra
 export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
   const { position, machine, finality, side, forks } = joined
   return encodeRlp([
-    ...[encodeIdentity(identity), header.rlp, hashesBelow, rlpOf(position), machine],
-    ...[finality.safe, finality.finalized].map(rlpOfBlockRef),
+    encodeIdentity(identity),
+    header.rlp,
+    hashesBelow,
+    rlpOf(position),
+    machine,
+    rlpOfBlockRef(finality.safe),
+    rlpOfBlockRef(finality.finalized),
     side.map(({ key, value }) => [key, value]),
     ...(forks ? [forks] : []),
   ])
@@ -112,6 +134,7 @@ export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
     decodeRlp(bytes),
     'a join point',
   )
+
   return {
     identity: decodeIdentity(rlpBytes(identity, 'identity')),
     header: headerFromRlp(rlpBytes(header, 'header')),

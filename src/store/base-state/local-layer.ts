@@ -12,11 +12,12 @@ import { localValue, type StatePosition } from '#store/flat-state.ts'
 import { ACCOUNT_VALUE_BYTES_MAX, accountIn, Tag, taggedBytes, withTag } from '#store/rows/rows.ts'
 import { type Entry, FIRST_KEY, HASH_BYTES, type Range, splitKey, withChanges } from './entries.ts'
 
+/** The table with the overlay's accounts and slots. Its markers of cleared storage are in the table `cleared`. */
 export const OVERLAY = 'changes'
 /** The lowest tagged key (rows/rows.ts). */
 export const FIRST_ROW: Uint8Array = withTag(Tag.cleared, FIRST_KEY)
 
-/** In the order of their tags. */
+/** The tables of the local layer. The index of each is its tag. */
 const TABLES = [
   { tag: Tag.cleared, table: 'cleared', valueBytesMax: 0 },
   { tag: Tag.account, table: 'accounts', valueBytesMax: ACCOUNT_VALUE_BYTES_MAX },
@@ -24,10 +25,11 @@ const TABLES = [
 ] as const
 const EMPTY = new Uint8Array(0)
 
+/** One page of a store's local layer. */
 export interface LocalRows {
   /**
-   * Tagged keys: first the accounts whose slots in the base state are hidden, then accounts, then slots. An empty
-   * value means absent.
+   * The rows, with tagged keys: first the accounts whose slots in the base state are hidden, then accounts,
+   * then slots. An account or slot with an empty value does not exist.
    */
   readonly rows: readonly Row[]
   /** The key at which the next page starts, or undefined on the last page. */
@@ -40,24 +42,30 @@ export function readLocalRows(
   position: StatePosition,
   { from, rowsMax }: { readonly from: Uint8Array; readonly rowsMax: number },
 ): LocalRows {
-  const merged: Uint8Array[] = []
+  // Collect one key more than a page holds, which is where the next page starts.
+  const keysInTables: Uint8Array[] = []
   for (const { tag, table } of TABLES) {
     if (tag < (from[0] as number)) continue
     let row = tx.seek(table, tag === from[0] ? from.subarray(1) : FIRST_KEY)
-    for (; row !== undefined && merged.length <= rowsMax; row = tx.next(table))
-      merged.push(withTag(tag, row.key))
+    for (; row !== undefined && keysInTables.length <= rowsMax; row = tx.next(table))
+      keysInTables.push(withTag(tag, row.key))
   }
-  const keys = [...merged, ...keysInLayers(position.diffLayers, from, rowsMax + 1)]
+
+  const keys = [...keysInTables, ...keysInLayers(position.diffLayers, from, rowsMax + 1)]
     .sort(compareBytes)
     .filter((key, i, all) => i === 0 || compareBytes(key, all[i - 1] as Uint8Array) !== 0)
+
+  // Read the values at the position's block, and skip the keys that only a later block has added.
   const valueOf = (key: Uint8Array): Uint8Array | undefined => {
     if (key[0] !== Tag.cleared) return localValue(tx, position, key)
     return (clearedAt(tx, position, accountIn(key)) as number) <= position.number ? EMPTY : undefined
   }
-  const rows = keys.slice(0, rowsMax).flatMap((key) => {
+  const rows: Row[] = []
+  for (const key of keys.slice(0, rowsMax)) {
     const value = valueOf(key)
-    return value === undefined ? [] : { key, value }
-  })
+    if (value !== undefined) rows.push({ key, value })
+  }
+
   return { rows, next: keys[rowsMax] }
 }
 
@@ -68,8 +76,11 @@ export function readLocalRows(
  */
 export function putOverlay(tx: Pick<WriteTx, 'put'>, rows: readonly Row[]): void {
   for (const { key, value } of rows) {
-    if (key.length !== taggedBytes(key, 0) || value.length > (TABLES[key[0] as number]?.valueBytesMax ?? -1))
+    // No value is valid for an unknown tag.
+    const valueBytesMax = TABLES[key[0] as number]?.valueBytesMax ?? -1
+    if (key.length !== taggedBytes(key, 0) || value.length > valueBytesMax)
       throw new Fault('state-sync/malformed', 'invalid state change: account or slot has the wrong length')
+
     tx.put(key[0] === Tag.cleared ? 'cleared' : OVERLAY, key.subarray(1), value)
   }
 }
@@ -95,14 +106,19 @@ export function applyOverlay(
     if (changes.length === changesMax) to = row.key.slice()
     else changes.push({ ...splitKey(row.key.slice()), value: row.value.slice() })
   }
+
   const isCleared = clearedInOverlay(tx)
   const entries = range.entries.filter(({ account, slot }) => slot.length === 0 || !isCleared(account))
   return withChanges({ from: range.from, to, entries }, changes)
 }
 
-/** Creates a test of whether the overlay hides the base slots of an account. It is fastest in key order. */
+/**
+ * Creates a test of whether the overlay hides the base slots of a key's account. The test caches its result
+ * for the last account, so it is fastest in key order.
+ */
 export function clearedInOverlay(tx: Pick<ReadTx, 'get' | 'seek'>): (key: Uint8Array) => boolean {
   if (tx.seek('cleared', FIRST_KEY) === undefined) return () => false
+
   let last = { account: EMPTY as Uint8Array, isCleared: false }
   return (key) => {
     const account = key.subarray(0, HASH_BYTES)

@@ -12,7 +12,9 @@ import { getU32, u32 } from '#store/codec/bytes.ts'
 import { HASH_BYTES } from './entries.ts'
 import { sharedBytes } from '#store/chunks/page.ts'
 
+/** The table of the index. */
 export const INDEX = 'hashes'
+/** The maximum number of packs that one index row covers. */
 const PACKS_MAX = 32
 const SEPARATOR_BYTES_MAX = 2 + 2 * HASH_BYTES
 
@@ -29,20 +31,22 @@ export interface PackKeys {
  */
 export function indexPacks(tx: WriteTx, from: number, packs: readonly PackKeys[]): void {
   let row = [...u32(from)]
-  let before: Uint8Array = new Uint8Array(0)
+  let previous: Uint8Array = new Uint8Array(0)
+
   for (const [i, { last }] of packs.entries()) {
     const next = packs[i + 1]?.first
     const isFull = (i + 1) % PACKS_MAX === 0 || row.length + SEPARATOR_BYTES_MAX > INLINE_VALUE_BYTES_MAX
     if (next === undefined || isFull) {
       tx.append(INDEX, last, Uint8Array.from(row))
       row = [...u32(from + i + 1)]
-      before = new Uint8Array(0)
+      previous = new Uint8Array(0)
       continue
     }
+
     const separator = next.subarray(0, sharedBytes(last, next) + 1)
-    const shared = sharedBytes(before, separator)
+    const shared = sharedBytes(previous, separator)
     row.push(shared, separator.length - shared, ...separator.subarray(shared))
-    before = separator
+    previous = separator
   }
 }
 
@@ -50,11 +54,16 @@ export function indexPacks(tx: WriteTx, from: number, packs: readonly PackKeys[]
 export function packNumber(tx: ReadTx, key: Uint8Array): number | undefined {
   const row = tx.seek(INDEX, key)?.value
   if (row === undefined) return undefined
+
+  // Count the separators that do not sort after the key. Invariant: the previous separator is one of them, and shares
+  // `matched` bytes with the key.
   let number = getU32(row, 0)
-  // The key is not below the last separator, and shares `matched` bytes with it.
   for (let at = 4, matched = 0; at < row.length; number++) {
     const shared = row[at] as number
     const end = at + 2 + (row[at + 1] as number)
+
+    // A separator that differs from the previous one within the matched bytes sorts after the key. One that
+    // differs only after byte `matched` sorts before the key, as the previous one does.
     if (shared < matched) break
     if (shared === matched) {
       for (at += 2; at < end && row[at] === key[matched]; at++) matched++
@@ -62,5 +71,6 @@ export function packNumber(tx: ReadTx, key: Uint8Array): number | undefined {
     }
     at = end
   }
+
   return number
 }

@@ -12,8 +12,10 @@ const VERDICTS = ['trusted', 'wrongBase', 'wrongRows'] as const
 
 export interface RepairMarker {
   /**
-   * Unless the verdict is `trusted`, the state does not match its root, and readers skip the base state.
-   * `wrongRows` means that a row of the store itself may be wrong, because replacing the base state has not helped.
+   * The diagnosis of the store's state. With any value but `trusted`, the state does not match its root, and
+   * readers skip the base state. `wrongBase` means that the base state is suspected, and is to be replaced.
+   * `wrongRows` means that a row of the store itself may be wrong, because replacing the base state has not
+   * helped.
    */
   readonly verdict: (typeof VERDICTS)[number]
   /** The attempts at a repair since the state last matched its root. */
@@ -23,29 +25,36 @@ export interface RepairMarker {
 }
 
 /**
- * Reports whether the store's state may be served. A root does not say which value is wrong, so after a mismatch none
- * is served until the root matches again, not even on a new base.
+ * Reports whether the store's state may be served. A root mismatch does not show which value is wrong, so no
+ * state is served until the root matches again, even if the base state has been replaced.
  */
 export function isTrusted({ verdict, attempts }: RepairMarker): boolean {
   return verdict === 'trusted' && attempts === 0
 }
 
+/** Reads the repair marker. A store without one is trusted. */
 export function readRepairMarker(tx: Pick<ReadTx, 'get'>): RepairMarker {
   const row = tx.get('meta', REPAIR_KEY)
   if (row === undefined) return { verdict: 'trusted', attempts: 0, copyNumberMin: 0 }
+
   const from = new ByteReader(row)
   return { verdict: VERDICTS[from.u8()] ?? 'wrongBase', attempts: from.u32(), copyNumberMin: from.u32() }
 }
 
+/** Changes fields of the repair marker. If that affects trust in the state, sets `status.repairedAt` to the head. */
 export function updateRepairMarker(tx: WriteTx, status: Status, change: Partial<RepairMarker>): void {
   const before = readRepairMarker(tx)
   const after = { ...before, ...change }
+
   if (after.verdict !== before.verdict || isTrusted(after) !== isTrusted(before))
     status.repairedAt = status.heads.head.number
   putMarker(tx, after)
 }
 
-/** Records that a snapshot replaces the base state. Wrong rows of the store itself stay wrong. */
+/**
+ * Records that a snapshot replaces a wrong base state, which counts as an attempt at a repair. It leaves
+ * `wrongRows` as it is, because a new base does not correct the store's own rows.
+ */
 export function trustNewBase(tx: WriteTx): void {
   const marker = readRepairMarker(tx)
   if (marker.verdict === 'wrongBase')

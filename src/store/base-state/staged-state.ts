@@ -1,15 +1,17 @@
 /**
- * The staged state: a copy of the full state whose ranges came without proofs. It lies in the database of the synced
- * state, but in tables that no reader of any release looks at, so it is never served, exported or given to a peer.
+ * The staged state: a copy of the full state whose ranges came without proofs. It is stored in the database
+ * of the synced state, but in tables that no release reads state from, so it is never served, exported or
+ * sent to a peer.
  *
  * It is built in short transactions, and resumes after any of them:
  * 1. Ranges are appended, each with the block at which it was read. A reorg removes those of the dropped blocks.
  * 2. The store's own rows at one block are copied to an overlay (local-layer.ts). They cover every key that differs
  *    between the blocks of the ranges and that block.
  * 3. Ranges and overlay are hashed together, and the result is compared with that block's state root.
- * 4. The syncer moves them to the synced state, which reuses their pages.
+ * 4. The state syncer moves the verified entries to the synced state, which reuses their disk pages.
  *
- * Invariant: the staged state is discarded with the sync marker, so none of its ranges is older than `since`.
+ * Invariant: the staged state is discarded with the sync marker, so no range is older than that marker's
+ * `since`.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { compareBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
@@ -27,28 +29,40 @@ import { compareEntries, END_KEY, FIRST_KEY, isEnd, keyOf, type Range, splitKey 
 import { applyOverlay, FIRST_ROW, type LocalRows, putOverlay } from './local-layer.ts'
 import { pack, unpack } from './packs.ts'
 
-/** Packs, each under the key of its last entry. */
+/**
+ * The table of the packs, each under the key of its last entry. All table names here are borrowed from the
+ * main store.
+ */
 const PACKS = 'bodies'
-/** A `StagedRange` as JSON, under the key at which the range starts. */
+/** The table with a `StagedRange` as JSON for each range, under the key at which the range starts. */
 const RANGES = 'headers'
-/** Stand in for the overlay's tables, which may hold the rows of another replica at the same time. */
+/**
+ * The tables that replace the overlay's usual ones, which may hold the rows of another replica at the same
+ * time.
+ */
 const OVERLAY_TABLES = { changes: 'history', cleared: 'receipts' } as const
-/** The `StagedCheck` as JSON, in parts. */
+/** The table with the `StagedCheck` as JSON, split into parts (parts.ts). */
 const CHECK = 'logs'
 const CHECK_KEY = utf8('check')
-/** Packs (500 KB) and rows of the overlay in one read. */
+/** The maximum numbers of packs (500 KB) and of overlay rows in one read. */
 const PACKS_MAX = 256
 const OVERLAY_ROWS_MAX = 16_384
-/** One step of hashing. Its reads are small, so that their entries are garbage before they are ever collected. */
+/**
+ * The number of reads in one step of hashing, and of packs in each read. The reads are small so that their
+ * entries do not survive a garbage collection.
+ */
 const HASHING = { reads: 32, packs: 16 }
 
 interface StagedRange {
   readonly to: Hex
-  /** This range and all before it were read at this block or at its ancestors. */
+  /** The block at which this range and all before it were read, or a descendant of those blocks. */
   readonly readAt: BlockRef
 }
 
-/** The comparison of the staged state with the state root of a block. */
+/**
+ * The progress of comparing the staged state with the state root of a block. `next` is the key at which to
+ * resume.
+ */
 export type StagedCheck = { readonly block: BlockRef; readonly root: Hex } & (
   | { readonly phase: 'overlay'; readonly next: Hex }
   | { readonly phase: 'hashing'; readonly next: Hex; readonly builder?: SavedStateRootBuilder }
@@ -75,6 +89,7 @@ export function stageRange(kv: KeyValue, { from, to, entries }: Range, block: Bl
   kv.write((tx) => {
     const before = readStagedMarker(tx).readAt
     const readAt = before !== undefined && before.number > block.number ? before : block
+
     pack(entries, (bytes, _, last) => tx.append(PACKS, keyOf(last), bytes))
     tx.append(RANGES, from, utf8(JSON.stringify({ to: toHex(to), readAt } satisfies StagedRange)))
   })
@@ -85,6 +100,7 @@ export function unstageRange(kv: KeyValue): void {
   kv.write((tx) => {
     const from = tx.seekBefore(RANGES, END_KEY)?.key.slice()
     if (from === undefined) return
+
     tx.remove(RANGES, from)
     removePacks(tx, { from, to: END_KEY, countMax: Number.POSITIVE_INFINITY })
   }, 'reserve')
@@ -96,7 +112,7 @@ export function startCheck(kv: KeyValue, block: BlockRef, root: Uint8Array): voi
   kv.write((tx) => putCheck(tx, { block, root: toHex(root), phase: 'overlay', next: toHex(FIRST_ROW) }))
 }
 
-/** Forgets the check, and keeps the ranges. */
+/** Removes the check, and keeps the ranges. */
 export function cancelCheck(kv: KeyValue): void {
   kv.clear(CHECK)
 }
@@ -118,6 +134,7 @@ export function hashStagedRange(kv: KeyValue, check: StagedCheck & { readonly ph
   const { block, root } = check
   const builder = new StateRootBuilder(check.builder)
   let next = fromHex(check.next)
+
   for (let reads = 0; reads < HASHING.reads && !isEnd(next); reads++) {
     const { entries, to } = readStagedRange(kv, next, HASHING.packs)
     if (!entries.every((entry) => builder.add(entry))) return false
@@ -128,6 +145,7 @@ export function hashStagedRange(kv: KeyValue, check: StagedCheck & { readonly ph
     kv.write((tx) => putCheck(tx, { ...check, next: toHex(next), builder: builder.save() }))
     return true
   }
+
   if (toHex(builder.root()) !== root) return false
   kv.write((tx) => putCheck(tx, { block, root, phase: 'verified' }))
   return true
@@ -136,6 +154,7 @@ export function hashStagedRange(kv: KeyValue, check: StagedCheck & { readonly ph
 /** Reads entries from the key `from` on, with their values at the check's block. The overlay must be complete. */
 export function readStagedRange(kv: KeyValue, from: Uint8Array, packsMax = PACKS_MAX): Range {
   return reading(kv, (tx) => {
+    // Copy the packs into one array. The range ends at the first entry of the pack that follows them.
     const packs = new Uint8Array(packsMax * INLINE_VALUE_BYTES_MAX)
     let end = 0
     let row = tx.seek(PACKS, from)
@@ -146,13 +165,11 @@ export function readStagedRange(kv: KeyValue, from: Uint8Array, packsMax = PACKS
     const following = row && unpack(row.value)[0]
     const to = following ? keyOf(following) : END_KEY
 
-    // The first pack ends at or after `from`, but may begin before it.
+    // Drop the entries before `from`, because the first pack may begin earlier.
     const entries = unpack(packs.subarray(0, end))
     const start = splitKey(from)
-    entries.splice(
-      0,
-      entries.findIndex((entry) => compareEntries(entry, start) >= 0),
-    )
+    const firstWanted = entries.findIndex((entry) => compareEntries(entry, start) >= 0)
+    entries.splice(0, firstWanted)
 
     const overlay: Parameters<typeof applyOverlay>[0] = {
       get: (table, key) => tx.get(overlayTable(table), key),
@@ -163,7 +180,9 @@ export function readStagedRange(kv: KeyValue, from: Uint8Array, packsMax = PACKS
   })
 }
 
-/** Frees packs whose entries are all below `key`. It frees up to as many as 16 reads return. */
+/**
+ * Removes packs whose entries are all below `key`. One call removes at most as many packs as 16 reads return.
+ */
 export function releaseStagedBelow(kv: KeyValue, key: Uint8Array): void {
   kv.write((tx) => removePacks(tx, { from: FIRST_KEY, to: key, countMax: 16 * PACKS_MAX }), 'reserve')
 }
@@ -171,6 +190,7 @@ export function releaseStagedBelow(kv: KeyValue, key: Uint8Array): void {
 /** Removes the staged state. It writes nothing if there is none. */
 export function discardStagedState(kv: KeyValue): void {
   if (reading(kv, readStagedMarker).readAt === undefined) return
+
   kv.write((tx) => {
     for (const table of [CHECK, RANGES, PACKS, ...Object.values(OVERLAY_TABLES)] as const) tx.clear(table)
   }, 'reserve')
@@ -181,6 +201,7 @@ export function stagedBytes(kv: KeyValue): number {
   return kv.bytes(PACKS)
 }
 
+/** Removes up to `countMax` packs whose last keys are from `from` (inclusive) to `to` (exclusive). */
 function removePacks(
   tx: WriteTx,
   { from, to, countMax }: Pick<Range, 'from' | 'to'> & { readonly countMax: number },
@@ -189,9 +210,11 @@ function removePacks(
   let row = tx.seek(PACKS, from)
   for (; row !== undefined && keys.length < countMax && compareBytes(row.key, to) < 0; row = tx.next(PACKS))
     keys.push(row.key.slice())
+
   for (const key of keys) tx.remove(PACKS, key)
 }
 
+/** Maps a table of the overlay to the table that replaces it in the staged state. */
 function overlayTable(table: Table): Table {
   return table === 'cleared' ? OVERLAY_TABLES.cleared : OVERLAY_TABLES.changes
 }

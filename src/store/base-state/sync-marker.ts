@@ -22,6 +22,7 @@ export interface StateSyncMarker {
   readonly readAt: BlockRef
   /** All entries below this key are synced, with their code. */
   readonly next: Uint8Array
+  /** The number of packs that are stored. */
   readonly packs: number
   /** The state syncer's estimate of the remaining time, or 0 if it has none. */
   readonly secondsLeft: number
@@ -52,12 +53,14 @@ export function isValidFor({ since, readAt }: StateSyncMarker, chain: StoreChain
 
 /**
  * Reports whether a block at which state was read is on the chain, and not in a gap.
- * Pruning keeps the hash at the store's own marker, so a
- * block without one comes from a peer, which has checked it against the same finalized chain.
+ *
+ * A block whose hash has been pruned counts as applied. Pruning keeps the hash of the block in the store's
+ * own marker, so such a block comes from a peer, which has checked it against the same finalized chain.
  */
 export function hasApplied(chain: StoreChain, { number, hash }: BlockRef): boolean {
   const stored = chain.hashAt(number)
-  return stored === undefined ? number < chain.prunedBelow : stored === hash && !chain.isInGap(number)
+  if (stored === undefined) return number < chain.prunedBelow
+  return stored === hash && !chain.isInGap(number)
 }
 
 /**
@@ -68,6 +71,7 @@ export function hasApplied(chain: StoreChain, { number, hash }: BlockRef): boole
 export function readSyncMarker(tx: Pick<ReadTx, 'get'>): StateSyncMarker | undefined {
   const row = tx.get('meta', SYNC_MARKER_KEY)
   if (row === undefined) return undefined
+
   const from = new ByteReader(row.slice())
   const format = from.u8()
   if (format !== FORMAT)
@@ -75,6 +79,7 @@ export function readSyncMarker(tx: Pick<ReadTx, 'get'>): StateSyncMarker | undef
       'state-sync/format',
       `synced state has unsupported format ${format} (this release reads ${FORMAT}): run the release that wrote it, or remove the \`synced-state\` directory`,
     )
+
   const block = (): BlockRef => ({ number: from.u32(), hash: toHex(from.raw(32)) as BlockHash })
   return {
     since: block(),
@@ -99,6 +104,7 @@ export function encodeSyncMarker(marker: StateSyncMarker): Uint8Array {
     out.u32(number)
     out.raw(fromHex(hash))
   }
+
   out.sized(marker.next)
   out.u32(marker.packs)
   out.u32(Math.min(0xffff_ffff, Math.ceil(marker.secondsLeft)))

@@ -30,6 +30,7 @@ import {
 import { indexPacks, type PackKeys, packNumber } from './pack-index.ts'
 import { findInPack, pack, unpack } from './packs.ts'
 
+/** The table of the packs, by number. */
 export const PACKS = 'storage'
 const ABSENT = new Uint8Array(0)
 const packKey = new Uint8Array(4)
@@ -39,6 +40,7 @@ export function resetSyncedState(kv: KeyValue, since: BlockRef, copyNumber = 0):
   // Remove the marker first. Otherwise the emptied tables would report every key as absent.
   kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY), 'reserve')
   emptyTables(kv)
+
   const marker = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0, copyNumber }
   kv.write((tx) => putSyncMarker(tx, marker), 'reserve')
   return marker
@@ -60,12 +62,14 @@ export function addRange(
       'a range must start where the synced state ends',
     )
     assert(compareBytes(from, to) < 0, 'a range must end after its start')
+
     const added: PackKeys[] = []
     pack(entries, (bytes, first, last) => {
       tx.append(PACKS, u32(marker.packs + added.length), bytes)
       added.push({ first: keyOf(first), last: keyOf(last) })
     })
     indexPacks(tx, marker.packs, added)
+
     putSyncMarker(tx, { ...marker, next: to, packs: marker.packs + added.length, secondsLeft })
     recordReadBlock(tx, readAt)
   })
@@ -112,8 +116,13 @@ export function readSyncedValue(
  */
 export function estimateSlotCount(tx: ReadTx, { packs }: StateSyncMarker, account: Uint8Array): number {
   const first = packNumber(tx, account) ?? packs
+
   const last = packNumber(tx, keyOf({ account, slot: END_KEY })) ?? packs
-  return last - first < 2 ? 0 : (last - first) * unpack(packAt(tx, first + 1)).length
+  const packCount = last - first
+  if (packCount < 2) return 0
+
+  // The second pack holds only slots of this contract, so it shows how many fit into a pack.
+  return packCount * unpack(packAt(tx, first + 1)).length
 }
 
 /** Consecutive packs that contain all entries up to the key `to`. */
@@ -135,10 +144,9 @@ export function readPacks(
   const end = Math.min(marker.packs, first + packsMax)
   const out = new ByteWriter()
   for (let number = first; number < end; number++) out.raw(packAt(tx, number))
-  return {
-    packs: out.done(),
-    to: end === marker.packs ? marker.next : keyOf(unpack(packAt(tx, end))[0] as Entry),
-  }
+
+  const to = end === marker.packs ? marker.next : keyOf(unpack(packAt(tx, end))[0] as Entry)
+  return { packs: out.done(), to }
 }
 
 /** Reads and decodes the range that `readPacks` would return, in a transaction of its own. */
@@ -162,6 +170,7 @@ export function decodeRange({ packs, to }: PackedRange, from: Uint8Array): Range
   const first = splitKey(from)
   const end = splitKey(to)
   const entries = unpack(packs).filter((entry) => compareEntries(entry, first) >= 0)
+
   const ascends = entries.every((entry, i) => compareEntries(entry, entries[i + 1] ?? end) < 0)
   if (!ascends || compareBytes(from, to) >= 0 || !isKey(to))
     throw new Fault('state-sync/malformed', 'invalid state sync range: keys are not in ascending order')

@@ -45,7 +45,9 @@ import { storeWriter, type WriteContext } from '#store/writer.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
-/** Capacity kept free for the next delta. A single delta has fewer changes than this. */
+/**
+ * The capacity, in changes, that is kept free for the next delta. A single delta has fewer changes than this.
+ */
 const DELTA_HEADROOM = CHANGES_MAX / 4
 
 /** Maximum changes for which the new trie rows are staged in memory. Each change needs about a kilobyte. */
@@ -58,28 +60,35 @@ export interface BulkDeps extends WriteContext {
 export interface BulkOptions {
   /** The block on top of which the run starts. */
   readonly head: BlockRef
-  /** True if an earlier process was interrupted and left the marker. */
+  /** True if an earlier run was interrupted and left the marker, so that the state is between two blocks. */
   readonly isHalfWay: boolean
   /** Approximate limit of the changes held in memory. */
   readonly bytesMax: number
 }
 
-/** One bulk run. */
+/** One bulk run: collects blocks and the latest value of each key in memory, and writes them in `finish`. */
 export class BulkRun implements BulkApply {
   readonly #kv: KeyValue
   readonly #context: WriteContext
   readonly #options: BulkOptions
+
   readonly #accounts = new LatestValues(ACCOUNT_KEY)
   readonly #slots = new LatestValues(SLOT_KEY)
-  /** Hashes of the accounts whose storage was wiped, with the number of slot changes before that. */
+  /**
+   * Maps the hash of each account whose storage was wiped to the number of slot changes that preceded the
+   * wipe.
+   */
   readonly #cleared = new Map<string, number>()
+
   /** The packed rows of the blocks that are not written yet. */
   #pending: Uint8Array[] = []
   #pendingRows = 0
   #deletedSlots = 0
+
+  /** The last added block of level `healing` (a block in a gap), or 0 if there is none. */
   #healingTo = 0
   #last: BlockRef
-  /** Undefined if the last block is in a gap, where no root is known. */
+  /** The state root of the last block. It is undefined if that block is in a gap, where no root is known. */
   #lastRoot: Uint8Array | undefined
   /** True if the root can be checked only after the state has been written. */
   #checksLate: boolean
@@ -109,35 +118,44 @@ export class BulkRun implements BulkApply {
   }: Parameters<BulkApply['add']>[0]): void {
     assert(parent === this.#last.hash, 'each added block must extend the previous one')
     assert(this.#proven === undefined, 'no block may be added after the state root was verified')
+
+    // Before the first block, merge the diff layers into the tables, because the run writes to the tables directly.
     if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)
+
+    // Write the collected changes now if this block's delta might not fit beside them.
     if (this.#changeCount() > CHANGES_MAX - DELTA_HEADROOM) {
       this.#writeState(this.#takeValues())
       this.#checksLate = true
     }
+
     for (let at = 0; at < values.cleared.length; at += 32)
       this.#cleared.set(toHex(values.cleared, at, at + 32), this.#slots.count())
     this.#accounts.add(values.accounts)
     this.#slots.add(values.slots)
     for (const rows of [values.accounts, values.slots]) release(rows)
+
     this.#last = block
     if (level === 'healing') this.#healingTo = block.number
     this.#lastRoot = level === 'healing' ? undefined : stateRoot
+
     this.#pending.push(chain)
     this.#pendingRows += chainCount
     if (this.#pendingRows >= ROWS_MAX) this.#writeBlocks()
   }
 
   isFull(): boolean {
-    return (
-      this.#changeCount() > (this.#trie().kind === 'verified' ? STAGED_CHANGES_MAX : CHANGES_MAX / 2) ||
-      this.#accounts.bytes() + this.#slots.bytes() > this.#options.bytesMax
-    )
+    const changeCount = this.#changeCount()
+    const changesMax = this.#trie().kind === 'verified' ? STAGED_CHANGES_MAX : CHANGES_MAX / 2
+    return changeCount > changesMax || this.#accounts.bytes() + this.#slots.bytes() > this.#options.bytesMax
   }
 
   verifyRoot(): boolean {
     if (this.#trie().kind !== 'verified' || this.#checksLate || this.#proven !== undefined) return true
+
+    // If the trie rows would not fit in memory, leave the check to `finish`.
     if (this.#changeCount() > STAGED_CHANGES_MAX + DELTA_HEADROOM) this.#checksLate = true
     if (this.#checksLate) return true
+
     const latest = {
       accounts: [...this.#accounts.take()],
       slots: [...this.#slots.take()].filter((value) => !this.#isWiped(value)),
@@ -145,18 +163,24 @@ export class BulkRun implements BulkApply {
     }
     const trie = stageBatches(this.#kv, { ...latest, slots: latest.slots.map(withoutPreimage) })
     this.#proven = { latest, trie }
-    return equalBytes(trie.root, this.#lastRoot ?? trie.root) && !trie.hasOrphan
+
+    const isRootValid = this.#lastRoot === undefined || equalBytes(trie.root, this.#lastRoot)
+    return isRootValid && !trie.hasOrphan
   }
 
   finish(change: (writer: StoreWriter) => void): number {
     assert(this.verifyRoot(), 'a state with the wrong root must not be written')
+
     this.#writeBlocks()
     this.#writeState(this.#proven?.latest ?? this.#takeValues())
     this.#writeTrie()
+
     const last = this.#last
-    // Compaction prunes the rest later, because a long history would keep the store from being served for minutes.
+    // Prune only one batch of history, and leave the rest to compaction. Pruning a long history here would
+    // keep the store from being served for minutes.
     this.#kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX))
     if (!this.#context.hasPartialState) this.#prunePreimages()
+
     return this.#kv.write((tx) => moveHead(tx, last, this.#context, change))
   }
 
@@ -168,6 +192,7 @@ export class BulkRun implements BulkApply {
     return { accounts: this.#accounts.take(), slots: this.#slots.take() }
   }
 
+  /** Reports whether a later block of the run has wiped the storage to which this slot change belongs. */
   #isWiped({ key, index }: LatestValue): boolean {
     return this.#cleared.size > 0 && index < (this.#cleared.get(toHex(key, 0, 32)) ?? 0)
   }
@@ -176,44 +201,58 @@ export class BulkRun implements BulkApply {
     this.#kv.write((tx) => {
       for (const rows of this.#pending) writePacked(tx, rows)
     })
+
     for (const rows of this.#pending) release(rows)
     this.#pending = []
     this.#pendingRows = 0
   }
 
+  /** Records that the state is between two blocks (step 2 above), and marks the accounts with cleared storage. */
   #writeMarker(): void {
     this.#kv.write((tx) => {
       const status = readStatus(tx)
       status.catchingUpTo = Math.max(this.#last.number, status.catchingUpTo ?? 0)
       status.healingTo = Math.max(status.healingTo, this.#healingTo)
       status.sequence += 1
-      // No block before the last one of the run will be read, so the exact block does not matter.
+
+      // Record all wipes at the run's last block. The exact block does not matter, because no earlier state is read.
       if (this.#context.hasPartialState)
         for (const account of this.#cleared.keys())
           markCleared(tx, status, fromHex(account), this.#last.number)
+
       putStatus(tx, status)
     })
   }
 
+  /**
+   * Writes the marker and the values, and resets the collected changes. Updates the trie unless its rows are
+   * staged.
+   */
   #writeState({ accounts, slots }: StateValues): void {
     const updatesTrie = this.#proven === undefined && followsBlocks(this.#trie())
     const target = { kv: this.#kv, hasPartialState: this.#context.hasPartialState, updatesTrie }
     this.#writeMarker()
+
     for (const account of [...this.#cleared.keys()].map(fromHex)) {
       this.#deletedSlots += clearStorage(this.#kv, account)
       if (updatesTrie) this.#kv.write((tx) => clearStorageTrie(rowsWithoutHistory(tx), account))
     }
+
     writeValues(target, 'accounts', accounts)
     this.#deletedSlots += writeValues(target, 'storage', slots, (value) => this.#isWiped(value))
-    for (const written of [this.#accounts, this.#slots, this.#cleared]) written.clear()
+    this.#accounts.clear()
+    this.#slots.clear()
+    this.#cleared.clear()
   }
 
+  /** Writes the staged trie rows, if there are any, and checks the root of a verified trie. */
   #writeTrie(): void {
     for (const batch of this.#proven?.trie.batches ?? []) this.#kv.write((tx) => writeRows(tx, batch))
     if (this.#trie().kind === 'verified' && this.#lastRoot !== undefined)
       verifyStateRoot(reading(this.#kv, stateRootOf), this.#last, this.#lastRoot)
   }
 
+  /** Prunes unused preimages of slot keys, with an effort in proportion to the slots that the run has deleted. */
   #prunePreimages(): void {
     const noHistory = { number: this.#last.number, head: this.#last.number, widening: NOT_WIDENED }
     for (let left = VISITS_PER_DELETION * this.#deletedSlots; left > 0; left -= ROWS_MAX)
@@ -234,8 +273,10 @@ type StateValues = Record<'accounts' | 'slots', Iterable<LatestValue>>
 export function dropAboveHead(kv: KeyValue, compress: Compressor): void {
   const { heads, catchingUpTo } = reading(kv, readStatus)
   if (catchingUpTo !== undefined) return
+
   let last = heads.head.number
   while (reading(kv, (tx) => readBlockHash(tx, last + 1)) !== undefined) last++
+
   for (; last > heads.head.number; last--)
     kv.write((tx) => {
       const header = readHeader(tx, last)
@@ -248,6 +289,10 @@ export function dropAboveHead(kv: KeyValue, compress: Compressor): void {
     })
 }
 
+/**
+ * Moves the head to the run's last block, removes the marker and applies `change`. Returns the commit's sequence
+ * number.
+ */
 function moveHead(
   tx: WriteTx,
   last: BlockRef,
@@ -259,10 +304,12 @@ function moveHead(
     (status.catchingUpTo ?? 0) <= last.number,
     'a bulk run must reach the last block of the interrupted run',
   )
+
   status.sequence += 1
   status.heads = { ...status.heads, head: last }
   status.historyFrom = last.number
   status.catchingUpTo = undefined
+
   change(storeWriter(tx, status, context))
   putStatus(tx, status)
   return status.sequence
@@ -272,45 +319,63 @@ function withoutPreimage({ key, value }: Row): Row {
   return { key, value: splitPreimage(value).value }
 }
 
-/** Writes the latest values, and returns the number of rows that it deleted. */
+/** The store that `writeValues` writes to, and whether it must update the trie too. */
+type WriteTarget = Pick<BulkDeps, 'kv' | 'hasPartialState'> & { readonly updatesTrie: boolean }
+
+/** Writes the latest values, one batch in each transaction, and returns the number of rows that it deleted. */
 function writeValues(
-  {
-    kv,
-    hasPartialState,
-    updatesTrie,
-  }: Pick<BulkDeps, 'kv' | 'hasPartialState'> & { readonly updatesTrie: boolean },
+  { kv, hasPartialState, updatesTrie }: WriteTarget,
   table: 'accounts' | 'storage',
   latest: Iterable<LatestValue>,
   isWiped: (value: LatestValue) => boolean = () => false,
 ): number {
   const values = latest[Symbol.iterator]()
+  const batchSize = updatesTrie ? BATCH_LEAVES_MAX : ROWS_MAX
   let deleted = 0
-  for (let more = true; more; )
-    kv.write((tx) => {
-      const leaves: Row[] = []
-      const slots = table === 'storage' && !hasPartialState ? new PreimageWriter(tx) : undefined
-      const batch: LatestValue[] = []
-      for (let left = updatesTrie ? BATCH_LEAVES_MAX : ROWS_MAX; left > 0; left--) {
-        const { done, value } = values.next()
-        if (done === true) {
-          more = false
-          break
-        }
-        batch.push(value)
+
+  const writeBatch = (tx: WriteTx, batch: readonly LatestValue[]): void => {
+    const leaves: Row[] = []
+    const slots = table === 'storage' && !hasPartialState ? new PreimageWriter(tx) : undefined
+    kv.pageCache?.prefetch(batch, ({ key }) => tx.get(table, key))
+
+    for (const value of batch) {
+      const { key } = value
+      const { value: row, preimage } =
+        table === 'storage' ? splitPreimage(value.value) : { value: value.value }
+
+      // A partial-state store keeps an empty row for a deleted key, to hide the key's value in the base state.
+      const removesRow = (row.length === 0 && !hasPartialState) || isWiped(value)
+      if (removesRow) {
+        if (tx.remove(table, key)) deleted++
+      } else if (slots) {
+        slots.putSlot(key, row, preimage)
+      } else {
+        tx.put(table, key, row)
       }
-      kv.pageCache?.prefetch(batch, ({ key }) => tx.get(table, key))
-      for (const value of batch) {
-        const { key } = value
-        const { value: row, preimage } =
-          table === 'storage' ? splitPreimage(value.value) : { value: value.value }
-        if ((row.length === 0 && !hasPartialState) || isWiped(value)) deleted += Number(tx.remove(table, key))
-        else if (slots) slots.putSlot(key, row, preimage)
-        else tx.put(table, key, row)
-        if (updatesTrie && !isWiped(value)) leaves.push({ key, value: row })
-      }
-      if (updatesTrie) updateHashedState(rowsWithoutHistory(tx, kv.pageCache), changesOfRows(leaves))
-    })
+
+      if (updatesTrie && !isWiped(value)) leaves.push({ key, value: row })
+    }
+
+    if (updatesTrie) updateHashedState(rowsWithoutHistory(tx, kv.pageCache), changesOfRows(leaves))
+  }
+
+  for (let hasMore = true; hasMore; ) {
+    const batch = takeBatch(values, batchSize)
+    kv.write((tx) => writeBatch(tx, batch))
+    hasMore = batch.length === batchSize
+  }
   return deleted
+}
+
+/** Takes the next `size` values from an iterator, or fewer if it ends first. */
+function takeBatch(values: Iterator<LatestValue>, size: number): LatestValue[] {
+  const batch: LatestValue[] = []
+  while (batch.length < size) {
+    const { done, value } = values.next()
+    if (done === true) break
+    batch.push(value)
+  }
+  return batch
 }
 
 /**
@@ -320,6 +385,7 @@ function writeValues(
  */
 function verifyStateRoot(root: Uint8Array, last: BlockRef, expected: Uint8Array): void {
   if (equalBytes(root, expected)) return
+
   const roots = { expected: toHex(expected), computed: toHex(root) }
   throw new Fault(
     'store/state-root',
@@ -336,12 +402,14 @@ function clearStorage(kv: KeyValue, account: Uint8Array): number {
   }
 }
 
+/** Removes up to `ROWS_MAX` slots of an account, and returns their number. */
 function removeSlots(tx: WriteTx, account: Uint8Array): number {
   const keys: Uint8Array[] = []
   for (let row = tx.seek('storage', account); row && keys.length < ROWS_MAX; row = tx.next('storage')) {
     if (!equalBytes(row.key.subarray(0, 32), account)) break
     keys.push(row.key.slice())
   }
+
   for (const key of keys) tx.remove('storage', key)
   return keys.length
 }

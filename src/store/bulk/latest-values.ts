@@ -20,7 +20,7 @@ const BUFFER_BYTES = 2 ** BUFFER_BITS
 
 export interface LatestValue {
   readonly key: Uint8Array
-  /** Empty where the key is absent. */
+  /** The new value, which is empty if the change deletes the key. */
   readonly value: Uint8Array
   /** The number of changes before this one. */
   readonly index: number
@@ -28,6 +28,7 @@ export interface LatestValue {
 
 export class LatestValues {
   readonly #keyBytes: number
+
   /** Rows `key ‖ length of the value 1 ‖ value`, one after another. No row crosses two buffers. */
   #buffers: Uint8Array[] = []
   /** Used bytes of the last buffer. */
@@ -50,22 +51,27 @@ export class LatestValues {
     return this.#buffers.length * BUFFER_BYTES
   }
 
-  /** Adds changes in the format of ValuePacker. */
+  /** Adds changes in the format of `ValuePacker`. */
   add(rows: Uint8Array): void {
+    // Rows are copied in runs. This is the start of the rows that have been indexed but not copied yet.
     let from = 0
     for (let at = 0; at < rows.length; ) {
       const end = at + this.#keyBytes + 1 + (rows[at + this.#keyBytes] as number)
       assert(end <= rows.length, 'packed values must not be truncated')
+
+      // Start a new buffer if this row does not fit into the current one.
       if (this.#length + end - from > BUFFER_BYTES) {
         this.#copy(rows.subarray(from, at))
         this.#buffers.push(new Uint8Array(BUFFER_BYTES))
         this.#length = 0
         from = at
       }
+
       if (this.#count === this.#starts.length) this.#growStarts()
       this.#starts[this.#count++] = (this.#buffers.length - 1) * BUFFER_BYTES + this.#length + at - from
       at = end
     }
+
     this.#copy(rows.subarray(from))
   }
 
@@ -81,12 +87,15 @@ export class LatestValues {
   *take(): Generator<LatestValue> {
     const order = this.#order()
     const words = new Uint32Array(order.buffer)
+
+    // Each number of `order` is two little-endian words, and the lowest bits of the low word are the change's index.
     for (let from = 0; from < order.length; ) {
-      // The words are little-endian: the lowest bits of the low word are the change's index.
+      // Find the changes that share one sort prefix.
       const prefixHigh = words[2 * from + 1]
       const prefixLow = (words[2 * from] as number) >>> INDEX_BITS
       let to = from + 1
       while (words[2 * to + 1] === prefixHigh && (words[2 * to] as number) >>> INDEX_BITS === prefixLow) to++
+
       if (to === from + 1) yield this.#row((words[2 * from] as number) & (CHANGES_MAX - 1))
       else yield* this.#lastOfEach(words, from, to)
       from = to
@@ -94,20 +103,24 @@ export class LatestValues {
   }
 
   /**
-   * Returns one number per change, sorted: 43 bits of its key, taken from the bytes that differ most,
-   * followed by its index.
+   * Returns one number per change, sorted. Each consists of a 43-bit sort prefix, taken from the change's
+   * key, and the change's index.
    */
   #order(): BigUint64Array {
     const order = new BigUint64Array(this.#count)
     const words = new Uint32Array(order.buffer)
-    // Slots are sorted by the start of the account hash, then by the start of their own hash.
-    const second = this.#keyBytes > 32 ? 32 : 4
+
+    // The prefix is the key's first 32 bits, and 11 further bits. For a slot, these come from the start of the slot's
+    // own hash, because the slots of one contract share the account hash.
+    const furtherAt = this.#keyBytes > 32 ? 32 : 4
     for (let i = 0; i < this.#count; i++) {
       const start = this.#starts[i] as number
       const bytes = this.#buffers[start >>> BUFFER_BITS] as Uint8Array
       const at = start & (BUFFER_BYTES - 1)
-      const eleven = ((bytes[at + second] as number) << 3) | ((bytes[at + second + 1] as number) >>> 5)
-      words[2 * i] = ((eleven << INDEX_BITS) | i) >>> 0
+
+      const furtherBits =
+        ((bytes[at + furtherAt] as number) << 3) | ((bytes[at + furtherAt + 1] as number) >>> 5)
+      words[2 * i] = ((furtherBits << INDEX_BITS) | i) >>> 0
       words[2 * i + 1] =
         (((bytes[at] as number) << 24) |
           ((bytes[at + 1] as number) << 16) |
@@ -115,6 +128,7 @@ export class LatestValues {
           (bytes[at + 3] as number)) >>>
         0
     }
+
     return order.sort()
   }
 
@@ -127,11 +141,13 @@ export class LatestValues {
     for (let i = from; i < to; i++) {
       const index = (words[2 * i] as number) & (CHANGES_MAX - 1)
       const last = indexes.length - 1
-      // Usually all of them change the same key.
+      // Let a change replace its predecessor if both have the same key. Usually that leaves a single change.
       if (last >= 0 && this.#compare(indexes[last] as number, index) === 0) indexes[last] = index
       else indexes.push(index)
     }
-    if (indexes.length > 1) indexes.sort((a, b) => this.#compare(a, b)) // stable: the last value of a key stays last
+
+    // Sort what remains by key. The sort is stable, so the last change of each key stays last.
+    if (indexes.length > 1) indexes.sort((a, b) => this.#compare(a, b))
     for (let i = 0; i < indexes.length; i++) {
       const index = indexes[i] as number
       const following = indexes[i + 1]
@@ -147,6 +163,7 @@ export class LatestValues {
     const bytesB = this.#buffers[startB >>> BUFFER_BITS] as Uint8Array
     const atA = startA & (BUFFER_BYTES - 1)
     const atB = startB & (BUFFER_BYTES - 1)
+
     for (let k = 0; k < this.#keyBytes; k++) {
       const difference = (bytesA[atA + k] as number) - (bytesB[atB + k] as number)
       if (difference !== 0) return difference
@@ -158,6 +175,7 @@ export class LatestValues {
     const bytes = this.#buffers[(this.#starts[index] as number) >>> BUFFER_BITS] as Uint8Array
     const at = (this.#starts[index] as number) & (BUFFER_BYTES - 1)
     const valueAt = at + this.#keyBytes + 1
+
     return {
       index,
       key: bytes.subarray(at, at + this.#keyBytes),

@@ -14,14 +14,17 @@ export interface BaseMarker {
   /** The id of the snapshot's manifest. */
   readonly id: string
   readonly block: BlockRef
+  /** The oldest block whose snapshot may serve as the base, because the sweep has deleted rows of changes up to it. */
   readonly sweptAt: number
   /** The tagged key at which the sweep resumes (sweep.ts). Empty once the sweep is done. */
   readonly next: Uint8Array
 }
 
+/** Reads the base marker, or returns undefined if the store is not based on a snapshot. */
 export function readBaseMarker(tx: Pick<ReadTx, 'get'>): BaseMarker | undefined {
   const row = tx.get('meta', BASE_KEY)
   if (row === undefined) return undefined
+
   const from = new ByteReader(row)
   return {
     id: toHex(from.raw(32)).slice(2),

@@ -16,21 +16,26 @@ import { ByteWriter, getU32, u32 } from '#store/codec/bytes.ts'
 import { decodePage, encodePage, sharedBytes } from './page.ts'
 
 const PAGE_BYTES = 2_048
-/** Room for any account or slot. With less than this left before a boundary, the rest is padded with zeros. */
+/**
+ * The space that any account or slot fits in. If less is left before a page boundary, it is padded with
+ * zeros.
+ */
 const ROOM_BYTES_MIN = 136
 const POINTER_BYTES = 12
-/** These parameters give a false positive rate of 1 in 80. */
+/** The parameters of the Bloom filters, which give a false positive rate of 1 in 80. */
 const FILTER_BITS_PER_KEY = 10
 const FILTER_PROBES = 4
 
 export type Checksum = (bytes: Uint8Array) => number
 
+/** A file of a snapshot, which is identified by its content. */
 export interface Blob {
   /** SHA-256 of the content, as 64 hex digits. */
   readonly hash: string
   readonly bytes: number
 }
 
+/** The manifest's description of a chunk: its first and last key, and the pointer to its root page. */
 export interface Chunk extends Blob {
   readonly first: Hex
   readonly last: Hex
@@ -65,38 +70,50 @@ export class ChunkWriter {
     const last = this.#data.rows.at(-1)?.key
     if (this.#first === undefined || last === undefined) return undefined
     this.#endPage(this.#data, last)
+
     const index: Level = { rows: [], bytes: 0, pointers: [], hasFilters: false }
     for (const pointer of this.#data.pointers) this.#add(index, pointer)
     this.#endPage(index, last)
+
     const root = toHex(this.#write(index.pointers))
     return { first: toHex(this.#first), last: toHex(last), root, content: this.#out.done() }
   }
 
+  /** Adds a row to the open page of a level, after ending that page if the row does not fit. */
   #add(level: Level, row: Row): void {
     const last = level.rows.at(-1)?.key
     const shared = last === undefined ? 0 : sharedBytes(last, row.key)
     const bytes = 3 + row.key.length + row.value.length
     assert((row.key[shared] ?? -1) > (last?.[shared] ?? -1), 'chunk keys must be in ascending order')
-    if (last !== undefined && level.bytes + bytes - shared > this.#roomBytes()) {
-      const short = row.key.slice(0, shared + 1)
-      this.#endPage(level, level === this.#data && compareBytes(short, row.key) < 0 ? short : last)
+
+    if (last !== undefined && level.bytes + bytes - shared > this.#bytesToBoundary()) {
+      // To keep the index small, point to a data page with a short key that sorts between its last row and the next.
+      const separator = row.key.slice(0, shared + 1)
+      const isUsable = level === this.#data && compareBytes(separator, row.key) < 0
+      this.#endPage(level, isUsable ? separator : last)
     }
+
+    // The first row of a page stores its whole key.
     level.bytes += level.rows.length > 0 ? bytes - shared : bytes
     level.rows.push(row)
   }
 
-  #roomBytes(): number {
+  /** Returns the number of bytes from the end of the output to the next multiple of the page size. */
+  #bytesToBoundary(): number {
     return PAGE_BYTES - (this.#out.length % PAGE_BYTES)
   }
 
+  /** Writes the open page of a level, and adds a pointer to it under `key`. */
   #endPage(level: Level, key: Uint8Array): void {
     const pointer = this.#write(level.rows)
-    if (this.#roomBytes() < ROOM_BYTES_MIN) this.#out.raw(new Uint8Array(this.#roomBytes()))
+    if (this.#bytesToBoundary() < ROOM_BYTES_MIN) this.#out.raw(new Uint8Array(this.#bytesToBoundary()))
+
     level.pointers.push({ key, value: level.hasFilters ? withFilter(pointer, level.rows) : pointer })
     level.rows = []
     level.bytes = 0
   }
 
+  /** Writes rows as one page, and returns the pointer to it. */
   #write(rows: readonly Row[]): Uint8Array {
     const offset = this.#out.length
     const page = encodePage(rows, this.#out).done().subarray(offset)
@@ -104,7 +121,10 @@ export class ChunkWriter {
   }
 }
 
-/** The open page, and the pointers to the finished ones. */
+/**
+ * One level of a chunk (data or index): the rows and size of its open page, and the pointers to its finished
+ * pages.
+ */
 interface Level {
   rows: Row[]
   bytes: number
@@ -127,6 +147,7 @@ export function* rowsOfChunk(
     if (isPageOf(pointer, page, checksum)) return page
     throw new Fault('snapshot/damaged', `page checksum mismatch in chunk ${hash}`, { hash })
   }
+
   for (const index of decodePage(pageAt(fromHex(root)))) {
     const rows: Row[] = []
     for (const data of decodePage(pageAt(index.value))) decodePage(pageAt(data.value), rows)
@@ -137,6 +158,7 @@ export function* rowsOfChunk(
 export const offsetOf = (pointer: Uint8Array): number => getU32(pointer, 0)
 export const lengthOf = (pointer: Uint8Array): number => getU32(pointer, 4)
 
+/** Reports whether a page has the length and the checksum that its pointer records. */
 export function isPageOf(pointer: Uint8Array, page: Uint8Array, checksum: Checksum): boolean {
   return page.length === lengthOf(pointer) && checksum(page) === getU32(pointer, 8)
 }
@@ -144,6 +166,7 @@ export function isPageOf(pointer: Uint8Array, page: Uint8Array, checksum: Checks
 /** Returns false if the pointer's Bloom filter rules the key out. */
 export function mayContain(pointer: Uint8Array, key: Uint8Array): boolean {
   if (pointer.length === POINTER_BYTES) return true
+
   for (let probe = 0; probe < FILTER_PROBES; probe++) {
     const bit = bitOf(pointer, key, probe)
     if (((pointer[bit >>> 3] as number) & (1 << (bit & 7))) === 0) return false
@@ -151,6 +174,7 @@ export function mayContain(pointer: Uint8Array, key: Uint8Array): boolean {
   return true
 }
 
+/** Returns the pointer `bare`, followed by a Bloom filter of the rows' keys. */
 function withFilter(bare: Uint8Array, rows: readonly Row[]): Uint8Array {
   const pointer = concatBytes(bare, new Uint8Array(Math.ceil((rows.length * FILTER_BITS_PER_KEY) / 8)))
   for (const { key } of rows)
@@ -161,7 +185,10 @@ function withFilter(bare: Uint8Array, rows: readonly Row[]): Uint8Array {
   return pointer
 }
 
-/** Derives a filter bit from both ends of the key, because different contracts share slot hashes. */
+/**
+ * Returns the position in the pointer of the filter bit for one probe. It depends on both ends of the key,
+ * because the slots of one contract share the account hash, and different contracts share slot hashes.
+ */
 function bitOf(pointer: Uint8Array, key: Uint8Array, probe: number): number {
   const hash = (getU32(key, 4 * probe) ^ getU32(key, key.length - 4 - 4 * probe)) >>> 1
   return 8 * POINTER_BYTES + (hash % (8 * (pointer.length - POINTER_BYTES)))

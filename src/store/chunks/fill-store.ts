@@ -37,6 +37,7 @@ export function initialiseOnSnapshot(
   const finish = (tx: WriteTx): void =>
     setBaseSnapshot(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
   if (rejoinAt(kv, point, { compress, finish })) return
+
   emptyStore(kv)
   kv.write((tx) => {
     initialiseAtStartBlock(tx, point.identity, point)
@@ -67,20 +68,28 @@ export async function fillFromSnapshot(
 ): Promise<void> {
   emptyStore(kv)
   for await (const rows of state) kv.write((tx) => putState(tx, rows))
+
   let chainFrom = point.header.number
   for await (const frames of blocks) {
     chainFrom = Math.min(chainFrom, frames[0]?.block.header.number ?? chainFrom)
     kv.write((tx) => frames.forEach((frame) => putBlock(sinkInto(tx), frame, compress)))
   }
+
+  // Write the status. If the blocks do not reach back to the cluster's first block, the missing ones count as
+  // pruned.
   kv.write((tx) => {
     const isPruned = chainFrom > 0 && readHeader(tx, chainFrom)?.hash !== point.identity.genesisHash
     if (isPruned) putPrunedHashes(tx, point, chainFrom)
+
     const extent = isPruned ? { chainFrom: 0, olderBlocks: -chainFrom, hasPrunedBlocks: true } : { chainFrom }
     putStatus(tx, { ...firstStatus(refOf(point.header)), ...extent, indexed: Math.max(0, chainFrom - 1) })
     putFeedCursor(tx, point.joined)
   })
+
   if (trie && trieRows) await putTrieRows(kv, trieRows)
   if (trie) buildFullTrie(kv)
+
+  // Write the identity last, which marks the store as initialised.
   kv.write((tx) => {
     putIdentity(tx, point.identity)
     if (readStatus(tx).hasPrunedBlocks) upgradeSchema(tx)
@@ -89,25 +98,35 @@ export async function fillFromSnapshot(
   kv.sync()
 }
 
-/** Stores the hashes that pruning keeps (history/block-pruning.ts). */
+/**
+ * Stores the hashes that pruning would have kept (history/block-pruning.ts): the identity's genesis hash, and
+ * the join point's hashes of blocks before `below`.
+ */
 function putPrunedHashes(tx: WriteTx, { identity, header, hashesBelow }: JoinPoint, below: number): void {
   putParts(tx, 'blockHashes', u32(0), fromHex(identity.genesisHash))
+
   const first = header.number - hashesBelow.length / HASH_BYTES
   for (let i = 0; first + i < below; i++)
     putParts(tx, 'blockHashes', u32(first + i), hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
 }
 
+/** Writes a batch of a snapshot's state rows, each to the table of its kind. */
 function putState(tx: WriteTx, rows: readonly Row[]): void {
   const slots = new PreimageWriter(tx)
   for (const row of rows) {
     const kind = kindOf(row.key)
     const { value, preimage } = splitPlainKey(row)
+
     if (kind === 'code') putParts(tx, 'code', row.key.slice(0, HASH_BYTES), value)
     else if (kind === 'slot') slots.putSlot(row.key, value, preimage)
     else tx.put('accounts', row.key, value)
   }
 }
 
+/**
+ * Imports a snapshot's trie rows, and compares their root with the head's header. If the snapshot's rows cannot be
+ * read, it returns without recording a trie, so that `buildFullTrie` builds one from the state.
+ */
 async function putTrieRows(kv: KeyValue, stream: SortedRows): Promise<void> {
   try {
     for await (const rows of stream)
@@ -116,6 +135,7 @@ async function putTrieRows(kv: KeyValue, stream: SortedRows): Promise<void> {
     if (error instanceof Fault && error.code.startsWith('snapshot/')) return
     throw error
   }
+
   kv.write((tx) => {
     const status = readStatus(tx)
     putTrie(tx, status, compareRoot(tx, status))

@@ -14,10 +14,14 @@ export const codeKey = (hash: Uint8Array): Uint8Array => concatBytes(hash, CODE_
 
 /** Identifies the kind of a snapshot key by its length. */
 export function kindOf({ length }: Uint8Array): 'account' | 'code' | 'slot' {
-  return length === HASH_BYTES ? 'account' : length === 2 * HASH_BYTES ? 'slot' : 'code'
+  if (length === HASH_BYTES) return 'account'
+  return length === 2 * HASH_BYTES ? 'slot' : 'code'
 }
 
-/** Splits a row of a snapshot with plain keys. Only a slot can have a preimage. */
+/**
+ * Splits the value of a row, in a snapshot with plain keys, into the preimage and the actual value. Only
+ * slots have preimages.
+ */
 export function splitPlainKey({ key, value }: Row): ReturnType<typeof splitPreimage> {
   return kindOf(key) === 'slot' ? splitPreimage(value) : { value }
 }

@@ -11,9 +11,12 @@ import { type Checksum, type Chunk, isPageOf, lengthOf, mayContain, offsetOf } f
 import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts'
 import { decodePage, findInPage } from './page.ts'
 
-/** Chunk index pages cached per thread (8 MB); the cache is cleared on overflow. */
+/**
+ * The maximum number of index pages (8 MB) that a thread caches. The whole cache is cleared when it is full.
+ */
 const CACHED_PAGES_MAX = 4_096
 const ABSENT = new Uint8Array(0)
+/** The result of a search in a chunk if a page is unavailable or corrupt. */
 const MISSING = Symbol('missing')
 
 /**
@@ -51,6 +54,7 @@ export function openLookups(deps: LookupDeps): (id: string) => ChunkReader {
   let last: { readonly id: string; readonly read: ChunkReader } | undefined
   return (id) => {
     if (last?.id === id) return last.read
+
     for (const location of deps.locations) {
       try {
         const { layers } = decodeManifest(id, location.readAll(manifestName(id)) ?? ABSENT)
@@ -61,36 +65,55 @@ export function openLookups(deps: LookupDeps): (id: string) => ChunkReader {
         deps.onMissing(manifestName(id))
       }
     }
+
+    // No location has an intact manifest, so report every key as unavailable.
     return Object.assign(() => undefined, { range: () => undefined })
   }
 }
 
+/** Creates the reader of a snapshot's layers, which are given from oldest to newest. */
 export function createLookup(layers: readonly Run[], deps: LookupDeps): ChunkReader {
   const newestFirst = layers.map(chunkFinder).reverse()
   const cache = new Map<Chunk, OpenChunk>()
-  let cached = 0
+  let pagesRead = 0
+
+  const openChunk = (chunk: Chunk): OpenChunk => {
+    let open = cache.get(chunk)
+    if (open === undefined) {
+      open = { name: chunkName(chunk.hash), root: fromHex(chunk.root), pages: new Map() }
+      cache.set(chunk, open)
+    }
+    return open
+  }
+
   const indexPage = ({ name, pages }: OpenChunk, pointer: Uint8Array): Uint8Array | undefined => {
     let page = pages.get(offsetOf(pointer))
     if (page !== undefined) return page
+
     page = readPage(name, pointer, deps)?.slice()
-    if (++cached % CACHED_PAGES_MAX === 0) cache.clear()
+    pagesRead++
+    if (pagesRead % CACHED_PAGES_MAX === 0) cache.clear()
     if (page !== undefined) pages.set(offsetOf(pointer), page)
     return page
   }
+
+  /** Returns the value of a key in a chunk, or undefined if the chunk has no row for the key. */
   const find = (chunk: Chunk, key: Uint8Array): Uint8Array | undefined | typeof MISSING => {
-    let open = cache.get(chunk)
-    if (open === undefined)
-      cache.set(chunk, (open = { name: chunkName(chunk.hash), root: fromHex(chunk.root), pages: new Map() }))
+    const open = openChunk(chunk)
+
+    // Descend through the root page and an index page to the pointer to the data page.
     let pointer: Uint8Array | undefined = open.root
     for (let level = 0; level < 2; level++) {
       const page = indexPage(open, pointer)
       pointer = page && findInPage(page, key, 'orNext')
       if (pointer === undefined) return MISSING
     }
+
     if (!mayContain(pointer, key)) return undefined
     const page = readPage(open.name, pointer, deps)
     return page === undefined ? MISSING : findInPage(page, key, 'exact')
   }
+
   const read: ReadKey = (key) => {
     for (const chunkOf of newestFirst) {
       const chunk = chunkOf(key)
@@ -99,25 +122,32 @@ export function createLookup(layers: readonly Run[], deps: LookupDeps): ChunkRea
     }
     return ABSENT
   }
+
   const range: ChunkReader['range'] = (from, pagesMax) => {
     const ranges = newestFirst.map((chunkOf) => readLayer(chunkOf(from), { from, pagesMax }, deps))
     return ranges.every((one) => one !== undefined) ? mergeRanges(ranges) : undefined
   }
+
   return Object.assign(read, { range })
 }
 
-/** Reads data pages of one layer, from the one that may hold `from` up to the end of its index page at most. */
+/**
+ * Reads up to `pagesMax` data pages of a layer's chunk, starting with the page that may hold `from`. It stops
+ * at the end of that page's index page. Returns undefined if a page is unavailable or corrupt.
+ */
 function readLayer(
   chunk: Chunk | undefined,
   { from, pagesMax }: { readonly from: Uint8Array; readonly pagesMax: number },
   deps: LookupDeps,
 ): RowRange | undefined {
   if (chunk === undefined) return { rows: [], to: undefined }
+
   const pageAt = (pointer: Uint8Array | undefined) =>
     pointer && readPage(chunkName(chunk.hash), pointer, deps)
   const root = pageAt(fromHex(chunk.root))
   const index = root && pageAt(findInPage(root, from, 'orNext'))
   if (index === undefined) return undefined
+
   const isWanted = ({ key }: Row): boolean => compareBytes(key, from) >= 0
   const pointers = decodePage(index).filter(isWanted).slice(0, pagesMax)
   const rows: Row[] = []
@@ -126,7 +156,9 @@ function readLayer(
     if (page === undefined) return undefined
     decodePage(page, rows)
   }
-  // A pointer's key may be short, and callers need at least a whole hash.
+
+  // End the range just after the last pointer's key. Pad that key with zeros, because it may have been shortened, and
+  // callers need at least a whole hash.
   const { key } = pointers.at(-1) as Row
   return {
     rows: rows.filter(isWanted),
@@ -136,8 +168,10 @@ function readLayer(
 
 /** Merges the ranges of all layers, given newest first, up to the end of the shortest. */
 function mergeRanges(ranges: readonly RowRange[]): RowRange {
-  const [to] = ranges.flatMap((range) => (range.to ? [range.to] : [])).sort(compareBytes)
-  // The sort is stable, so the newest row of a key comes first.
+  const ends = ranges.map((range) => range.to).filter((end) => end !== undefined)
+  const [to] = ends.sort(compareBytes)
+
+  // Keep only the first row of each key, unless it is a deletion. That row is the newest, because the sort is stable.
   const rows = ranges
     .flatMap((range) => range.rows.filter(({ key }) => to === undefined || compareBytes(key, to) < 0))
     .sort((a, b) => compareBytes(a.key, b.key))
@@ -156,18 +190,21 @@ interface OpenChunk {
 
 /** Creates a binary search that returns the only chunk of `run` that can hold a key. */
 export function chunkFinder(run: Run): (key: Uint8Array) => Chunk | undefined {
+  // The last key of each chunk, decoded on first use.
   const lasts: Uint8Array[] = []
   return (key) => {
     let low = 0
     for (let high = run.length; low < high; ) {
       const middle = (low + high) >>> 1
-      if (compareBytes((lasts[middle] ??= fromHex((run[middle] as Chunk).last)), key) < 0) low = middle + 1
+      const last = (lasts[middle] ??= fromHex((run[middle] as Chunk).last))
+      if (compareBytes(last, key) < 0) low = middle + 1
       else high = middle
     }
     return run[low]
   }
 }
 
+/** Reads a page from the first location that has it intact. Returns undefined if none has. */
 function readPage(name: string, pointer: Uint8Array, { locations, checksum, onMissing }: LookupDeps) {
   const page = shortLived(lengthOf(pointer))
   for (const location of locations) {

@@ -20,7 +20,10 @@ export interface Segment {
   readonly last: BlockRef
   /** The total size of its chunks. */
   readonly bytes: number
-  /** The run of its chunks, as JSON. They have the format of `Manifest.blocks`. */
+  /**
+   * The blob that lists the segment's chunks, as a `Run` in JSON. The chunks have the format of
+   * `Manifest.blocks`.
+   */
   readonly index: Blob
 }
 
@@ -34,15 +37,18 @@ export interface Manifest {
   readonly feed: string
   /** The feed position of the next record to read. */
   readonly position: number
-  /** Keccak-256 of the record before `position`, which shows whether the feed has lost it. */
+  /**
+   * Keccak-256 of the record before `position`. Comparing it with the feed shows whether the feed has lost
+   * that record.
+   */
   readonly lastDigest?: Hex | undefined
   readonly block: BlockRef
   readonly stateRoot: Hex
   /** Unix time in milliseconds. */
   readonly takenAtMs: number
   /**
-   * When the last snapshot beneath this one whose state root was recomputed was taken. Absent if this one's own root
-   * was recomputed.
+   * The `takenAtMs` of the newest snapshot that this one builds on and whose state root was recomputed. It is
+   * absent if this snapshot's own root was recomputed.
    */
   readonly checkedAtMs?: number | undefined
   /**
@@ -56,7 +62,10 @@ export interface Manifest {
   readonly layers: readonly Run[]
   /** The rows of the state's trie (trie-rows.ts), in layers like the state. Only stores that keep a trie read it. */
   readonly trie?: { readonly storage: readonly Run[]; readonly accounts: readonly Run[] } | undefined
-  /** The blocks of the feed that its replica had not pruned. Maps a block number (4 bytes) to its frame without the delta. */
+  /**
+   * The feed's blocks, as far as the replica that took the snapshot had not pruned them. Each row maps a
+   * block number (4 bytes) to the block's frame without the delta.
+   */
   readonly blocks: Run
   /**
    * The blocks up to the feed's start block, ordered by `first`. Segments may overlap or leave gaps. A replica takes
@@ -76,7 +85,8 @@ export type Draft = Omit<Manifest, 'id'>
 
 /** Reports whether a snapshot has had the full check, which recomputes its state root. */
 export const isChecked = ({ checkedAtMs }: Draft): boolean => checkedAtMs === undefined
-/** Returns when the last full check of a snapshot, or of one beneath it, began. */
+
+/** Returns when the last full check began, either of this snapshot or of one that it builds on. */
 export const lastCheckMs = ({ checkedAtMs, takenAtMs }: Draft): number => checkedAtMs ?? takenAtMs
 
 /** Returns the object name of the manifest with this id. */
@@ -99,8 +109,10 @@ export function encodeManifest(fields: object): { readonly id: string; readonly 
 export function decodeManifest(id: string, bytes: Uint8Array): Manifest {
   if (idOf(bytes) !== id)
     throw new Fault('snapshot/damaged', `manifest ${id} is corrupt: its hash does not match its id`, { id })
+
   const { schema, ...fields } = objectIn(id, bytes)
   if (schema === SCHEMA) return { ...fields, id } as Manifest
+
   throw new Fault(
     'snapshot/schema',
     `snapshot ${id} has unsupported schema ${schema} (this release reads ${SCHEMA}): use the release that wrote it, or delete ${manifestName(id)} from its location and create a new snapshot`,
@@ -123,7 +135,10 @@ export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Draft): Blob[
   return [...layers.flat(), ...blocks, joinPoint, ...(checkpoint ? [checkpoint] : [])]
 }
 
-/** Lists the blobs that a replica keeps beside its store. The blocks are in the store itself. */
+/**
+ * Lists the blobs that a replica keeps as files beside its store. It omits the blocks, which are imported
+ * into the store.
+ */
 export function localBlobsOf(manifest: Draft): Blob[] {
   return blobsOf({ ...manifest, blocks: [] })
 }

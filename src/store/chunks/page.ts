@@ -7,6 +7,7 @@
 import type { Row } from '#base/io/storage/key-value.ts'
 import { ByteWriter } from '#store/codec/bytes.ts'
 
+/** Appends sorted rows to `out` as one page, and returns `out`. */
 export function encodePage(rows: readonly Row[], out = new ByteWriter()): ByteWriter {
   let before: Uint8Array = new Uint8Array(0)
   for (const { key, value } of rows) {
@@ -14,10 +15,12 @@ export function encodePage(rows: readonly Row[], out = new ByteWriter()): ByteWr
     out.u8(shared)
     out.u8(key.length - shared)
     for (let i = shared; i < key.length; i++) out.u8(key[i] as number)
+
     let length = value.length
     for (; length >= 0x80; length >>>= 7) out.u8(length | 0x80)
     out.u8(length)
     out.raw(value)
+
     before = key
   }
   return out
@@ -30,6 +33,7 @@ export function decodePage(page: Uint8Array, rows: Row[] = []): Row[] {
     const shared = page[at++] as number
     const key = new Uint8Array(shared + (page[at++] as number))
     for (let i = 0; i < key.length; i++) key[i] = (i < shared ? before[i] : page[at++]) as number
+
     rows.push({ key, value: valueAt(page, at) })
     before = key
   }
@@ -45,34 +49,41 @@ export function findInPage(
   key: Uint8Array,
   wanted: 'exact' | 'orNext',
 ): Uint8Array | undefined {
-  // Invariant: the previous row sorted below the key and shared `matched` bytes with it.
+  // Invariant: the previous row sorts before the key, and shares `matched` bytes with it.
   for (let at = 0, matched = 0; at < page.length; ) {
     const shared = page[at] as number
     const end = at + 2 + (page[at + 1] as number)
+
+    // A row that differs from the previous one within the matched bytes sorts after the key. One that differs
+    // only after byte `matched` sorts before the key, as the previous one does.
     let isAbove = shared < matched
     if (shared === matched) {
       for (at += 2; at < end && page[at] === key[matched]; at++) matched++
       if (at === end && matched === key.length) return valueAt(page, end)
       isAbove = at < end && (page[at] as number) > (key[matched] ?? -1)
     }
+
     if (isAbove) return wanted === 'exact' ? undefined : valueAt(page, end)
     at = endOfValue(page, end)
   }
   return undefined
 }
 
+/** Returns the length of the common prefix of `a` and `b`. */
 export function sharedBytes(a: Uint8Array, b: Uint8Array): number {
   let count = 0
   while (count < a.length && a[count] === b[count]) count++
   return count
 }
 
+/** Returns a view of the value whose LEB128 length starts at `lengthAt`. */
 function valueAt(page: Uint8Array, lengthAt: number): Uint8Array {
-  let at = lengthAt
-  while ((page[at++] as number) >= 0x80);
-  return page.subarray(at, endOfValue(page, lengthAt))
+  let lastLengthByteAt = lengthAt
+  while ((page[lastLengthByteAt] as number) >= 0x80) lastLengthByteAt++
+  return page.subarray(lastLengthByteAt + 1, endOfValue(page, lengthAt))
 }
 
+/** Returns the offset after the value whose LEB128 length starts at `lengthAt`. */
 function endOfValue(page: Uint8Array, lengthAt: number): number {
   for (let at = lengthAt, length = 0, weight = 1; ; weight *= 0x80) {
     const byte = page[at++] ?? 0

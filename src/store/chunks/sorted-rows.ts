@@ -11,9 +11,8 @@ const REMOVED = new Uint8Array(0)
 
 /** Merges sorted streams into one. If several have the same key, the row of the last stream wins. */
 export function mergeLayers(streams: readonly SortedRows[]): SortedRows {
-  return streams.length === 0
-    ? []
-    : streams.reduceRight((above, below) => zip(below, above, (older, newer) => newer ?? older))
+  if (streams.length === 0) return []
+  return streams.reduceRight((above, below) => zip(below, above, (older, newer) => newer ?? older))
 }
 
 /** Filters out deletions, which are rows with an empty value. */
@@ -25,7 +24,11 @@ export async function* withoutRemoved(stream: SortedRows): SortedRows {
 export async function* rowsAfter(after: Hex, stream: SortedRows): SortedRows {
   const last = fromHex(after)
   const follows = ({ key }: Row): boolean => compareBytes(key, last) > 0
-  for await (const rows of stream) yield rows[0] && follows(rows[0]) ? rows : rows.filter(follows)
+
+  for await (const rows of stream) {
+    // The rows are sorted, so a batch needs no filtering if its first row already follows.
+    yield rows[0] && follows(rows[0]) ? rows : rows.filter(follows)
+  }
 }
 
 /** Computes the layer that turns the state `before` into `after`. Deleted keys get an empty value. */
@@ -37,7 +40,7 @@ export function difference(before: SortedRows, after: SortedRows): SortedRows {
   })
 }
 
-/** Calls `choose` once for each key of either stream. */
+/** Calls `choose` once for each key of either stream, in key order, and yields the rows that it returns. */
 async function* zip(
   left: SortedRows,
   right: SortedRows,
@@ -45,15 +48,15 @@ async function* zip(
 ): SortedRows {
   const a = new Cursor(left)
   const b = new Cursor(right)
+
   for (;;) {
     await a.fill()
     await b.fill()
     if (a.row() === undefined && b.row() === undefined) return
+
     const chosen: Row[] = []
     while (!a.needsFill() && !b.needsFill()) {
-      const x = a.row()
-      const y = b.row()
-      const order = x === undefined ? 1 : y === undefined ? -1 : compareBytes(x.key, y.key)
+      const order = compareRows(a.row(), b.row())
       const row = choose(order <= 0 ? a.take() : undefined, order >= 0 ? b.take() : undefined)
       if (row !== undefined) chosen.push(row)
     }
@@ -61,6 +64,14 @@ async function* zip(
   }
 }
 
+/** Compares two rows by key. Undefined marks the end of a stream, and sorts last. */
+function compareRows(left: Row | undefined, right: Row | undefined): number {
+  if (left === undefined) return 1
+  if (right === undefined) return -1
+  return compareBytes(left.key, right.key)
+}
+
+/** Reads a stream of batches row by row. */
 class Cursor {
   readonly #batches: AsyncIterator<readonly Row[]> | Iterator<readonly Row[]>
   #rows: readonly Row[] = []

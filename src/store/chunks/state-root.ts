@@ -36,12 +36,18 @@ export interface SavedProver {
 export class Prover {
   /** The last key that has been read, or `0x`. */
   after: Hex
+
   readonly #expected: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>
   readonly #counts: Counts
   readonly #accounts: RootBuilder
   readonly #storage: RootBuilder
-  /** By code hash. False means that an account references the code, but it has not been seen yet. */
+
+  /**
+   * Maps a code hash to whether its code has been read. False means that so far only an account references
+   * it.
+   */
   readonly #hasCode: Map<Hex, boolean>
+  /** The account whose slots are being read. */
   #owner: Row | undefined
   #root: Hex | undefined
 
@@ -65,11 +71,13 @@ export class Prover {
   async prove(stream: SortedRows): Promise<Counts> {
     const { stateRoot, hasPlainKeys } = this.#expected
     for await (const rows of stream) {
-      for (const row of rows)
-        if (kindOf(row.key) === 'code') this.#code(row)
-        else this.#leaf(row.key, hasPlainKeys ? provenValue(row) : row.value)
+      for (const row of rows) {
+        if (kindOf(row.key) === 'code') this.#addCode(row)
+        else this.#addLeaf(row.key, hasPlainKeys ? provenValue(row) : row.value)
+      }
       if (rows.length > 0) this.after = toHex((rows.at(-1) as Row).key)
     }
+
     this.#root ??= toHex(this.#finish())
     if (this.#root !== stateRoot) throw unproven(`computed root ${this.#root}, header has ${stateRoot}`)
     return this.#counts
@@ -88,14 +96,14 @@ export class Prover {
     }
   }
 
-  #code({ key, value }: Row): void {
+  #addCode({ key, value }: Row): void {
     const hash = toHex(key, 0, HASH_BYTES)
     if (toHex(keccak256(value)) !== hash) throw unproven(`code ${hash} does not match its hash`)
     this.#hasCode.set(hash, true)
     this.#counts.codes++
   }
 
-  #leaf(key: Uint8Array, value: Uint8Array): void {
+  #addLeaf(key: Uint8Array, value: Uint8Array): void {
     if (kindOf(key) === 'slot') {
       if (this.#owner === undefined || sharedBytes(this.#owner.key, key) < HASH_BYTES)
         throw unproven(`slot ${toHex(key)} has no account`)
@@ -103,25 +111,30 @@ export class Prover {
       this.#counts.slots++
       return
     }
+
     this.#finishOwner()
     this.#owner = { key, value }
     this.#counts.accounts++
+
     const code = codeHashIn(value)
     if (code && !this.#hasCode.has(toHex(code))) this.#hasCode.set(toHex(code), false)
   }
 
+  /** Checks that no referenced code is missing, and returns the state root. */
   #finish(): Uint8Array {
     for (const [hash, isPresent] of this.#hasCode) if (!isPresent) throw unproven(`code ${hash} is missing`)
     this.#finishOwner()
     return this.#accounts.root()
   }
 
+  /** Adds the current account to the account trie, now that its storage root is known. */
   #finishOwner(): void {
     if (this.#owner)
       this.#accounts.leaf(this.#owner.key, encodeAccountLeaf(this.#owner.value, this.#storage.root()))
   }
 }
 
+/** Returns a row's value without its plain key, after checking that the plain key matches the hashed key. */
 function provenValue(row: Row): Uint8Array {
   const { preimage, value } = splitPlainKey(row)
   if (preimage === undefined || equalBytes(keccak256(preimage), row.key.slice(-HASH_BYTES))) return value

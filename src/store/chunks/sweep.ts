@@ -49,34 +49,43 @@ export function sweep(
 ): void {
   const marker = readBaseMarker(tx)
   if (marker === undefined || marker.next.length === 0) return
-  // A trie that is being built may hold values of an older base, which only the local rows can correct. The next
-  // rebase sweeps them.
+
+  // Skip the sweep while the trie is being built, because the trie may hold values of an older base that only the
+  // local rows can correct. The sweep after the next rebase deletes those rows.
   if (readTrie(tx, status).kind === 'building')
     return putBaseMarker(tx, { ...marker, next: new Uint8Array(0) })
+
   const read = chunks(marker.id)
   const diffLayers = cache.at(tx, status)
   const finalized = statePosition(Math.max(status.heads.finalized.number, status.historyFrom), status, {
     diffLayers,
     hasPartialState: true,
   })
-  // Undo needs the row of a key that changed above the finalized block, and a key in a diff layer would get
-  // its row back at the next merge.
+
+  // Keep the row of a key that changed above the finalized block, because undoing that block needs it. Also keep the
+  // row of a key in a diff layer, because the next merge would write it again.
   const isFinalized = (key: Uint8Array): boolean =>
     valueBeforeLayers(diffLayers, key) === undefined &&
     valueBefore(tx, 'history', historyKey(key, 0), finalized) === undefined
-  // A marker of cleared storage hides the snapshot's slots, so without its row a slot would be zero.
+
+  // Keep the row of a slot whose value in the snapshot is hidden by a marker of cleared storage, because the slot
+  // would read as zero without it.
   const isHidden = ({ key, value }: Row): boolean =>
     key[0] === Tag.slot && value.length > 0 && clearedAt(tx, status, accountIn(key)) !== undefined
+
   let { sweptAt } = marker
   let row = rowFrom(tx, marker.next)
-  for (let isOn = true; row !== undefined && isOn; isOn = shouldContinue()) {
-    const below = isFinalized(row.key) && !isHidden(row) ? read(row.key.subarray(1)) : undefined
-    if (below !== undefined && equalBytes(below, row.value)) {
+  while (row !== undefined) {
+    const snapshotValue = isFinalized(row.key) && !isHidden(row) ? read(row.key.subarray(1)) : undefined
+    if (snapshotValue !== undefined && equalBytes(snapshotValue, row.value)) {
       tx.remove(tableOf(row.key), row.key.subarray(1))
       sweptAt = Math.max(sweptAt, finalized.number)
     }
+
     row = rowFrom(tx, concatBytes(row.key, Uint8Array.of(0)))
+    if (!shouldContinue()) break
   }
+
   putBaseMarker(tx, { ...marker, sweptAt, next: row?.key ?? new Uint8Array(0) })
 }
 
@@ -84,5 +93,7 @@ export function sweep(
 function rowFrom(tx: WriteTx, tagged: Uint8Array): Row | undefined {
   const row = tx.seek(tableOf(tagged), tagged.slice(1))
   if (row !== undefined) return { key: concatBytes(tagged.slice(0, 1), row.key), value: row.value.slice() }
+
+  // After the last account, continue with the first slot.
   return tagged[0] === Tag.account ? rowFrom(tx, Uint8Array.of(Tag.slot, 0)) : undefined
 }

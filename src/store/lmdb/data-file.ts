@@ -1,5 +1,5 @@
 /**
- * LMDB's data file, as far as it must be known before it is mapped. lmdb trusts the meta pages and the length of the
+ * Reads and checks LMDB's data file before it is mapped. lmdb trusts the meta pages and the length of the
  * file, so they are checked here. All other pages are checked as they are read (vendor/lmdb/checksums.h).
  */
 import { closeSync, fstatSync, openSync, readSync, rmSync, statSync } from 'node:fs'
@@ -13,18 +13,25 @@ export const PAGE_BYTES = 4_096
 /** Offsets of the two meta pages, which commits write in turn. */
 export const META_PAGES = [0, PAGE_BYTES]
 
-/** Size of a page header (mdb.c: MDB_page_header) in this build of LMDB, and in the other one. */
-const [HEADER_BYTES, OTHER_HEADER_BYTES] = isPatched ? [32, 24] : [24, 32]
+/** Size of a page header (mdb.c: MDB_page_header) in the loaded build of LMDB, which is ours or the package's own. */
+const HEADER_BYTES = isPatched ? 32 : 24
+/** Size of a page header in the build that is not loaded. */
+const OTHER_HEADER_BYTES = isPatched ? 24 : 32
 const MAGIC = 0xbeef_c0de
-/** What surrounds the start of MDB_meta: the flag P_META, the magic number and the version. */
+/** The fixed bytes around the start of MDB_meta: the flag P_META, the magic number and the version. */
 const SIGNATURE = { at: HEADER_BYTES - 6, bytes: Buffer.from('080000000000dec0efbe02000000', 'hex') }
 
 /** The part of a meta page that a commit writes, from `mm_mapsize` on. */
 export const COMMIT = { at: HEADER_BYTES + 16, bytes: 136 }
+/** Offsets of fields within a commit. */
 const LAST_PAGE_AT = 104
 const TRANSACTION_AT = 112
 const CHECKSUM_AT = 128
-/** A read that overlaps a commit of another thread can be torn, and is repeated this often, a millisecond apart. */
+
+/**
+ * The number of attempts to read the meta pages, a millisecond apart. A read is torn if another thread
+ * commits during it.
+ */
 const READ_ATTEMPTS = 50
 
 /** Returns the path of LMDB's data file in a store directory. */
@@ -82,7 +89,9 @@ export function readAt(file: number, position: number, length: number): Buffer {
 export function checkFormat(path: string, file: number): void {
   const { at, bytes } = SIGNATURE
   if (META_PAGES.every((page) => readAt(file, page + at, bytes.length).equals(bytes))) return
+
   if (!isOfOtherBuild(file)) throw damaged(path, 'its first pages are missing or corrupt')
+
   const problem = isPatched
     ? 'has no page checksums, like those of release 0.1.0: remove that directory to have it rebuilt'
     : 'has page checksums, but the native module for them has not loaded: run drover doctor to see why'
@@ -103,16 +112,19 @@ function isOfOtherBuild(file: number): boolean {
 export function readLastCommit(path: string, file: number): { commit: Buffer; usedBytes: number } {
   for (let attempt = 0; attempt < READ_ATTEMPTS; attempt++) {
     const commits = META_PAGES.map((page) => readAt(file, page + COMMIT.at, COMMIT.bytes))
-    // Both must be intact, since nothing says whether a damaged one was the newer.
+
+    // Require both pages to be intact, because it is impossible to tell whether a damaged one was the newer.
     if (isPatched && !commits.every(isIntact)) {
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1) // blocks for 1 ms
       continue
     }
+
     const commit = commits.reduce((a, b) => (field(a, TRANSACTION_AT) > field(b, TRANSACTION_AT) ? a : b))
     const usedBytes = (field(commit, LAST_PAGE_AT) + 1) * PAGE_BYTES
     if (isPatched && fstatSync(file).size < usedBytes) throw damaged(path, 'its file is truncated')
     return { commit, usedBytes }
   }
+
   throw damaged(path, 'a meta page does not match its checksum')
 }
 

@@ -46,7 +46,7 @@ export interface LmdbOptions {
   readonly isDisposable?: true
   /**
    * `random` turns read-ahead off, whose pages would evict needed ones once the file has outgrown memory.
-   * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
+   * Omit it only to scan a whole file. The first thread that opens the file decides for its whole process.
    */
   readonly access?: 'random'
   /** Disk space that a writer must leave free (base/io/storage/disk-floor.ts). */
@@ -68,8 +68,9 @@ export interface LmdbKeyValue extends KeyValue {
 }
 
 /**
- * Writes stop this fraction of the map before its end. There our build fails the transaction, but the package's own
- * remaps the file without locking out reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
+ * The fraction of the map that is left unused at its end. At the end of the map our build of LMDB fails the
+ * transaction, but the package's own build remaps the file without locking out reader threads, and ignores a
+ * failure to do so (mdb.c, mdb_page_alloc).
  */
 const MAP_MARGIN_SHARE = 1 / 256
 const TABLES_MAX = 24
@@ -90,9 +91,21 @@ const FREE_PAGES = { maxFreeSpaceToRetain: 0 }
 const SYNCHRONOUS_COMMIT = 2
 /** MDB_PAGE_NOTFOUND, MDB_CORRUPTED, MDB_VERSION_MISMATCH and MDB_INVALID. */
 const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_794, -30_793])
+/** MDB_BAD_TXN. */
 const BAD_TRANSACTION = -30_782
-/** MDB_MAP_FULL, and MDB_MAP_RESIZED: the writer is another process, and has outgrown this one's map. */
+/**
+ * MDB_MAP_FULL, and MDB_MAP_RESIZED, which means that a writer in another process has outgrown this process's
+ * map.
+ */
 const MAP_FULL: ReadonlySet<unknown> = new Set([-30_792, -30_785])
+/** The errors of a directory that is not writable. Node reports them as names, and LMDB as numbers. */
+const NOT_WRITABLE: ReadonlySet<unknown> = new Set([
+  'EACCES',
+  'EPERM',
+  'EROFS',
+  osConstants.errno.EACCES,
+  osConstants.errno.EROFS,
+])
 
 /**
  * Opens an LMDB database as a `KeyValue`. A writer creates the directory if needed and locks it, whereas a
@@ -104,16 +117,17 @@ const MAP_FULL: ReadonlySet<unknown> = new Set([-30_792, -30_785])
 export function openLmdb(options: LmdbOptions): LmdbKeyValue {
   warnOfFallback('lmdb')
   const unlock = options.mode === 'writer' ? prepareWriter(options.path) : prepareReader(options.path)
+
   try {
     return openEnvironment(options, unlock)
   } catch (cause) {
     unlock()
-    throw (cause as { code?: unknown }).code === BAD_TRANSACTION
-      ? staleLock(options.path)
-      : reported(options, cause)
+    if ((cause as { code?: unknown }).code === BAD_TRANSACTION) throw staleLock(options.path)
+    throw reported(options, cause)
   }
 }
 
+/** Creates the directory, checks its permissions and locks it. Returns the function that unlocks it. */
 function prepareWriter(path: string): () => void {
   try {
     makeDirectory(path)
@@ -125,6 +139,7 @@ function prepareWriter(path: string): () => void {
   }
 }
 
+/** Checks that the store exists. A reader takes no lock, so the returned unlock function does nothing. */
 function prepareReader(path: string): () => void {
   if (existsSync(path) && !statSync(path).isDirectory()) throw notADirectory(path)
   if (existsSync(dataFile(path))) return () => {}
@@ -137,13 +152,19 @@ function notFound(path: string): Fault {
   })
 }
 
-/** Checks the data file, and takes a writer's back to its checkpoint if need be. Returns the bytes in use. */
+/**
+ * Checks the data file and, for a writer, rolls it back to its checkpoint if it has lost writes. Returns the
+ * bytes in use.
+ */
 function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: number): number {
-  // Its writer may just be creating it.
+  // Report a file without meta pages as not found, because its writer may just be creating it.
   if (mode === 'reader' && fstatSync(file).size < 2 * PAGE_BYTES) throw notFound(path)
-  // Otherwise LMDB reads without registering, and the writer reuses the pages that are being read.
+
+  // Require a writable lock file. Without one, LMDB reads without registering the reader, and the writer
+  // reuses the pages that are being read.
   if (existsSync(lockFile(path))) accessSync(lockFile(path), constants.W_OK)
   checkFormat(path, file)
+
   const checkpoint = findCheckpoint(path, file)
   if (mode === 'reader' && checkpoint) {
     const message = `the store in ${path} must first resume from its checkpoint: start the process that writes it`
@@ -153,6 +174,7 @@ function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: nu
     discardStore(path)
     return 0
   }
+
   if (mode === 'writer' && (checkpoint || durable)) settle(file, checkpoint)
   if (checkpoint) onRecovered?.()
   return readLastCommit(path, file).usedBytes
@@ -165,11 +187,8 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
   const usedBytes = isNew
     ? 0
     : withFile(dataFile(path), isWriter ? 'r+' : 'r', (file) => prepareFile(options, file))
-  const { blocks, bsize } = statfsSync(path)
-  const chosen = options.mapBytes ?? chosenMapSize()
-  const mapSizes = chosen
-    ? [chosen]
-    : halvings(mapSizeFor(usedBytes, blocks * bsize, addressSpaceBytes()), usedBytes)
+
+  const mapSizes = mapSizesToTry(options, usedBytes)
   // lmdb supports this option, but its types lack it.
   const paging = { noReadAhead: access === 'random' }
   const { root, mapSize } = openRoot(mapSizes, {
@@ -178,7 +197,8 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
     noSubdir: false,
     readOnly: !isWriter,
     noSync: !durable,
-    // The package's own build cannot combine this with checkpoints (vendor/lmdb/README.md).
+    // Write through the map only with our build. The package's own cannot combine that with checkpoints
+    // (vendor/lmdb/README.md).
     useWritemap: !durable && isPatched,
     overlappingSync: false,
     ...paging,
@@ -187,9 +207,11 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
     maxDbs: TABLES_MAX,
     maxReaders: READERS_MAX,
   })
+
   try {
     const tables = Object.fromEntries(TABLES.map((name) => [name, openTable(root, name, path)])) as Tables
     root.readerCheck()
+    // Sync the directory entries of a new store, so that it survives a power cut.
     if (isNew) for (const directory of [path, dirname(path)]) withFile(directory, 'r', fsyncSync)
     return keyValue(options, { root, tables, usedBytesMax: (1 - MAP_MARGIN_SHARE) * mapSize, unlock })
   } catch (cause) {
@@ -197,6 +219,14 @@ function openEnvironment(options: LmdbOptions, unlock: () => void): LmdbKeyValue
     void root.close()
     throw fault
   }
+}
+
+/** Lists the sizes of the memory map in the order of preference. A size that was set explicitly is the only one. */
+function mapSizesToTry({ path, mapBytes }: LmdbOptions, usedBytes: number): number[] {
+  const { blocks, bsize } = statfsSync(path)
+  const chosen = mapBytes ?? chosenMapSize()
+  if (chosen) return [chosen]
+  return halvings(mapSizeFor(usedBytes, blocks * bsize, addressSpaceBytes()), usedBytes)
 }
 
 /** Opens the environment with the first of the map sizes that the system grants. */
@@ -208,10 +238,12 @@ function openRoot(
     return { root: lmdb.open({ ...settings, mapSize }), mapSize }
   } catch (cause) {
     const { path } = settings
-    const map = `a memory map of ${Math.ceil(mapSize / 2 ** 20)} MiB`
     const { code } = cause as { code?: unknown }
-    // Only the system's errors have positive numbers.
+
+    // Handle only errors of the operating system, which have positive numbers, and only those without a specific fault.
     if (typeof code !== 'number' || code < 0 || toFault(path, cause) !== cause) throw cause
+
+    const map = `a memory map of ${Math.ceil(mapSize / 2 ** 20)} MiB`
     const problems: Record<number, string> = {
       [osConstants.errno.ENOMEM]:
         `${map} does not fit into the address space: lower --map-size, or raise \`ulimit -v\` (LimitAS= in a unit)`,
@@ -219,6 +251,7 @@ function openRoot(
         `its file cannot be as long as ${map}: lower --map-size, or raise \`ulimit -f\``,
     }
     if (code in problems && smaller.length > 0) return openRoot(smaller, settings)
+
     const problem =
       problems[code] ??
       `${messageOf(cause)}: check the limits of the process, and that the file system supports locks and memory maps`
@@ -229,12 +262,15 @@ function openRoot(
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
   const table = root.openDB({ name, ...TABLE_OPTIONS }) as NativeTable | undefined
   if (table !== undefined) return table
-  // Only a reader gets here, because a writer creates the tables that are missing. It does so one at a time, before
-  // it writes any row.
+
+  // Only a reader gets here, because a writer creates missing tables before it writes any row. If all tables are empty,
+  // the writer is therefore still creating the store.
   const others = TABLES.map(
     (other) => root.openDB({ name: other, ...TABLE_OPTIONS }) as NativeTable | undefined,
   )
-  if (others.every((other) => [...(other?.getKeys({ limit: 1 }) ?? [])].length === 0)) throw notFound(path)
+  const isEmpty = others.every((other) => [...(other?.getKeys({ limit: 1 }) ?? [])].length === 0)
+  if (isEmpty) throw notFound(path)
+
   throw new Fault(
     'store/schema',
     `the store in ${path} has no table ${name}, so a different release wrote it: run that release, or remove the data directory and restart to resync from a snapshot or the feed`,
@@ -259,31 +295,46 @@ function environmentOf(root: RootDatabase): Environment {
   return (root as unknown as { readonly env: Environment }).env
 }
 
-/** Returns a fault if any thread has met a damaged page. The errors that follow from one have various codes. */
+/**
+ * Returns a fault if any thread has read a damaged page. The error code alone does not show that, because a damaged
+ * page leads to various errors.
+ */
 function findDamage(root: RootDatabase, path: string): Fault | undefined {
   const page = environmentOf(root).info().damagedPage
-  return page === undefined
-    ? undefined
-    : damaged(path, `page ${page} does not match its checksum, or is outdated`)
+  if (page === undefined) return undefined
+  return damaged(path, `page ${page} does not match its checksum, or is outdated`)
 }
 
+/** Creates the buffers and the error handlers that this thread's transactions on the store share. */
+function createContext(options: LmdbOptions, root: RootDatabase, tables: Tables): Context {
+  const { path } = options
+  const fail = (cause: unknown): never => {
+    throw reported(options, findDamage(root, path) ?? cause)
+  }
+
+  const reportMismatch = (invariant: string): void => {
+    const fault = damaged(path, `assertion failed: ${invariant}`)
+
+    // Do not report damage if the store was last rebuilt for the same reason. That is a bug, which another rebuild
+    // would not fix.
+    const isRepeated = (['refilling', 'repaired'] as const).some(
+      (stage) => repairReason(path, stage) === fault.message,
+    )
+    // Nor report it in a trial that has missed a page (page-cache.ts), because that trial runs on guessed values.
+    if (!isRepeated && !pageCache.hasMissed) fail(fault)
+  }
+
+  return { tables, buffers: new Buffers(tables.meta), fail, reportMismatch }
+}
+
+/** Implements `KeyValue` on an open environment. */
 function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: Opened): LmdbKeyValue {
   const { path, durable, floorBytes = 0 } = options
   const isWriter = options.mode === 'writer'
   const environment = environmentOf(root)
-  const fail = (cause: unknown): never => {
-    throw reported(options, findDamage(root, path) ?? cause)
-  }
-  const reportMismatch = (invariant: string): void => {
-    const fault = damaged(path, `assertion failed: ${invariant}`)
-    // If a new store fails in the same way, that is a bug, and another rebuild would not help.
-    const isRepeated = (['refilling', 'repaired'] as const).some(
-      (stage) => repairReason(path, stage) === fault.message,
-    )
-    // A trial that has missed a page runs on guesses.
-    if (!isRepeated && !pageCache.hasMissed) fail(fault)
-  }
-  const context = { tables, buffers: new Buffers(tables.meta), fail, reportMismatch }
+  const context = createContext(options, root, tables)
+  const { fail } = context
+
   const read = (): ReadTx => {
     try {
       return bindReader(root, context)
@@ -295,6 +346,8 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
     const { lastPageNumber, writtenPages = lastPageNumber } = environment.info()
     return writtenPages * PAGE_BYTES
   }
+
+  // A writer that does not sync its commits needs checkpoints, and a reserve of disk space.
   const isUnsynced = isWriter && !durable
   const checkpoints = isUnsynced
     ? new Checkpoints(path, { read: options.isDisposable ? undefined : read, writtenBytes })
@@ -302,10 +355,14 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
   const reserve = isUnsynced ? openReserve(dataFile(path)) : undefined
   const checkFloor = createFloorCheck(path, floorBytes)
   const instructions = new Instructions(environment.address, () => reserve?.row())
+
   const commit = <T>(lastTxnId: number, isDiskLow: boolean, change: (tx: WriteTx) => T): T => {
     assert(isWriter, 'a read-only store must not be written')
     try {
-      checkpoints?.beforeCommit(storeLimits[isDiskLow ? 'diskReserveBytes' : 'unsyncedBytesMax'].value)
+      // While the disk is low, take checkpoints sooner, so that LMDB reuses pages instead of growing the file.
+      const unsyncedLimit = isDiskLow ? storeLimits.diskReserveBytes : storeLimits.unsyncedBytesMax
+      checkpoints?.beforeCommit(unsyncedLimit.value)
+
       return writeOnce(root, new Transaction(context, 0, instructions), (tx) => {
         if (root.getWriteTxnId() <= lastTxnId) throw staleTransaction(path)
         return change(tx)
@@ -314,68 +371,84 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
       return fail(cause)
     }
   }
+
   let closing: Promise<void> | undefined
   return {
     pageCache,
     read,
+
     write(change, space) {
       const { lastPageNumber, lastTxnId } = environment.info()
       const usedBytes = (lastPageNumber + 1) * PAGE_BYTES
       if (usedBytes > usedBytesMax) throw mapFull(path)
+
       const isDiskLow = checkFloor(usedBytes, space)
       reserve?.ensure(usedBytes)
       return commit(lastTxnId, isDiskLow, change)
     },
+
     clear: (table) => commit(environment.info().lastTxnId, false, (tx) => tx.clear(table)),
     sync: () => checkpoints?.take(),
+
     bytes(table) {
       root.resetReadTxn()
       const bound = root.useReadTransaction()
       const { treeBranchPageCount, treeLeafPageCount, overflowPages } = tables[table].db.stat()
       bound.done()
-      // lmdb ignores an error here, and returns arbitrary numbers.
+
+      // Check for damage explicitly, because lmdb's `stat` ignores errors and then returns arbitrary numbers.
       const damage = findDamage(root, path)
       return damage ? fail(damage) : (treeBranchPageCount + treeLeafPageCount + overflowPages) * PAGE_BYTES
     },
+
     reusableBytes() {
       const usedBytes = (environment.info().lastPageNumber + 1) * PAGE_BYTES
-      return Math.max(
-        0,
-        TABLES.reduce((left, table) => left - this.bytes(table), usedBytes),
-      )
+      const unusedBytes = TABLES.reduce((left, table) => left - this.bytes(table), usedBytes)
+      return Math.max(0, unusedBytes)
     },
-    close: () =>
-      (closing ??= closeInTime(root, checkpoints).finally(() => {
+
+    close() {
+      closing ??= closeInTime(root, checkpoints).finally(() => {
         reserve?.close()
         unlock()
-      })),
+      })
+      return closing
+    },
+
     maintain: () => root.readerCheck(),
   }
 }
 
 /** Syncs and closes the store. If that takes too long, the store stays open, as a killed process would leave it. */
 async function closeInTime(root: RootDatabase, checkpoints: Checkpoints | undefined): Promise<void> {
-  if ((await checkpoints?.close(storeLimits.closeTimeoutMs.value)) !== false) await root.close()
+  const isInTime = await checkpoints?.close(storeLimits.closeTimeoutMs.value)
+  if (isInTime !== false) await root.close()
 }
 
+/** Runs `change` in one write transaction of lmdb, commits it, and returns the result of `change`. */
 function writeOnce<T>(root: RootDatabase, tx: Transaction, change: (tx: WriteTx) => T): T {
   let outcome: { readonly value: T } | undefined
   root.transactionSync(() => {
     try {
-      outcome = { value: change(tx) } // not returned: lmdb would wait for a promise
+      // Do not return the result to lmdb, which would wait for it if it is a promise.
+      outcome = { value: change(tx) }
     } finally {
       tx.end()
     }
   }, SYNCHRONOUS_COMMIT)
+
   assert(outcome !== undefined, 'a completed transaction must have run its callback')
   return outcome.value
 }
 
+/** Opens a read transaction on the newest commit. */
 function bindReader(root: RootDatabase, context: Context): ReadTx {
-  root.resetReadTxn() // otherwise the read transaction may be up to one event loop turn old
+  // Reset lmdb's shared read transaction first, because it may be up to one event loop turn old.
+  root.resetReadTxn()
   const bound = root.useReadTransaction() as unknown as { readonly address: number; done(): void }
   const tx = new Transaction(context, bound.address)
   const { readRowAddress } = native
+
   return {
     get: (table, key) => tx.get(table, key),
     seek: (table, key) => tx.seek(table, key),
@@ -406,9 +479,10 @@ function reported({ path, onDamage }: LmdbOptions, cause: unknown): unknown {
  */
 function toFault(path: string, cause: unknown): unknown {
   if (cause instanceof Fault) return cause
+
   const { code } = cause as { code?: unknown }
   if (code === 'ENOTDIR' || code === 'EEXIST') return notADirectory(path, cause)
-  if (code === 'EACCES' || code === 'EPERM' || code === 'EROFS' || code === 13 || code === 30) {
+  if (NOT_WRITABLE.has(code)) {
     return new Fault(
       'store/not-writable',
       `store directory ${path} is not writable: check its owner, permissions and mount options`,
@@ -421,7 +495,10 @@ function toFault(path: string, cause: unknown): unknown {
   return diskLow(path, cause)
 }
 
-/** Possible only with the lmdb package's own binary (decision 74). A commit would replace the previous one. */
+/**
+ * Creates the fault for a write transaction that did not start from the last commit, and would therefore
+ * overwrite it. That can happen only with the lmdb package's own build (decision 74).
+ */
 function staleTransaction(path: string): Fault {
   return new Fault(
     'store/stale-transaction',
@@ -430,7 +507,10 @@ function staleTransaction(path: string): Fault {
   )
 }
 
-/** The meta pages are intact, but the lock file names another commit. It is reset once no process has it open. */
+/**
+ * Creates the fault for a lock file that refers to another commit than the intact meta pages do. LMDB resets
+ * the lock file once no process has it open.
+ */
 function staleLock(path: string): Fault {
   return new Fault(
     'store/locked',

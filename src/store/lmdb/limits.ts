@@ -15,7 +15,8 @@ export const storeLimits = {
     over: 'they pause too, until space is freed',
   },
   mapBytesMax: {
-    // A file on ext4 must be smaller than 16 TiB, as must one of our LMDB, and a replica maps up to three stores into 128 TiB.
+    // ext4 and our build of LMDB both limit a file to less than 16 TiB. Also, a replica maps up to three
+    // stores into an address space of 128 TiB.
     value: 15 * 2 ** 40,
     unit: 'bytes',
     what: "size of a store's memory map without `--map-size`, which is otherwise twice that of its disk",

@@ -8,14 +8,19 @@ import { LMDB_PREBUILD, loadNative } from '#base/io/node/process/native-modules.
 
 const require = createRequire(import.meta.url)
 
-/** Whether our build has loaded. Only it has page checksums. */
+/** Whether our build has loaded. The package's own build has no page checksums. */
 export const isPatched = loadNative('lmdb') !== undefined
 
-/** Every thread makes the same choice, as it must: the module keeps the process's open environments. */
+/**
+ * The `lmdb` package. All threads must load the same build, because the native module keeps the list of the
+ * process's open environments.
+ */
 export const lmdb = load()
 
 function load(): typeof Lmdb {
   if (!isPatched) return require('lmdb') as typeof Lmdb
+
+  // Point the package's loader at our build through its environment variable, for this call only.
   process.env[LMDB_PREBUILD.variable] = LMDB_PREBUILD.directory
   try {
     return require('lmdb') as typeof Lmdb

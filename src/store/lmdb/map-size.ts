@@ -6,15 +6,22 @@ import { storeLimits } from './limits.ts'
 
 const MIB = 2 ** 20
 const TIB = 2 ** 40
-/** Allows for a file system that compresses, and for a volume that is enlarged while the store is open. */
+/**
+ * The size of the map relative to the disk. It allows for a file system that compresses, and for a volume
+ * that is enlarged while the store is open.
+ */
 const DISK_FACTOR = 2
-/** A replica maps up to three stores, and its threads need the rest. */
+/**
+ * The share of the address space for one map. A replica maps up to three stores, and its threads need the
+ * rest.
+ */
 const ADDRESS_SPACE_SHARE = 1 / 8
+/** The least space for growth that a reduced map must have. */
 const ROOM_BYTES_MIN = 256 * MIB
 
 /**
- * Returns the size of the map in bytes: whole steps, with at least half of one left for growth. A step is a tebibyte,
- * or a store's share of a small address space.
+ * Returns the size of the map in bytes. It is a whole number of steps, and leaves at least half a step for
+ * growth. A step is one tebibyte or, if that is less, the store's share of the address space.
  *
  * @param diskBytes the capacity of the store's file system
  */
@@ -26,8 +33,9 @@ export function mapSizeFor(usedBytes: number, diskBytes: number, addressSpaceByt
 }
 
 /**
- * Lists the sizes to try in turn, each with half the room for growth of the one before. A system can refuse a map that
- * fits into the address space: qemu-user 7 does if it exceeds the machine's memory.
+ * Lists the map sizes to try in order, each with half the space for growth of the one before. Smaller sizes
+ * are needed because a system can refuse a map that fits into the address space: qemu-user 7 does so if the
+ * map exceeds the machine's memory.
  */
 export function halvings(mapBytes: number, usedBytes: number): number[] {
   const sizes = [mapBytes]

@@ -16,6 +16,7 @@ export interface Cursor {
   close(): void
 }
 
+/** The functions of lmdb's native module that the store calls. */
 export interface Native {
   getByBinary(dbAddress: number, keyLength: number, ifNotTransaction: number, transaction: number): number
   position(cursor: number, flags: number, offset: number, keyLength: number, end: number): number
@@ -28,7 +29,7 @@ export interface Native {
   getBufferAddress(bytes: Uint8Array): number
   readonly Cursor: new (db: object, transaction: number) => Cursor
   readonly globalBuffer: Uint8Array
-  /** Only in our build (vendor/lmdb/row-reader.h). */
+  /** The address of the C function that reads a row. Only our build has it (vendor/lmdb/row-reader.h). */
   readonly readRowAddress?: number
 }
 
@@ -68,22 +69,27 @@ export class Buffers {
     this.#lengths = new DataView(this.#keys.buffer, this.#keys.byteOffset, 4)
   }
 
+  /** Copies the key for the next native call into the key buffer. */
   setKey(key: Uint8Array): void {
     copy(key, this.#keys, 0)
   }
 
+  /** Returns a view of the key that a cursor has just found. */
   foundKey(length: number): Uint8Array {
     this.#keyViews[length] ??= new Uint8Array(this.#keys.buffer, this.#keys.byteOffset + FOUND_KEY_AT, length)
     return this.#keyViews[length]
   }
 
+  /** Returns a view of the value that a cursor has just found. */
   foundValue(): Uint8Array {
     return this.value(this.#lengths.getUint32(0, true))
   }
 
+  /** Returns a view of the first `length` bytes of the value buffer. */
   value(length: number): Uint8Array {
     assert(length <= VALUE_BYTES_MAX, 'a stored value must not exceed VALUE_BYTES_MAX')
-    return (this.#valueViews[length] ??= valueView(length))
+    this.#valueViews[length] ??= valueView(length)
+    return this.#valueViews[length]
   }
 }
 
@@ -93,6 +99,7 @@ function valueView(length: number): Uint8Array {
   return new Uint8Array(buffer, byteOffset, length)
 }
 
+/** Operations and flags in the first word of an instruction (lmdb's writer.cpp). */
 const PUT = 15
 const REMOVE = 13
 const NO_OVERWRITE = 0x10
@@ -103,13 +110,13 @@ const APPEND = 0x2_0000
  */
 const FAILED_CONDITION = 0x400_0000
 /**
- * Layout of an instruction: flags 4 ‖ table 4 ‖ length of the key 4 ‖ key ‖ … length of the value 4 ‖ address
- * of the value 8.
+ * Offset of the key in an instruction, whose layout is: flags 4 ‖ table 4 ‖ length of the key 4 ‖ key ‖ …
+ * length of the value 4 ‖ address of the value 8.
  */
 const WRITTEN_KEY_AT = 12
 /** Offset of the value: after the longest key and the words that follow it. */
 const WRITTEN_VALUE_AT = 1_024
-/** Below this a loop is faster than `set`. */
+/** The length up to which copying with a loop is faster than `set`. */
 const LOOP_BYTES_MAX = 64
 
 /**
@@ -119,17 +126,20 @@ const LOOP_BYTES_MAX = 64
 export class Instructions {
   readonly #environment: number
   readonly #beforeRow: () => void
+
   readonly #bytes = new Uint8Array(WRITTEN_VALUE_AT + VALUE_BYTES_MAX)
   readonly #words = new Uint32Array(this.#bytes.buffer)
   readonly #doubles = new Float64Array(this.#bytes.buffer)
   readonly #address = native.getBufferAddress(this.#bytes)
 
-  /** @param environment address of lmdb's environment
-   *  @param beforeRow called before each row; may throw */
+  /**
+   * @param environment address of lmdb's environment
+   * @param beforeRow called before each row; may throw
+   */
   constructor(environment: number, beforeRow: () => void) {
-    this.#beforeRow = beforeRow
     assert(KEY_BYTES_MAX < 900, 'the instruction buffer must fit the longest key')
     this.#environment = environment
+    this.#beforeRow = beforeRow
   }
 
   put(table: NativeTable, key: Uint8Array, value: Uint8Array): void {
@@ -163,11 +173,15 @@ export class Instructions {
     return this.#isDone()
   }
 
+  /** Reports whether the last instruction has succeeded. */
   #isDone(): boolean {
     return ((this.#words[0] as number) & FAILED_CONDITION) === 0
   }
 
-  /** Returns where the words after the key begin, in units of 8 bytes. */
+  /**
+   * Writes an instruction's flags, table and key. Returns the offset for the address of the value, in units
+   * of 8 bytes.
+   */
   #begin(flags: number, table: NativeTable, key: Uint8Array): number {
     this.#beforeRow()
     this.#words[0] = flags
@@ -188,13 +202,16 @@ function captureKeyBuffer(table: NativeTable): Uint8Array {
   type Writes = { writeKey(key: Uint8Array, target: Uint8Array, at: number): number }
   const store = table as unknown as Writes
   const { writeKey } = store
+
   let caught: Uint8Array | undefined
   store.writeKey = (key, target, at) => {
     caught = target
     return writeKey(key, target, at)
   }
+
   table.getBinaryFast(Uint8Array.of(1))
   store.writeKey = writeKey
+
   assert(caught !== undefined, 'lmdb must pass its key buffer to writeKey')
   return caught
 }

@@ -1,6 +1,7 @@
 /**
- * Binds this thread's `PageCache` to the page loader in our build of lmdb's native module (vendor/lmdb/page-loader.c).
- * With another build, all reads block.
+ * Binds this thread's `PageCache` to the page loader in our build of lmdb's native module
+ * (vendor/lmdb/page-loader.c). With another build, all reads block. See base/io/storage/page-cache.ts for the
+ * terms trial, miss and cold.
  */
 import { closeSync, existsSync, openSync, readSync } from 'node:fs'
 import { PageCache, type PageLoader } from '#base/io/storage/page-cache.ts'
@@ -14,23 +15,30 @@ interface NativeLoader {
   takeLoad(shouldWait: boolean): ReturnType<PageLoader['take']>
   /** Returns the number of bytes read, which is 0 after an error, or undefined if the read would block. */
   readCached(file: number, offset: number, into: Uint8Array): number | undefined
-  /** Returns whether resolving the path would have to ask its file system. */
+  /** Returns whether resolving the path may block, because the kernel has not cached its lookup. */
   isPathCold(path: string): boolean
 }
 
-/** The fields of `struct cold_read` (page-loader.h). */
+/** The indexes in `coldRead` of the fields of `struct cold_read` (page-loader.h). */
 const PAGES_MAX = 0
 const COUNT = 1
 const FILE = 2
 const OFFSETS = 3
+
 const CLOSE_RETRY_MS = 100
-/** For this long, a path misses only once. Some file systems cache no lookups, or none that failed. */
+/**
+ * The time during which a path causes at most one miss. Some file systems cache no lookups, or no failed
+ * ones, so that their paths would otherwise miss in every trial.
+ */
 const LOOKUP_TTL_MS = 60_000
+/** The paths that have been loaded, and the time at which this set is cleared. */
 const lookups = { paths: new Set<string>(), untilMs: 0 }
+
+/** Memory shared with the native module, in which it reports the pages that a read has missed. */
 const coldRead = new Float64Array(OFFSETS + 16)
 const native = loadNative<NativeLoader>('lmdb')
 
-/** Like the module's buffers, it belongs to the thread, and serves all of its stores. */
+/** This thread's page cache. Like the native module's buffers, it serves all stores of the thread. */
 export const pageCache = new PageCache({
   nowMs: () => performance.now(),
   start(id, { file, offset, length }) {
@@ -47,7 +55,8 @@ export function beginRead(readAhead: number): void {
 }
 
 /**
- * Ends that read. Its own result does not reveal a miss, because lmdb's backward search drops errors.
+ * Ends the read that `beginRead` prepared, and reports a miss if there was one. The read's own result does
+ * not reveal a miss, because lmdb's backward search drops errors.
  *
  * @throws WOULD_BLOCK
  */
@@ -66,7 +75,9 @@ export function openForReading(path: string): number | undefined {
     if (!lookups.paths.has(path) || pageCache.isLoading(path))
       pageCache.miss([{ file: path, offset: 0, length: 0 }])
   }
-  // An exception costs ten times as much, and most chunks are absent during a restore.
+
+  // Check that the file exists first, because an exception costs ten times as much, and most chunks are
+  // absent during a restore.
   return existsSync(path) ? ifPossible(() => openSync(path, 'r')) : undefined
 }
 
@@ -77,12 +88,13 @@ export function readRange(file: number, offset: number, into: Uint8Array): numbe
   return native.readCached(file, offset, into) ?? pageCache.miss([{ file, offset, length: into.length }])
 }
 
-/** Closes a file of `readRange` once no load needs it. */
+/** Closes a file from `openForReading` as soon as no background load uses it. */
 export function closeWhenLoaded(file: number): void {
   if (pageCache.isLoading(file)) setTimeout(closeWhenLoaded, CLOSE_RETRY_MS, file).unref()
   else closeSync(file)
 }
 
+/** Passes the pages that the native module has missed to the page cache, which loads them and throws `WOULD_BLOCK`. */
 function reportMiss(): never {
   const offsets = coldRead.subarray(OFFSETS, OFFSETS + (coldRead[COUNT] as number))
   const file = coldRead[FILE] as number

@@ -55,10 +55,12 @@ export function openReserve(path: string, freeBytes = () => freeDiskBytes(path))
   let reservedBytes = 0
   let rows = 0
   let nextCheckAt = 0
+
   return {
     ensure(usedBytes) {
       rows = 0
       nextCheckAt = ROWS_RESERVED - ROWS_PER_CHECK
+
       // Never write zeros below the used size: a transaction may have grown past the reserve.
       if (reservedBytes < usedBytes) reservedBytes = usedBytes
       try {
@@ -68,10 +70,13 @@ export function openReserve(path: string, freeBytes = () => freeDiskBytes(path))
         throw diskLow(path, cause)
       }
     },
+
     row() {
       if (++rows < nextCheckAt) return
       nextCheckAt = rows + ROWS_PER_CHECK
-      // The margin covers other processes that write to the disk until the next check.
+
+      // Require the space for the rows until the next check, plus a margin for other processes that write to
+      // the disk.
       if (freeBytes() < RESERVE_BYTES + ROWS_PER_CHECK * PAGES_PER_ROW * PAGE_BYTES) throw noSpace(path)
     },
     close: () => closeSync(file),
@@ -79,8 +84,9 @@ export function openReserve(path: string, freeBytes = () => freeDiskBytes(path))
 }
 
 /**
- * Creates the check that precedes each transaction. Below the floor it admits only those from the reserve, until they
- * have grown the store by its size: LMDB copies each page that it changes, so even a deletion needs space.
+ * Creates the check that precedes each transaction. While free disk space is below the floor, it admits only
+ * transactions that are marked `reserve`, until they have grown the store by `pruningReserveBytes`. They need
+ * that allowance because LMDB copies each page that it changes, so that even a deletion takes space.
  *
  * The check returns whether the disk is below the floor, or throws Fault store/disk-low.
  */
@@ -92,6 +98,7 @@ export function createFloorCheck(path: string, floorBytes: number) {
       usedAtFloorBytes = undefined
       return false
     }
+
     usedAtFloorBytes ??= usedBytes
     if (space !== 'reserve' || usedBytes - usedAtFloorBytes > storeLimits.pruningReserveBytes.value)
       throw new Fault('store/disk-low', shortage, { path })
@@ -99,7 +106,7 @@ export function createFloorCheck(path: string, floorBytes: number) {
   }
 }
 
-/** Node reports error codes as names, and LMDB as numbers. */
+/** The error codes of a full disk or an exceeded quota. Node reports them as names, and LMDB as numbers. */
 const NO_SPACE_CODES: readonly unknown[] = [
   'ENOSPC',
   'EDQUOT',
@@ -114,8 +121,8 @@ const NO_SPACE_CODES: readonly unknown[] = [
  */
 export function diskLow(path: string, cause: unknown): unknown {
   const { code } = cause as NodeJS.ErrnoException
-  const isShort = (code as unknown) === constants.errno.EIO && freeDiskBytes(path) < RESERVE_BYTES
-  return isShort || NO_SPACE_CODES.includes(code) ? noSpace(path, cause) : cause
+  const isPartialWrite = (code as unknown) === constants.errno.EIO && freeDiskBytes(path) < RESERVE_BYTES
+  return isPartialWrite || NO_SPACE_CODES.includes(code) ? noSpace(path, cause) : cause
 }
 
 function noSpace(path: string, cause?: unknown): Fault {

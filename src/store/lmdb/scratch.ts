@@ -20,12 +20,15 @@ import { makeDirectory } from '#base/io/node/disk/make-directory.ts'
 export function openScratch(path: string, scope: Pick<Scope, 'defer'>, floorBytes = 0): KeyValue {
   const lock = `${path}.lock`
   const remove = (): void => rmSync(path, { recursive: true, force: true })
+
   try {
     makeDirectory(lock)
   } catch (cause) {
     throw new Fault('store/not-writable', `cannot create ${path}: ${messageOf(cause)}`, { path }, { cause })
   }
   scope.defer(lockDirectory(lock, { code: 'store/locked', what: 'scratch store' }))
+
+  // Remove what a killed command may have left.
   remove()
   const scratch = openLmdb({
     path: join(path, 'store'),

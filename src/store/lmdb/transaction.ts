@@ -22,8 +22,9 @@ import {
 } from './native.ts'
 import { beginRead, endRead } from './page-loader.ts'
 
-/** The leaves that are loaded together with a cold one: in a scan, and in tables whose values span several. */
+/** The number of further B-tree leaves that a scan loads together with a leaf that is not in memory. */
 const SCAN_READ_AHEAD = 7
+/** The number of further leaves that any read loads, in the tables whose values span several leaves. */
 const READ_AHEAD: ReadonlyMap<Table, number> = new Map([
   ['code', 3],
   ['bodies', 3],
@@ -33,13 +34,16 @@ const READ_AHEAD: ReadonlyMap<Table, number> = new Map([
 
 export type Tables = Readonly<Record<Table, NativeTable>>
 
-/** What the transactions of one thread on one store share. */
+/** The tables, buffers and error handlers that one thread's transactions on one store share. */
 export interface Context {
   readonly tables: Tables
   readonly buffers: Buffers
-  /** Throws the fault that an error of lmdb stands for. */
+  /** Converts an error of lmdb into a fault, and throws it. */
   fail(cause: unknown): never
-  /** Throws `store/damaged` for a failed `assertStored`, unless the cause lies elsewhere. */
+  /**
+   * Throws `store/damaged` for a failed `assertStored`. It returns if the failure is due to a bug or a
+   * guessed value.
+   */
   reportMismatch(invariant: string): void
 }
 
@@ -50,18 +54,22 @@ export class Transaction implements WriteTx {
   readonly #fail: Context['fail']
   readonly #address: number
   readonly #instructions: Instructions | undefined
+
   /**
    * Cursors are retained until the transaction ends, because using a garbage-collected cursor's address
    * segfaults.
    */
   readonly #cursors = new Map<Table, Cursor>()
+  /** The cursors of `seekBefore`, which must not move the cursors that `next` continues from. */
   readonly #backwards = new Map<Table, Cursor>()
   /** Tables whose cursor is positioned on a row. */
   readonly #positioned = new Set<Table>()
   #open = true
 
-  /** @param address address of a reader's transaction; 0 for the writer's
-   *  @param instructions present only in a write transaction */
+  /**
+   * @param address address of a reader's transaction; 0 for the writer's
+   * @param instructions present only in a write transaction
+   */
   constructor(
     { tables, buffers, fail, reportMismatch }: Context,
     address: number,
@@ -80,6 +88,7 @@ export class Transaction implements WriteTx {
     beginReadOf(table)
     const length = native.getByBinary(this.#tables[table].dbAddress, key.length, 0, this.#address)
     endRead()
+
     if (length === NOT_FOUND) return undefined
     if (length < 0) this.#fail(readError(table, length))
     return this.#buffers.value(length)
@@ -103,6 +112,7 @@ export class Transaction implements WriteTx {
     assert(this.#open, 'a transaction must not be used after it has ended')
     const cursor = this.#positioned.has(table) ? this.#cursors.get(table) : undefined
     if (cursor === undefined) return undefined
+
     lastRead.store = this
     beginReadOf(table, SCAN_READ_AHEAD)
     return this.#trackCursor(table, native.iterate(cursor.address))
@@ -147,6 +157,7 @@ export class Transaction implements WriteTx {
     for (const cursor of this.#backwards.values()) cursor.close()
   }
 
+  /** Asserts that this is an open write transaction, and returns its instructions. */
   #writing(): Instructions {
     assert(
       this.#open && this.#instructions !== undefined,
@@ -164,6 +175,7 @@ export class Transaction implements WriteTx {
 
   #cursor(cursors: Map<Table, Cursor>, table: Table): Cursor {
     assert(this.#open, 'a transaction must not be used after it has ended')
+
     let cursor = cursors.get(table)
     if (cursor === undefined) {
       try {
@@ -176,12 +188,17 @@ export class Transaction implements WriteTx {
     return cursor
   }
 
+  /** Records whether a table's cursor is on a row, so that `next` can continue from it, and returns that row. */
   #trackCursor(table: Table, keyLength: number): Row | undefined {
     if (keyLength > 0) this.#positioned.add(table)
     else this.#positioned.delete(table)
     return this.#row(table, keyLength)
   }
 
+  /**
+   * Ends a cursor's read and returns its row. The native call returns the key's length, 0 for no row, or an error
+   * code.
+   */
   #row(table: Table, keyLength: number): Row | undefined {
     endRead()
     if (keyLength < 0) this.#fail(readError(table, keyLength))
@@ -190,12 +207,18 @@ export class Transaction implements WriteTx {
   }
 }
 
-/** `meta` is read while a read transaction is being opened, which must not fail half-way. That also keeps it in memory. */
+/**
+ * Prepares a non-blocking read (page-loader.ts) of any table but `meta`. Reads of `meta` always block,
+ * because it is read while a read transaction is being opened, which must not fail half-way. These frequent
+ * reads also keep it in memory.
+ */
 function beginReadOf(table: Table, readAhead = READ_AHEAD.get(table) ?? 0): void {
   if (table !== 'meta') beginRead(readAhead)
 }
 
-/** A separate function, so that successful reads build no message. */
+/**
+ * Creates the error of a failed read. It is a separate function, so that successful reads build no message.
+ */
 function readError(table: Table, code: number): Error {
   return Object.assign(new Error(`cannot read table ${table} (lmdb error ${code})`), { code })
 }

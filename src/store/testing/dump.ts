@@ -30,6 +30,7 @@ export function dumpRows(kv: KeyValue): Dump {
  */
 export function dumpTables(kv: KeyValue): Dump {
   if (reading(kv, readIdentity) === undefined) return dumpRows(kv)
+
   const copy = memoryKeyValue()
   const historyFrom = copy.write((tx) => {
     for (const table of TABLES) for (const { key, value } of rowsOf(kv, table)) tx.put(table, key, value)
@@ -43,13 +44,18 @@ export function dumpTables(kv: KeyValue): Dump {
     putStatus(tx, { ...status, diffLayers: NO_DIFF_LAYERS })
     return status.historyFrom
   })
+
   const history = rowsOf(copy, 'history').flatMap(STATE_HISTORY.unpack)
   const postings = rowsOf(copy, 'postings').flatMap((row) =>
     POSTINGS.unpack(row).map((posting) => `${Math.floor(getU32(row.key, 1) / EPOCH_BLOCKS)} ${posting}`),
   )
+
   return {
     ...dumpRows(copy),
-    history: history.flatMap((entry) => (blockOf(entry) > historyFrom ? [toHex(entry)] : [])).sort(),
+    history: history
+      .filter((entry) => blockOf(entry) > historyFrom)
+      .map((entry) => toHex(entry))
+      .sort(),
     postings: postings.sort(),
   }
 }

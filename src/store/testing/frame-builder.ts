@@ -31,11 +31,11 @@ export interface NextBlock {
   readonly slots?: readonly SlotChange[]
   readonly cleared?: readonly Address[]
   readonly codes?: readonly Code[]
-  /** One transaction for each list of logs. */
+  /** The logs of each transaction. The block gets one transaction for each list. */
   readonly logs?: readonly (readonly Log[])[]
   readonly withdrawals?: readonly Withdrawal[]
   readonly ommers?: readonly Header[]
-  /** Makes siblings different. */
+  /** The header's extra data. Use it to give sibling blocks different hashes. */
   readonly extra?: string
   readonly level?: Level
   readonly stateRoot?: Uint8Array
@@ -70,6 +70,7 @@ export function createChainBuilder(state: FirstBlock = {}): ChainBuilder {
     slots: state.slots ?? [],
     codes: state.codes ?? [],
   }
+
   let last: Frame | Pick<Genesis, 'header'> = genesis
   return {
     genesis,
@@ -88,7 +89,10 @@ export function createChainBuilder(state: FirstBlock = {}): ChainBuilder {
   }
 }
 
-/** Returns the frame as a source that knows only hashed keys would make it. An empty delta lacks no preimage. */
+/**
+ * Returns the frame without preimages, as a source that knows only hashed keys would make it. A frame that
+ * changes no key is returned as it is.
+ */
 export function withoutPreimages(frame: Frame): Frame {
   const { preimages: _, ...delta } = frame.delta
   return delta.accounts.count + delta.slots.count === 0 ? frame : { ...frame, delta }
@@ -108,6 +112,7 @@ function makeFrame(parent: Header, block: NextBlock): Frame {
     cleared: block.cleared ?? [],
     codes: block.codes ?? [],
   })
+
   return {
     block: {
       header: makeHeader(parent.hash, number, block.extra ?? '', logs.flat(), block.stateRoot),

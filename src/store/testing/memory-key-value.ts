@@ -9,6 +9,7 @@ import type { KeyValue, ReadTx, Row, Table, WriteTx } from '#base/io/storage/key
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '#base/io/storage/key-value.ts'
 
 const CHUNK_ROWS_MAX = 64
+/** The byte with which returned values are overwritten once they are no longer valid. */
 const POISON = 0xee
 
 type Chunk = readonly Row[]
@@ -25,6 +26,7 @@ export function memoryKeyValue(): MemoryKeyValue {
   let synced = committed
   let writing = false
   let closed = false
+
   return {
     read() {
       assert(!closed, 'a closed store must not be read')
@@ -47,8 +49,12 @@ export function memoryKeyValue(): MemoryKeyValue {
       assert(!closed && !writing, 'the store must be open and have no other write transaction')
       committed = new Map([...committed].filter(([name]) => name !== table))
     },
-    sync: () => void (synced = committed),
-    loseUnsynced: () => void (committed = synced),
+    sync() {
+      synced = committed
+    },
+    loseUnsynced() {
+      committed = synced
+    },
     bytes(table) {
       let bytes = 0
       for (const chunk of committed.get(table) ?? [])
@@ -64,7 +70,9 @@ export function memoryKeyValue(): MemoryKeyValue {
 
 class MemoryRead implements ReadTx {
   tables: Tables
+  /** The key at which each table's cursor is. */
   readonly #at = new Map<Table, Uint8Array>()
+  /** The copies that the last call returned. */
   #lent: Uint8Array[] = []
   #ended = false
 
@@ -108,7 +116,10 @@ class MemoryRead implements ReadTx {
     return this.tables.get(table) ?? []
   }
 
-  /** Overwrites the values that the previous call returned. */
+  /**
+   * Begins a call: checks the transaction and the key, and overwrites the values that the previous call
+   * returned.
+   */
   called(key?: Uint8Array): void {
     assert(!this.#ended, 'a transaction must not be used after it has ended')
     assert(
@@ -124,10 +135,12 @@ class MemoryRead implements ReadTx {
       this.#at.delete(table)
       return undefined
     }
+
     this.#at.set(table, row.key)
     return { key: this.#lend(row.key), value: this.#lend(row.value) }
   }
 
+  /** Returns a copy of `bytes` that the next call will overwrite. */
   #lend(bytes: Uint8Array): Uint8Array {
     const copy = bytes.slice()
     this.#lent.push(copy)
@@ -136,16 +149,20 @@ class MemoryRead implements ReadTx {
 }
 
 class MemoryWrite extends MemoryRead implements WriteTx {
+  /** The chunks and tables that this transaction has copied or created, and may therefore change in place. */
   readonly #own = new Set<Chunk>()
   readonly #ownTables = new Map<Table, Chunk[]>()
 
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
     assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 3 KB')
-    const row = { key: key.slice(), value: value.slice() } // copy first: the arguments may be buffers that `called` overwrites
+    // Copy first, because the arguments may be buffers that `called` overwrites.
+    const row = { key: key.slice(), value: value.slice() }
     this.called(row.key)
+
     const { chunk, index, at } = this.#openChunk(table, row.key)
     const found = compareBytes(chunk[at]?.key ?? new Uint8Array(), row.key) === 0
     chunk.splice(at, found ? 1 : 0, row)
+
     if (chunk.length > CHUNK_ROWS_MAX) {
       const upper = chunk.splice(CHUNK_ROWS_MAX / 2)
       this.#own.add(upper)
@@ -170,6 +187,7 @@ class MemoryWrite extends MemoryRead implements WriteTx {
     this.called(copy)
     const row = firstAtOrAfter(this.chunks(table), copy)
     if (row === undefined || compareBytes(row.key, copy) !== 0) return false
+
     const { chunk, index, at } = this.#openChunk(table, copy)
     chunk.splice(at, 1)
     if (chunk.length === 0) this.#openTable(table).splice(index, 1)
@@ -181,9 +199,11 @@ class MemoryWrite extends MemoryRead implements WriteTx {
     this.#openTable(table).length = 0
   }
 
+  /** Returns a table's list of chunks for writing. It is copied on first use, so that readers are not affected. */
   #openTable(table: Table): Chunk[] {
     const own = this.#ownTables.get(table)
     if (own !== undefined) return own
+
     const copy = this.chunks(table).slice()
     this.#ownTables.set(table, copy)
     this.tables = new Map(this.tables).set(table, copy)
@@ -191,8 +211,8 @@ class MemoryWrite extends MemoryRead implements WriteTx {
   }
 
   /**
-   * The chunk for `key`, writable in this transaction, and the position in it of the first row at or after
-   * `key`.
+   * Returns the chunk for `key`, writable in this transaction, with its `index` in the table and the position
+   * `at` of its first row at or after `key`.
    */
   #openChunk(table: Table, key: Uint8Array): { chunk: Row[]; index: number; at: number } {
     const chunks = this.#openTable(table)
@@ -201,6 +221,7 @@ class MemoryWrite extends MemoryRead implements WriteTx {
       this.#own.add(first)
       chunks.push(first)
     }
+
     const index = Math.min(chunkOf(chunks, key), chunks.length - 1)
     let chunk = chunks[index] as Row[]
     if (!this.#own.has(chunk)) {
@@ -212,7 +233,10 @@ class MemoryWrite extends MemoryRead implements WriteTx {
   }
 }
 
-/** The first chunk whose last row is at or after `key`; the number of chunks where there is none. */
+/**
+ * Returns the index of the first chunk whose last row is at or after `key`, or the number of chunks if there
+ * is none.
+ */
 function chunkOf(chunks: readonly Chunk[], key: Uint8Array): number {
   return lowest(chunks.length, (i) => {
     const last = chunks[i]?.at(-1)
@@ -236,7 +260,10 @@ function lastBefore(chunks: readonly Chunk[], key: Uint8Array): Row | undefined 
   return at > 0 ? chunk?.[at - 1] : chunks[index - 1]?.at(-1)
 }
 
-/** The lowest i in 0..count for which `holds` is true. It must stay true for all higher i. */
+/**
+ * Returns the lowest index for which `holds` is true, or `count`. `holds` must be true for all higher indexes
+ * too.
+ */
 function lowest(count: number, holds: (i: number) => boolean): number {
   let low = 0
   let high = count
@@ -248,7 +275,7 @@ function lowest(count: number, holds: (i: number) => boolean): number {
   return low
 }
 
-/** The key right after `key` in the order of bytes. */
+/** Returns the key that immediately follows `key` in byte order. */
 function after(key: Uint8Array): Uint8Array {
   const out = new Uint8Array(key.length + 1)
   out.set(key)

@@ -28,18 +28,22 @@ const CODES: readonly (Code | undefined)[] = [
   makeCode(2, 1_888),
   makeCode(3, 5_000),
 ]
-/** Near the end of an epoch of history, so that the commands cross it. */
+/**
+ * The number of the genesis block. It is near the end of an epoch of history, so that the commands cross that
+ * boundary.
+ */
 const FIRST_NUMBER = 125
 
 interface Account {
   readonly nonce: number
   readonly balance: bigint
+  /** An index into `CODES`. */
   readonly code: number
 }
 interface State {
-  /** By index of address. */
+  /** The accounts, by index into `ADDRESSES`. */
   readonly accounts: Map<number, Account>
-  /** By `address/slot`; never zero. */
+  /** The non-zero slots, by `address/slot`, where both are indexes. */
   readonly slots: Map<string, bigint>
 }
 interface Block {
@@ -47,6 +51,7 @@ interface Block {
   readonly state: State
 }
 
+/** A random change of one account or one slot. `part` selects which of the fields apply. */
 interface Edit {
   readonly address: number
   readonly account: Account | undefined
@@ -128,13 +133,17 @@ export async function runAgainstModel(subject: Subject, commands: readonly Comma
   let store = subject.open()
   store.initialise(model.builder.identity, model.builder.genesis)
   model.compare(store)
+
   for (const each of commands) {
     if (each.kind === 'reopen') {
       await subject.close()
       store = subject.open()
-    } else model.run(store, each)
+    } else {
+      model.run(store, each)
+    }
     model.compare(store)
   }
+
   return model.outcome()
 }
 
@@ -143,6 +152,7 @@ class Model {
   #blocks: Block[] = [{ made: this.builder.genesis, state: { accounts: new Map(), slots: new Map() } }]
   #historyFrom = FIRST_NUMBER
   #sequence = 1
+  /** The number of blocks built so far, which makes each block's hash unique. */
   #built = 0
   #hasHashedFrames = false
 
@@ -151,7 +161,8 @@ class Model {
       case 'apply':
         return this.#apply(store, each)
       case 'undo':
-        return void this.#undo(store)
+        this.#undo(store)
+        return
       case 'undoAndReapply': {
         const undone = this.#undo(store)
         if (undone === undefined) return
@@ -179,6 +190,7 @@ class Model {
     assert.equal(storeView.sequence, this.#sequence)
     assert.equal(storeView.historyFrom, this.#historyFrom)
     assert.equal(storeView.heads.head.number, this.#head().number)
+
     this.#blocks.forEach(({ made, state }) => {
       compareChain(storeView, made)
       const { number } = headerOf(made)
@@ -186,13 +198,14 @@ class Model {
       compareState(storeView, number, state)
       compareSlotKeys(storeView, number, { state, hasHashedFrames: this.#hasHashedFrames })
     })
+
     assert.equal(storeView.header(this.#head().number + 1), undefined)
     assert.equal(storeView.hashAt(FIRST_NUMBER - 1), undefined)
     storeView.release()
   }
 
   outcome(): Outcome {
-    const frames = this.#blocks.flatMap(({ made }) => ('block' in made ? [made] : []))
+    const frames = this.#blocks.map(({ made }) => made).filter((made) => 'block' in made)
     const { genesis, identity } = this.builder
     return { frames, genesis, identity, historyFrom: this.#historyFrom }
   }
@@ -210,14 +223,18 @@ class Model {
   #apply(store: Store, { edits, clear, logs, hasPreimages }: Extract<Command, { kind: 'apply' }>): void {
     const before = this.#head().state
     const after: State = { accounts: new Map(before.accounts), slots: new Map(before.slots) }
-    for (const each of edits) edited(after, each)
+    for (const each of edits) applyEdit(after, each)
     if (clear !== undefined) after.accounts.delete(clear)
+
+    // Remove the slots of accounts that no longer exist. An account that had slots before the block counts as
+    // cleared.
     const cleared = new Set<number>()
     for (const key of [...before.slots.keys(), ...after.slots.keys()]) {
       if (after.accounts.has(addressOf(key))) continue
       after.slots.delete(key)
       if (before.slots.has(key)) cleared.add(addressOf(key))
     }
+
     const plain = this.builder.next({
       parent: this.#head().made,
       ...difference(before, after, cleared),
@@ -227,10 +244,12 @@ class Model {
     })
     const frame = hasPreimages ? plain : withoutPreimages(plain)
     this.#hasHashedFrames ||= frame !== plain
+
     this.#commit(store, (writer) => writer.apply(frame))
     this.#blocks.push({ made: frame, state: after })
   }
 
+  /** Undoes the head block and returns it. At the end of the history it expects a fault, and returns undefined. */
   #undo(store: Store): { frame: Frame; state: State } | undefined {
     if (this.#head().number <= this.#historyFrom) {
       assert.throws(
@@ -239,10 +258,12 @@ class Model {
       )
       return undefined
     }
+
     let undone: Frame | undefined
     this.#commit(store, (writer) => {
       undone = writer.undo()
     })
+
     const block = this.#blocks.pop()
     assert.deepEqual(undone, block?.made)
     assert.ok(undone !== undefined && block !== undefined)
@@ -261,22 +282,28 @@ class Model {
   }
 }
 
-function edited(state: State, { part, address, account, slot, value }: Edit): void {
+function applyEdit(state: State, { part, address, account, slot, value }: Edit): void {
   if (part === 'account') {
     if (account === undefined) state.accounts.delete(address)
     else state.accounts.set(address, account)
-  } else if (value === 0n) state.slots.delete(`${address}/${slot}`)
-  else {
-    state.slots.set(`${address}/${slot}`, value)
-    if (!state.accounts.has(address))
-      state.accounts.set(address, account ?? { nonce: 1, balance: 0n, code: 0 })
+    return
   }
+
+  if (value === 0n) {
+    state.slots.delete(`${address}/${slot}`)
+    return
+  }
+
+  // Create the account too if it does not exist, because a slot needs one.
+  state.slots.set(`${address}/${slot}`, value)
+  if (!state.accounts.has(address)) state.accounts.set(address, account ?? { nonce: 1, balance: 0n, code: 0 })
 }
 
 function addressOf(key: string): number {
   return Number(key.split('/')[0])
 }
 
+/** Computes the changes between two states. It omits the slots of the accounts in `cleared`. */
 function difference(
   before: State,
   after: State,
@@ -288,6 +315,7 @@ function difference(
     const was = before.accounts.get(i)
     const is = after.accounts.get(i)
     if (was?.nonce === is?.nonce && was?.balance === is?.balance && was?.code === is?.code) return
+
     accounts.push({
       address,
       after: is && { nonce: BigInt(is.nonce), balance: is.balance, codeHash: codeHash(is.code) },
@@ -295,6 +323,7 @@ function difference(
     const code = is === undefined || is.code === was?.code ? undefined : CODES[is.code]
     if (code !== undefined) codes.set(toHex(code.hash), code)
   })
+
   const slots: SlotChange[] = []
   ADDRESSES.forEach((address, i) =>
     SLOTS.forEach((key, j) => {
@@ -303,6 +332,7 @@ function difference(
       if (!cleared.has(i) && is !== was) slots.push({ address, key, value: bigintTo(is, 32) })
     }),
   )
+
   return { accounts, slots, codes: [...codes.values()] }
 }
 
@@ -324,6 +354,7 @@ function compareState(storeView: StoreView, number: number, state: State): void 
       const code = CODES[account.code]
       if (code !== undefined) assert.deepEqual(view.code(code.hash), code.code)
     }
+
     SLOTS.forEach((slot, j) => {
       const value = state.slots.get(`${i}/${j}`)
       assert.equal(view.slot(address, slot, out), value === undefined ? Lookup.absent : Lookup.found)
@@ -332,7 +363,10 @@ function compareState(storeView: StoreView, number: number, state: State): void 
   })
 }
 
-/** Every slot is listed by its hash. It is also listed by its key, unless the store says that it cannot. */
+/**
+ * Checks that the store lists every slot by its hash, and also by its plain key unless it reports slots
+ * without one.
+ */
 function compareSlotKeys(
   storeView: StoreView,
   number: number,
@@ -346,13 +380,18 @@ function compareSlotKeys(
       [...(view.slotKeys?.(address) ?? [])].map(({ hash }) => toHex(hash)).sort(),
       slots.map((slot) => toHex(keccak256(slot))).sort(),
     )
+
     const account = keccak256(address)
-    if (storeView.hasHashOnlySlots(account, number)) return assert.ok(hasHashedFrames && slots.length > 0)
+    if (storeView.hasHashOnlySlots(account, number)) {
+      assert.ok(hasHashedFrames && slots.length > 0)
+      return
+    }
     const listed = storeView.plainSlots(slotsOf(account)).map((key) => toHex(key, 32))
     for (const slot of slots) assert.ok(listed.includes(toHex(slot)))
   })
 }
 
+/** Checks that the store returns a block's header, body, transactions and logs as they were applied. */
 function compareChain(storeView: StoreView, made: Frame | Genesis): void {
   const header = headerOf(made)
   const { number } = header
@@ -360,19 +399,23 @@ function compareChain(storeView: StoreView, made: Frame | Genesis): void {
   assert.equal(storeView.numberOf(header.hash), number)
   assert.deepEqual(storeView.header(number), header)
   if (!('block' in made)) return
+
   const hash = new Uint8Array(32)
   const head = storeView.heads.head.number
   assert.equal(storeView.stateAt(head).blockHash(number, hash), Lookup.found)
   assert.deepEqual(hash, fromHex(header.hash))
+
   const { size: _size, ...block } = storeView.block(number) ?? { size: 0 }
   assert.deepEqual(block, made.block)
   made.block.transactions.forEach((transaction, index) => {
     assert.deepEqual(storeView.transaction(transaction.hash), { number, index })
   })
+
   const logs: unknown[] = []
   storeView.logs(number, (log) => {
     const { transactionIndex, logIndex } = log
-    return logs.push({ ...copyLog(log), transactionIndex, logIndex }) > 0
+    logs.push({ ...copyLog(log), transactionIndex, logIndex })
+    return true
   })
   const expected = made.receipts.flatMap((receipt, transactionIndex) =>
     receipt.logs.map((log) => ({ ...log, transactionIndex })),
@@ -383,7 +426,10 @@ function compareChain(storeView: StoreView, made: Frame | Genesis): void {
   )
 }
 
-/** Transactions with an empty log, a log of exactly one row, and a log of several rows. */
+/**
+ * Returns the logs of up to three transactions: an empty log, a log of exactly one row, and a log of several
+ * rows.
+ */
 function someLogs(transactions: number): { address: Uint8Array; topics: Uint8Array[]; data: Uint8Array }[][] {
   const sizes = [0, 1_888 - 25 - 32, 4_000]
   return Array.from({ length: transactions }, (_, i) =>

@@ -13,24 +13,20 @@ import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { TrieRowStream } from '#store/trie/row-stream.ts'
 import { contents, type World } from './trie-world.ts'
 
+/** Returns the accounts and slots of a world as entries in key order. */
 export function entriesOf(world: World): Entry[] {
   const { accounts, slots } = contents(world)
-  return [
-    ...accounts.flatMap(({ address, after }) =>
-      after === undefined
-        ? []
-        : {
-            account: keccak256(address),
-            slot: NO_SLOT,
-            value: encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash),
-          },
-    ),
-    ...slots.map(({ address, key, value }) => ({
-      account: keccak256(address),
-      slot: keccak256(key),
-      value: encodeSlot(value),
-    })),
-  ].sort(compareEntries)
+  const entries: Entry[] = []
+
+  for (const { address, after } of accounts) {
+    if (after === undefined) continue
+    const value = encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash)
+    entries.push({ account: keccak256(address), slot: NO_SLOT, value })
+  }
+  for (const { address, key, value } of slots)
+    entries.push({ account: keccak256(address), slot: keccak256(key), value: encodeSlot(value) })
+
+  return entries.sort(compareEntries)
 }
 
 /** Returns all rows of a state's trie, computed from `batch` entries at a time. */
@@ -53,15 +49,13 @@ export function fillSyncedState(copy: KeyValue, block: BlockRef, entries: readon
 export function chunksOf(states: readonly (readonly Entry[])[], chunkRows: number): ChunkReader {
   const files = new Map<string, Uint8Array>()
   const checksum = (bytes: Uint8Array): number => bytes.length
+
   const layers = states.map((entries, i) => {
     const code = new Uint8Array(3_000).fill(i)
-    const removed = (states[i - 1] ?? []).map((entry) => ({ ...entry, value: new Uint8Array(0) }))
-    const older = new Map(states[i - 1]?.map((entry) => [toHex(keyOf(entry)), toHex(entry.value)]))
-    const rows = [...new Map([...removed, ...entries].map((entry) => [toHex(keyOf(entry)), entry]))]
-      .filter(([key, { value }]) => older.get(key) !== toHex(value))
-      .map(([, entry]) => ({ key: keyOf(entry), value: entry.value }))
+    const rows = changedRows(states[i - 1] ?? [], entries)
       .concat({ key: codeKey(keccak256(code)), value: code })
       .sort((a, b) => compareBytes(a.key, b.key))
+
     const run: Chunk[] = []
     while (rows.length > 0) {
       const writer = new ChunkWriter(checksum, i > 0 ? 'filters' : 'none')
@@ -72,6 +66,7 @@ export function chunksOf(states: readonly (readonly Entry[])[], chunkRows: numbe
     }
     return run
   })
+
   const read = (name: string, offset: number, into: Uint8Array): number => {
     into.set(files.get(name)?.subarray(offset, offset + into.length) ?? [])
     return into.length
@@ -81,4 +76,20 @@ export function chunksOf(states: readonly (readonly Entry[])[], chunkRows: numbe
     checksum,
     onMissing() {},
   })
+}
+
+/**
+ * Returns the rows that turn the state `before` into `after`, in no particular order. An empty value deletes its
+ * key.
+ */
+function changedRows(before: readonly Entry[], after: readonly Entry[]): Row[] {
+  const oldValues = new Map(before.map((entry) => [toHex(keyOf(entry)), toHex(entry.value)]))
+
+  // Start with a deletion for every old key, and let the new entries replace them.
+  const removed = before.map((entry) => ({ ...entry, value: new Uint8Array(0) }))
+  const newEntries = new Map([...removed, ...after].map((entry) => [toHex(keyOf(entry)), entry]))
+
+  return [...newEntries]
+    .filter(([key, { value }]) => oldValues.get(key) !== toHex(value))
+    .map(([, entry]) => ({ key: keyOf(entry), value: entry.value }))
 }

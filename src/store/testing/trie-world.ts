@@ -10,7 +10,10 @@ import { createChainBuilder, type ChainBuilder, makeAddress } from './frame-buil
 
 export const ADDRESSES = Array.from({ length: 24 }, (_, i) => makeAddress(i + 1))
 export const SLOTS = Array.from({ length: 24 }, (_, i) => bigintTo(BigInt(i), 32))
-/** Shortly before the end of an epoch, so that a run crosses it. */
+/**
+ * The number of the genesis block. It is shortly before the end of an epoch of history, so that a test
+ * crosses that boundary.
+ */
 export const FIRST = 120
 
 /** A complete state: the balance and the slots of each account. */
@@ -19,9 +22,10 @@ export type World = ReadonlyMap<
   { readonly balance: bigint; readonly slots: ReadonlyMap<number, bigint> }
 >
 
+/** A change of one account. `who` is an index into `ADDRESSES`, and each slot an index into `SLOTS`. */
 export interface Edit {
   readonly who: number
-  /** 0 removes the account and its storage. */
+  /** The new balance. 0 removes the account and its storage. */
   readonly balance: number
   readonly slots: readonly (readonly [slot: number, value: number])[]
 }
@@ -30,11 +34,14 @@ export const edit: fc.Arbitrary<Edit> = fc.record({
   balance: fc.nat(3),
   slots: fc.array(fc.tuple(fc.nat(SLOTS.length - 1), fc.nat(2)), { maxLength: 12 }),
 })
+
+/** Returns the world that results from applying the edits. */
 export function after(world: World, edits: readonly Edit[]): World {
   const next = new Map(world)
   for (const { who, balance, slots } of edits) {
     next.delete(who)
     if (balance === 0) continue
+
     const words = new Map(world.get(who)?.slots)
     for (const [slot, value] of slots) {
       if (value === 0) words.delete(slot)
@@ -45,6 +52,7 @@ export function after(world: World, edits: readonly Edit[]): World {
   return next
 }
 
+/** Lists all accounts and slots of a world. */
 export function contents(world: World): { accounts: AccountChange[]; slots: SlotChange[] } {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []
@@ -67,6 +75,7 @@ export function difference(before: World, next: World) {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []
   const cleared: Uint8Array[] = []
+
   ADDRESSES.forEach((address, who) => {
     const was = before.get(who)
     const is = next.get(who)
@@ -75,6 +84,7 @@ export function difference(before: World, next: World) {
         address,
         after: is && { nonce: 1n, balance: is.balance, codeHash: fromHex(EMPTY_CODE_HASH) },
       })
+
     if (is === undefined) {
       if (was !== undefined && was.slots.size > 0) cleared.push(address)
       return
@@ -85,6 +95,7 @@ export function difference(before: World, next: World) {
       if (old !== value) slots.push({ address, key, value: bigintTo(value, 32) })
     })
   })
+
   return { accounts, slots, cleared }
 }
 

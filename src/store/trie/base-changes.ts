@@ -34,6 +34,8 @@ interface Wanted {
 export function changesFromBase(tx: Reads, base: Range, { part, end, leavesMax }: Wanted): Range {
   const first = splitKey(base.from)
   let last = splitKey(compareBytes(end, base.to) < 0 ? end : base.to)
+
+  // Takes the entries before `last`. If there are more than `leavesMax`, it moves `last` back to the first one left out.
   const take = (entries: Iterable<Entry>): Entry[] => {
     const taken: Entry[] = []
     for (const entry of entries) {
@@ -43,18 +45,18 @@ export function changesFromBase(tx: Reads, base: Range, { part, end, leavesMax }
     }
     return taken
   }
-  const wanted = take(base.entries.filter(({ slot }) => slot.length > 0 === (part === 'storage')))
-  const existing = take(
-    from(first, part === 'storage' ? slotsFrom(tx, base.from) : accountsFrom(tx, first.account)),
-  )
-  // The sort is stable, so an entry of the base state precedes the removal of the same key.
-  const entries =
-    existing.length === 0
-      ? wanted
-      : [...wanted, ...existing]
-          .sort(compareEntries)
-          .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)
-          .filter((entry) => compareEntries(entry, last) < 0)
+
+  const isStorage = part === 'storage'
+  const wanted = take(base.entries.filter(({ slot }) => (isStorage ? slot.length > 0 : slot.length === 0)))
+  const leaves = isStorage ? slotsFrom(tx, base.from) : accountsFrom(tx, first.account)
+  const removals = take(startingAt(first, leaves))
+  if (removals.length === 0) return { from: base.from, to: keyOf(last), entries: wanted }
+
+  // Keep the first entry of each key. The sort is stable, so an entry of the base state wins over a removal.
+  const entries = [...wanted, ...removals]
+    .sort(compareEntries)
+    .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)
+    .filter((entry) => compareEntries(entry, last) < 0)
   return { from: base.from, to: keyOf(last), entries }
 }
 
@@ -63,31 +65,31 @@ export function changesFromBase(tx: Reads, base: Range, { part, end, leavesMax }
  */
 export function firstStorageOwner(tx: Pick<ReadTx, 'seek'>, key: Uint8Array): Uint8Array | undefined {
   const owner = storageOwner(key.subarray(0, HASH_BYTES))
-  const row = tx.seek(
-    'trie',
-    equalBytes(key, afterAccount(key)) ? concatBytes(owner, Uint8Array.of(0xff)) : owner,
-  )
+  const isAfterAllSlots = equalBytes(key, afterAccount(key))
+  const row = tx.seek('trie', isAfterAllSlots ? concatBytes(owner, Uint8Array.of(0xff)) : owner)
   return row && accountOfRow(row.key)
 }
 
+/** Yields a removal for each slot in the trie, from the hashed key `key` on. */
 function* slotsFrom(tx: Reads, key: Uint8Array): Generator<Entry> {
   const first = splitKey(concatBytes(key, FIRST_KEY).subarray(0, 2 * HASH_BYTES))
-  for (
-    let account = firstStorageOwner(tx, key);
-    account;
-    account = firstStorageOwner(tx, afterAccount(account))
-  ) {
+
+  let account = firstStorageOwner(tx, key)
+  while (account) {
     const slot = equalBytes(account, first.account) ? first.slot : FIRST_KEY
     for (const leaf of leavesFrom(trieReader(tx), storageOwner(account), slot))
       yield { account, slot: leaf.key, value: REMOVED }
+    account = firstStorageOwner(tx, afterAccount(account))
   }
 }
 
+/** Yields a removal for each account in the trie, from the hash `account` on. */
 function* accountsFrom(tx: Reads, account: Uint8Array): Generator<Entry> {
   for (const { key } of leavesFrom(trieReader(tx), ACCOUNTS, account))
     yield { account: key, slot: NO_SLOT, value: REMOVED }
 }
 
-function* from(first: Omit<Entry, 'value'>, entries: Iterable<Entry>): Generator<Entry> {
+/** Skips the entries that sort before `first`. */
+function* startingAt(first: Omit<Entry, 'value'>, entries: Iterable<Entry>): Generator<Entry> {
   for (const entry of entries) if (compareEntries(entry, first) >= 0) yield entry
 }

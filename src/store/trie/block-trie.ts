@@ -41,18 +41,21 @@ export function applyToTrie(
     ...rowsWithoutHistory(tx, pageCache),
     changed: (key, nibbles, before) => changeSet.changed(key, nibbles, before),
   }
+
   const root = updateStateTrie(rows, delta)
   changeSet.write(tx, number)
   return root
 }
 
-/** Writes rows without keeping their previous references. */
+/** Returns access to the trie's rows that writes without recording a change set. */
 export function rowsWithoutHistory(tx: WriteTx, pageCache?: Prefetcher): TrieRows {
   return {
     pageCache,
     get: (key) => tx.get('trie', key),
     put: (key, row) => tx.put('trie', key, row),
-    remove: (key) => void tx.remove('trie', key),
+    remove(key) {
+      tx.remove('trie', key)
+    },
   }
 }
 
@@ -72,6 +75,7 @@ export function undoInTrie(tx: WriteTx, number: number): void {
   }
 }
 
+/** Puts the previous references of one change set entry back into their trie row. */
 function restoreEntry(tx: WriteTx, entry: Entry): void {
   const { key } = entry
   if (isRootKey(key)) {
@@ -80,6 +84,7 @@ function restoreEntry(tx: WriteTx, entry: Entry): void {
     else tx.put('trie', key, before)
     return
   }
+
   const row = tx.get('trie', key)
   const branch = row === undefined ? emptyBranch() : decodeBranch(row)
   for (const [nibble, before] of referencesOf(entry)) branch[nibble] = before
@@ -102,6 +107,7 @@ export function keyChangeSets(tx: WriteTx, widening: Widening, rowsMax: number):
   return end
 }
 
+/** Moves the references of one change set row to `trieHistory`, and returns the number of rows written. */
 function keyRow(tx: WriteTx, row: ChangeSetRow): number {
   let rows = 1
   for (const entry of row.entries)
@@ -114,7 +120,10 @@ function keyRow(tx: WriteTx, row: ChangeSetRow): number {
   return rows
 }
 
-/** The level at which moved references are written: that of the segment being filled. */
+/**
+ * The level in `trieHistory` (history/segments.ts) at which moved references are written: that of the segment
+ * being filled.
+ */
 export const KEYED_LEVEL = 1
 
 /** Lists the positions that a row of `trieChanges` has moved to `trieHistory`. */

@@ -5,8 +5,9 @@
  * The stages `storage` and `accounts` add the base state in hash order, `local` overwrites it with the store's own
  * rows, and `owners` checks that every storage trie has an account. Then the root is compared with the head's.
  *
- * Invariant: a key without a local row or a marker has the same value in every valid base state. Blocks
- * can therefore be ignored until `local` begins, and from then on they update the trie themselves.
+ * Invariant: a key without a local row or a marker of cleared storage has the same value in every valid base
+ * state. Blocks can therefore be ignored until `local` begins, and from then on they update the trie
+ * themselves.
  */
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
 import { leafValue } from '#ethereum/chain/trie/leaves.ts'
@@ -30,7 +31,7 @@ import { accountIn, codeHashIn, Tag } from '#store/rows/rows.ts'
 import { trieReader } from './block-trie.ts'
 import { changesFromBase, firstStorageOwner } from './base-changes.ts'
 import { compareRoot, headPosition, putLocalRows } from './follow-blocks.ts'
-import { RowBuffer } from './row-buffer.ts'
+import { RowBuffer, type RowWrite } from './row-buffer.ts'
 import { changesOfEntries } from './state-changes.ts'
 import {
   ALL_KEYS,
@@ -52,13 +53,19 @@ import { isInGap } from '#store/rows/body-rows.ts'
 
 /** Leaves per transaction if nothing else waits for the store. Each needs a few branch rows of its own. */
 const LEAVES_MAX = 8_000
-/** The costs of other work, in appended leaves, so that all steps take a similar time. */
+/** The costs of other work, in units of one appended leaf. They make all steps take a similar time. */
 const LOCAL_LEAF_COST = 4
 const OWNER_COST = 2
 const CODE_BYTES_PER_LEAF = 500
-/** Hashes of checked code to remember, because most contracts are copies of a few others. */
+/**
+ * The maximum number of hashes of checked code to remember. This saves work because most contracts are copies
+ * of a few others.
+ */
 const CHECKED_CODES_MAX = 65_536
-/** A larger trie is deleted in steps, because dropping a table visits its pages in one transaction. */
+/**
+ * The size up to which a trie is dropped at once. A larger one is deleted in steps, because dropping a table
+ * visits all its pages in one transaction.
+ */
 const CLEAR_BYTES_MAX = 256 * 2 ** 20
 
 export interface TrieBuilderDeps {
@@ -66,7 +73,9 @@ export interface TrieBuilderDeps {
   readonly sources: BaseSources
 }
 
+/** The reason why a step could not advance the build. */
 type Pause = Extract<TrieStep, { readonly kind: 'waiting' | 'missingCode' }>
+/** The trie's status after a step that did advance it. */
 type Progress = Exclude<StoredTrie, { readonly kind: 'none' }>
 
 interface Step {
@@ -94,18 +103,17 @@ export class TrieBuilder {
     return describeTrie(this.#stored())
   }
 
+  /** Starts a new build. For a partial-state store that has a trie, it may cover only a range of keys. */
   restart(wanted = ALL_KEYS): void {
     assert(isKey(wanted.from) && isKey(wanted.to), 'a range must be given by hashed keys')
     assert(compareBytes(wanted.from, wanted.to) < 0, 'a range must end after its start')
+
     this.#isImporting = false
     this.#kv.write((tx) => {
       const status = readStatus(tx)
       const trie = readTrie(tx, status)
-      putTrie(
-        tx,
-        status,
-        trie.kind !== 'none' && readHasPartialState(tx) ? rebuildOf(trie, wanted) : newBuild(),
-      )
+      const canKeepOtherKeys = trie.kind !== 'none' && readHasPartialState(tx)
+      putTrie(tx, status, canKeepOtherKeys ? rebuildOf(trie, wanted) : newBuild())
     }, 'reserve')
   }
 
@@ -117,12 +125,17 @@ export class TrieBuilder {
     }
   }
 
+  /** Runs one step, with about the work of appending `leavesMax` leaves, and returns the new status. */
   step(leavesMax: number): TrieStep {
     const trie = this.#stored()
     if (trie.kind === 'none' || trie.kind === 'verified') return trie
+
+    // Wait while the state is not that of any block, which is the case during a bulk run and within a gap.
     const now = reading(this.#kv, readStatus)
     if (now.catchingUpTo !== undefined || reading(this.#kv, (tx) => isInGap(tx, now, now.heads.head.number)))
       return { kind: 'waiting', reason: 'catch-up' }
+
+    // Empty the tables for a new build, and also after an interrupted import.
     if (trie.kind === 'building' && (trie.stage === 'clear' || trie.stage === 'import')) {
       if (isAllKeys(trie.range) && this.#kv.bytes('trie') > CLEAR_BYTES_MAX) {
         this.#kv.write((tx) => removeFirstRows(tx, leavesMax))
@@ -130,6 +143,7 @@ export class TrieBuilder {
       }
       this.#clear(trie)
     }
+
     return this.#kv.write((tx) => {
       const status = readStatus(tx)
       const base = readHasPartialState(tx) ? openBase(tx, status, this.#deps.sources) : undefined
@@ -137,6 +151,7 @@ export class TrieBuilder {
         const step = { tx, status, base, leavesMax }
         const next = trie.kind === 'mismatch' ? recheck(step, trie) : this.#advance(step, trie)
         if (next.kind === 'waiting' || next.kind === 'missingCode') return next
+
         putTrie(tx, status, next)
         return describeTrie(next)
       } finally {
@@ -145,6 +160,7 @@ export class TrieBuilder {
     })
   }
 
+  /** Appends a batch of trie rows from a snapshot. The first batch discards the existing trie. */
   import(rows: readonly Row[]): void {
     if (!this.#isImporting) {
       this.restart()
@@ -152,23 +168,29 @@ export class TrieBuilder {
       this.#kv.write((tx) => putTrie(tx, readStatus(tx), { ...newBuild(), stage: 'import' }))
       this.#isImporting = true
     }
+
     const trie = this.#stored()
     if (trie.kind !== 'building' || trie.stage !== 'import') return
     this.#kv.write((tx) => {
       for (const { key, value } of rows) tx.append('trie', key, value)
-      // Only to show progress. An interrupted import starts over.
+
+      // Record the last key only to show progress. An interrupted import does not resume, but starts over.
       const next = accountOfRow(rows.at(-1)?.key ?? ACCOUNTS) ?? trie.next
       putTrie(tx, readStatus(tx), { ...trie, next, leaves: trie.leaves + rows.length })
     })
   }
 
+  /** Removes the trie, if the store has one. */
   drop(): void {
     if (this.#stored().kind === 'none') return
-    this.restart() // so that a kill leaves no usable trie with missing rows
+
+    // Mark the trie as being built first, so that a kill cannot leave a usable trie with missing rows.
+    this.restart()
     this.#clear(newBuild())
     this.#kv.write(removeTrie, 'reserve')
   }
 
+  /** Ends an import, which replaces the stages `storage` and `accounts`. */
   finishImport(): void {
     if (this.#isImporting && this.#isAt('import'))
       this.#kv.write((tx) => putTrie(tx, readStatus(tx), begin(newBuild(), 'local')))
@@ -184,6 +206,7 @@ export class TrieBuilder {
     return trie.kind === 'building' && trie.stage === stage
   }
 
+  /** Removes the trie's history and, if the build covers all keys, its rows. */
   #clear({ range }: TrieBuild): void {
     this.#kv.clear('trieChanges')
     this.#kv.clear('trieHistory')
@@ -205,73 +228,88 @@ export class TrieBuilder {
     }
   }
 
+  /** Runs a step of the stage `storage` or `accounts`: adds the next range of the base state to the trie. */
   #addBase(step: Step, build: TrieBuild): Progress | Pause {
     const { tx, leavesMax } = step
     const range = step.base?.range(build.next, leavesMax)
     if (range === undefined) return { kind: 'waiting', reason: 'base-state' }
+
     const part = build.stage === 'storage' ? 'storage' : 'accounts'
     let { entries, to } = changesFromBase(tx, range, { part, end: build.range.to, leavesMax })
     if (part === 'accounts') {
-      const count = this.#checkCode(step, entries)
-      if (typeof count !== 'number') return count
-      to =
-        count < entries.length
-          ? keyOf(entries[count] as Entry)
-          : to.length > HASH_BYTES
-            ? afterAccount(to)
-            : to
-      entries = entries.slice(0, count)
+      const checked = this.#checkCode(step, entries)
+      if (typeof checked !== 'number') return checked
+
+      // Resume at the first account whose code is unchecked. If the range ends among an account's slots, skip the rest
+      // of them, because this stage adds no slots.
+      if (checked < entries.length) to = keyOf(entries[checked] as Entry)
+      else if (to.length > HASH_BYTES) to = afterAccount(to)
+      entries = entries.slice(0, checked)
     }
+
     const buffer = new RowBuffer(trieReader(tx))
     updateHashedState(buffer, changesOfEntries(entries), this.#branches)
-    const writes = buffer.take()
-    // The rows above the last step's last leaf end the table. Without them, all rows can be appended to full pages.
-    for (const { key } of writes) tx.remove('trie', key)
-    for (const { key, row } of writes)
-      if (row === undefined) tx.remove('trie', key)
-      else tx.append('trie', key, row)
+    appendRows(tx, buffer.take())
+
     const advanced = { ...build, next: to, leaves: build.leaves + entries.length }
     if (compareBytes(to, build.range.to) < 0) return advanced
     return begin(advanced, part === 'storage' ? 'accounts' : 'local')
   }
 
+  /** Runs a step of the stage `local`: writes the next page of the store's own rows to the trie. */
   #addLocal(step: Step, build: TrieBuild): Progress | Pause {
     const { tx, status, base } = step
     const { cache } = this.#deps
     const position = headPosition(tx, status, { cache, hasPartialState: base !== undefined })
     const wanted = { from: build.next, rowsMax: Math.ceil(step.leavesMax / LOCAL_LEAF_COST) }
     const page = readLocalRows(tx, position, wanted)
-    // A marker removes all slots of its account, including those outside the range.
+
+    // Keep the rows in the build's range. Also keep those of accounts with cleared storage, because writing the marker
+    // removes all of the account's slots from the trie, including those outside the range.
     const isNeeded = ({ key }: Row): boolean =>
       includes(build.range, key.subarray(1)) || clearedAt(tx, status, accountIn(key)) !== undefined
     let rows = isAllKeys(build.range) ? page.rows : page.rows.filter(isNeeded)
     let { next } = page
+
+    // In a partial-state store, check the accounts' code, and end the page at the first account that is left
+    // unchecked.
     if (base !== undefined) {
       const accounts = rows.filter(({ key }) => key[0] === Tag.account)
-      const count = this.#checkCode(
+      const checked = this.#checkCode(
         step,
         accounts.map(({ key, value }) => ({ account: accountIn(key), value })),
       )
-      if (typeof count !== 'number') return count
-      const unchecked = accounts[count]
-      if (unchecked) [rows, next] = [rows.slice(0, rows.indexOf(unchecked)), unchecked.key]
+      if (typeof checked !== 'number') return checked
+
+      const unchecked = accounts[checked]
+      if (unchecked) {
+        rows = rows.slice(0, rows.indexOf(unchecked))
+        next = unchecked.key
+      }
     }
+
     putLocalRows(tx, rows)
     const advanced = { ...build, leaves: build.leaves + rows.length }
     if (next !== undefined) return { ...advanced, next }
     return base === undefined ? compareRoot(tx, status) : begin(advanced, 'owners')
   }
 
-  /** Checks the code of as many accounts as fit in a step, at least one, and returns their number. */
+  /**
+   * Checks the code of as many accounts as fit in a step, at least one, and returns their number. Returns
+   * `missingCode` instead if any code is missing or does not match its hash.
+   */
   #checkCode({ tx, base, leavesMax }: Step, accounts: readonly Omit<Entry, 'slot'>[]): number | Pause {
     let bytes = 0
     for (const [i, { account, value }] of accounts.entries()) {
       if (bytes > leavesMax * CODE_BYTES_PER_LEAF) return i
+
       const codeHash = value.length > 0 ? codeHashIn(value) : undefined
       if (codeHash === undefined || this.#checkedCodes.has(wordKey(codeHash))) continue
+
       const code = getParts(tx, 'code', codeHash) ?? base?.code(codeHash)
       if (code === undefined || !equalBytes(keccak256(code), codeHash))
         return { kind: 'missingCode', account: account.slice(), codeHash: codeHash.slice() }
+
       bytes += code.length
       if (this.#checkedCodes.size === CHECKED_CODES_MAX) this.#checkedCodes.clear()
       this.#checkedCodes.add(wordKey(codeHash))
@@ -280,11 +318,22 @@ export class TrieBuilder {
   }
 }
 
+/** Returns the build at the start of a stage. */
 function begin(build: TrieBuild, stage: TrieStage): TrieBuild {
-  return {
-    ...build,
-    stage,
-    next: stage === 'local' ? FIRST_ROW : stage === 'owners' ? FIRST_KEY : build.range.from,
+  if (stage === 'local') return { ...build, stage, next: FIRST_ROW }
+  if (stage === 'owners') return { ...build, stage, next: FIRST_KEY }
+  return { ...build, stage, next: build.range.from }
+}
+
+/** Writes the rows of a step by appending them to the table, which fills its pages completely. */
+function appendRows(tx: WriteTx, writes: readonly RowWrite[]): void {
+  // Remove the old versions first. The branches above the previous step's last leaf are at the end of the table, and
+  // would keep the new rows from being appended.
+  for (const { key } of writes) tx.remove('trie', key)
+
+  for (const { key, row } of writes) {
+    if (row === undefined) tx.remove('trie', key)
+    else tx.append('trie', key, row)
   }
 }
 
@@ -295,6 +344,7 @@ function removeFirstRows(tx: WriteTx, rowsMax: number): void {
   for (const key of keys) tx.remove('trie', key)
 }
 
+/** Runs a step of the stage `owners`. After the last storage trie, it compares the root with the head's header. */
 function checkOwners({ tx, status, leavesMax }: Step, build: TrieBuild): Progress {
   let account = firstStorageOwner(tx, build.next)
   for (let cost = 0; account !== undefined; cost += OWNER_COST) {
@@ -305,6 +355,7 @@ function checkOwners({ tx, status, leavesMax }: Step, build: TrieBuild): Progres
   return compareRoot(tx, status)
 }
 
+/** Reports whether an account has a storage trie, but no leaf in the account trie. */
 function isOrphan(tx: WriteTx, account: Uint8Array): boolean {
   return (
     tx.get('trie', rootKey(storageOwner(account))) !== undefined &&
@@ -319,6 +370,7 @@ function recheck({ tx, status }: Step, trie: Extract<StoredTrie, { readonly kind
   return now.kind === 'verified' ? now : trie
 }
 
+/** Opens the base state for the chain as this write transaction sees it. */
 function openBase(tx: WriteTx, status: Status, sources: BaseSources): BaseLayers {
   const { chainFrom, heads } = status
   const hashAt = (number: number) => {
@@ -330,6 +382,7 @@ function openBase(tx: WriteTx, status: Status, sources: BaseSources): BaseLayers
     assertStored(hash !== undefined, 'the header of the start block must be stored')
     return { number: chainFrom - 1, hash }
   }
+
   const chain = {
     first,
     hashAt,

@@ -25,6 +25,7 @@ export interface LatestState {
   readonly cleared: readonly Uint8Array[]
 }
 
+/** The trie after a bulk run: its root, and the writes that produce it, in one batch per transaction. */
 export interface StagedBatches {
   readonly root: Uint8Array
   /** True if a deleted account still has storage. The root does not show that. */
@@ -40,11 +41,14 @@ export function stageBatches(kv: KeyValue, { accounts, slots, cleared }: LatestS
       clearStorageTrie(buffer, account)
       return buffer.take()
     })
+
+    // Add the slots before the accounts, in batches that each fit into a transaction.
     const rows = [...slots, ...accounts]
     for (let from = 0; from < rows.length; from += BATCH_LEAVES_MAX) {
       updateHashedState(buffer, changesOfRows(rows.slice(from, from + BATCH_LEAVES_MAX)))
       batches.push(buffer.take())
     }
+
     const hasOrphan = accounts.some(
       ({ key, value }) => value.length === 0 && buffer.get(rootKey(storageOwner(key))) !== undefined,
     )
@@ -52,6 +56,7 @@ export function stageBatches(kv: KeyValue, { accounts, slots, cleared }: LatestS
   })
 }
 
+/** Removes the whole storage trie of the account with this hash. */
 export function clearStorageTrie(rows: TrieRows, account: Uint8Array): void {
   updateHashedState(rows, [{ ...noChanges(account), isCleared: true }])
 }

@@ -28,6 +28,7 @@ export const KEYED = 1
 const MASKS_BYTES = 4
 const FIRST_CAPACITY = 65_536
 
+/** The changes of one block to one row of the trie. */
 export interface Entry {
   /** The key of the trie's row. */
   readonly key: Uint8Array
@@ -44,30 +45,33 @@ export class ChangeSetWriter {
   /** The start of each entry. */
   readonly #starts: number[] = []
   /**
-   * False after a row changed out of order or twice. This happens when a storage is removed and perhaps
-   * created again.
+   * False once a row has changed out of order or twice. This happens when an account's storage is removed,
+   * and perhaps created again.
    */
   #isSorted = true
 
+  /** Records the previous references of a trie row that the block has changed. */
   changed(key: Uint8Array, nibbles: number, before: Entry['before']): void {
     const start = this.#length
     if (this.#starts.length > 0 && this.#isSorted)
       this.#isSorted = compareBytes(this.#keyAt(this.#starts.at(-1) as number), key) < 0
+
     let length = 1 + key.length + MASKS_BYTES
     for (const reference of before) length += reference?.length ?? 0
     while (start + length > this.#bytes.length) this.#grow()
+
     this.#starts.push(start)
     writeEntry(this.#bytes, start, { key, nibbles, before })
     this.#length = start + length
   }
 
+  /** Writes the collected entries as the change set of `block`. */
   write(tx: WriteTx, block: number): void {
-    if (!this.#isSorted) return writeRows(tx, block, merged(this.#entries()))
-    writeRows(
-      tx,
-      block,
-      this.#starts.map((start, i) => this.#bytes.subarray(start, this.#starts[i + 1] ?? this.#length)),
-    )
+    writeRows(tx, block, this.#isSorted ? this.#encodedEntries() : merged(this.#entries()))
+  }
+
+  #encodedEntries(): Uint8Array[] {
+    return this.#starts.map((start, i) => this.#bytes.subarray(start, this.#starts[i + 1] ?? this.#length))
   }
 
   #keyAt(start: number): Uint8Array {
@@ -86,21 +90,25 @@ export class ChangeSetWriter {
 }
 
 /**
- * Merges several entries for the same row. For each reference the first entry has the value from before the
- * block.
+ * Sorts and encodes entries, and merges those of the same row. For each reference it keeps the value from the first
+ * entry, which is the one from before the block.
  */
 function merged(entries: readonly Entry[]): Uint8Array[] {
-  const sorted = entries.toSorted((a, b) => compareBytes(a.key, b.key)) // stable: the first entry stays first
+  // The sort is stable, so the entries of one row stay in their order.
+  const sorted = entries.toSorted((a, b) => compareBytes(a.key, b.key))
   const out: Uint8Array[] = []
+
   for (let from = 0; from < sorted.length; ) {
     const { key } = sorted[from] as Entry
     const before = new Array<Reference | undefined>(16).fill(undefined)
     let nibbles = 0
+
     for (; from < sorted.length && compareBytes((sorted[from] as Entry).key, key) === 0; from++)
       for (const [nibble, reference] of referencesOf(sorted[from] as Entry)) {
         if ((nibbles & (1 << nibble)) === 0) before[nibble] = reference
         nibbles |= 1 << nibble
       }
+
     out.push(encodeEntry({ key, nibbles, before: before.filter((_, i) => nibbles & (1 << i)) }))
   }
   return out
@@ -119,6 +127,8 @@ function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: En
   out[at++] = key.length
   out.set(key, at)
   at += key.length
+
+  // Write the references first and the masks afterwards, because the references determine the second mask.
   const masksAt = at
   at += MASKS_BYTES
   let existed = 0
@@ -131,6 +141,7 @@ function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: En
     out.set(reference, at)
     at += reference.length
   }
+
   out[masksAt] = nibbles >> 8
   out[masksAt + 1] = nibbles
   out[masksAt + 2] = existed >> 8
@@ -147,18 +158,19 @@ function writeRows(tx: WriteTx, block: number, entries: readonly Uint8Array[]): 
   row[0] = INLINE
   let length = 1
   let last: Uint8Array | undefined
-  const end = (): void => {
+  const flush = (): void => {
     if (last !== undefined) tx.append('trieChanges', rowKey(block, keyOf(last)), row.subarray(0, length))
     length = 1
   }
+
   for (const entry of entries) {
-    if (length + entry.length > PART_BYTES) end()
+    if (length + entry.length > PART_BYTES) flush()
     assert(length + entry.length <= row.length, 'the changes of one block to one branch must fit in a row')
     row.set(entry, length)
     length += entry.length
     last = entry
   }
-  end()
+  flush()
 }
 
 function keyOf(entry: Uint8Array): Uint8Array {
@@ -169,7 +181,7 @@ function rowKey(block: number, key: Uint8Array): Uint8Array {
   return concatBytes(u32(block), key)
 }
 
-/** The changed references of an entry with their previous values, by ascending nibble. */
+/** Lists the changed references of an entry with their previous values, by ascending nibble. */
 export function referencesOf({ nibbles, before }: Entry): [nibble: number, before: Reference | undefined][] {
   const out: [number, Reference | undefined][] = []
   for (let nibble = 0; nibble < 16; nibble++)
@@ -177,11 +189,13 @@ export function referencesOf({ nibbles, before }: Entry): [nibble: number, befor
   return out
 }
 
+/** Decodes the entry at `start` in a row of this kind, and returns it with the offset at which it ends. */
 function readEntry(bytes: Uint8Array, start: number, kind: number): { entry: Entry; end: number } {
   const keyEnd = start + 1 + (bytes[start] as number)
   const mask = (at: number): number => ((bytes[at] as number) << 8) | (bytes[at + 1] as number)
   const nibbles = mask(keyEnd)
   const existed = mask(keyEnd + 2)
+
   let at = keyEnd + MASKS_BYTES
   const before: (Reference | undefined)[] = []
   for (let nibble = 0; kind === INLINE && nibble < 16; nibble++) {
@@ -190,15 +204,17 @@ function readEntry(bytes: Uint8Array, start: number, kind: number): { entry: Ent
     if (existed & (1 << nibble)) at += referenceBytes(bytes, at)
     before.push(at === from ? undefined : bytes.slice(from, at))
   }
+
   assertStored(at <= bytes.length, 'a trieChanges row must contain only complete entries')
   return { entry: { key: bytes.slice(start + 1, keyEnd), nibbles, before }, end: at }
 }
 
+/** A decoded row of `trieChanges`. */
 export interface ChangeSetRow {
   readonly key: Uint8Array
   readonly block: number
   readonly kind: number
-  /** In a keyed row, `before` is empty. */
+  /** The row's entries. In a keyed row, the `before` of each is empty. */
   readonly entries: readonly Entry[]
 }
 
@@ -207,6 +223,7 @@ export function firstChangeSetRow(tx: Pick<ReadTx, 'seek'>, from: number): Chang
   return copied(tx.seek('trieChanges', u32(from)))
 }
 
+/** Returns a copy of the first row after the one with this key. */
 export function changeSetRowAfter(tx: Pick<ReadTx, 'seek'>, key: Uint8Array): ChangeSetRow | undefined {
   return copied(tx.seek('trieChanges', concatBytes(key, Uint8Array.of(0))))
 }
@@ -218,6 +235,7 @@ function copied(row: Row | undefined): ChangeSetRow | undefined {
 export function readChangeSetRow(value: Uint8Array): Pick<ChangeSetRow, 'kind' | 'entries'> {
   const kind = value[0] as number
   assertStored(kind === INLINE || kind === KEYED, 'a trieChanges row must be inline or keyed')
+
   const entries: Entry[] = []
   for (let at = 1; at < value.length; ) {
     const { entry, end } = readEntry(value, at, kind)
@@ -241,6 +259,7 @@ export function findEntry(
 ): { readonly kind: number; readonly entry: Entry } | undefined {
   const row = tx.seek('trieChanges', rowKey(block, key))
   if (row === undefined || getU32(row.key, 0) !== block) return undefined
+
   const { value } = row
   const kind = value[0] as number
   for (let at = 1; at < value.length; ) {

@@ -70,34 +70,43 @@ export function checkViewTrie(
   const rows = storeView.trieRows()
   let leaves = 0
   const onLeaf = (account: Uint8Array): void => {
-    if (++leaves % PROGRESS_INTERVAL === 0) onProgress(fractionBelow(account), 1)
+    leaves++
+    if (leaves % PROGRESS_INTERVAL === 0) onProgress(fractionBelow(account), 1)
   }
   return rows && checkTrie(rows, stateRoot, onLeaf)
 }
 
+/**
+ * Checks the account trie or one storage trie depth-first, and calls `checkLeaf` for each leaf whose hash is
+ * correct.
+ */
 function checkOne(
   rows: TrieReader,
   { owner, name, root }: { readonly owner: Owner; readonly name: string; readonly root: Uint8Array },
   checkLeaf: (key: Uint8Array, value: Uint8Array) => Difference | undefined,
 ): Difference | undefined {
   const path = new Uint8Array(32)
+
+  // Checks that a stored reference matches the node that it refers to, and then checks that node's children.
   const check = (stored: Reference, depth: number): Difference | undefined => {
     if (isLeaf(stored)) {
       const key = leafKeyOf(stored)
       const value = leafValueOf(stored)
       const computed = leafReference(key, depth, value)
-      return equalBytes(stored, computed)
-        ? checkLeaf(key, value)
-        : difference(`leaf ${toHex(key)} of ${name}`, stored, computed)
+      if (!equalBytes(stored, computed)) return difference(`leaf ${toHex(key)} of ${name}`, stored, computed)
+      return checkLeaf(key, value)
     }
+
     const extension = extensionOf(stored)
     extension.forEach((nibble, i) => setNibble(path, depth + i, nibble))
     const at = depth + extension.length
+
     const row = rows.get(branchKey(owner, path, at))
     const children = row && decodeBranch(row)
     const computed = children && branchReference(embed(branchRlp(children)), extension)
     if (children === undefined || !equalBytes(stored, computed as Reference))
       return difference(`the branch at path ${toHex(path).slice(0, 2 + at)} of ${name}`, stored, computed)
+
     for (const [nibble, child] of children.entries()) {
       setNibble(path, at, nibble)
       const found = child && check(child, at + 1)
@@ -105,10 +114,10 @@ function checkOne(
     }
     return undefined
   }
+
   const top = rows.get(rootKey(owner))?.slice()
-  return equalBytes(rootHash(top), root)
-    ? top && check(top, 0)
-    : difference(`the root of ${name}`, root, rootHash(top))
+  if (!equalBytes(rootHash(top), root)) return difference(`the root of ${name}`, root, rootHash(top))
+  return top && check(top, 0)
 }
 
 /** Describes a difference between a stored value and the one that was computed. Either may be absent. */

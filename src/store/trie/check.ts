@@ -48,31 +48,35 @@ export function checkState(tx: ReadTx, { onProgress }: Pick<CheckDeps, 'onProgre
   const status = readStatus(tx)
   const { head } = status.heads
   assert(status.diffLayers.blocks === 0, 'diff layers must be flushed before a store is checked')
+
   const expected = readHeader(tx, head.number)?.stateRoot ?? new Uint8Array(32)
   const accounts = countRows(tx, 'accounts')
   const slots = countRows(tx, 'storage')
+
   function* entries(): Generator<Entry> {
     let done = 0
     for (const entry of stateEntries(tx)) {
       yield entry
-      if (++done % PROGRESS_INTERVAL === 0) onProgress(done, accounts + slots)
+      done++
+      if (done % PROGRESS_INTERVAL === 0) onProgress(done, accounts + slots)
     }
   }
   const equal = { kind: 'equal', block: head.number, root: expected, accounts, slots } as const
+
+  // Without a verified trie, compare only the root of the flat state.
   if (readTrie(tx, status).kind !== 'verified') {
     const result = computeStateRoot(entries(), () => true)
     if (result.kind === 'differs') return result
-    return equalBytes(result.root, expected)
-      ? equal
-      : difference(`the state root of block ${head.number}`, expected, result.root)
+    if (equalBytes(result.root, expected)) return equal
+    return difference(`the state root of block ${head.number}`, expected, result.root)
   }
+
+  // Check the trie against the header, then each row against its leaf, and finally that the trie has no other leaves.
   const trie = trieReader(tx)
   let leaves = 0
-  return (
-    checkTrie(trie, expected, () => leaves++) ??
-    compareEntries(entries(), trie) ??
-    (leaves === accounts + slots ? equal : findExtraLeaf(tx, expected))
-  )
+  const found = checkTrie(trie, expected, () => leaves++) ?? compareEntries(entries(), trie)
+  if (found !== undefined) return found
+  return leaves === accounts + slots ? equal : findExtraLeaf(tx, expected)
 }
 
 function countRows(tx: ReadTx, table: 'accounts' | 'storage'): number {
@@ -86,6 +90,7 @@ function* stateEntries(tx: ReadTx): Generator<Entry> {
   const copy = (row: Row | undefined) => row && { key: row.key.slice(), value: row.value.slice() }
   let account = copy(tx.seek('accounts', FIRST_KEY))
   let slot = copy(tx.seek('storage', FIRST_KEY))
+
   while (account ?? slot) {
     const isSlot = account === undefined || (slot !== undefined && compareBytes(slot.key, account.key) < 0)
     const { key, value } = (isSlot ? slot : account) as Row
@@ -101,10 +106,13 @@ function compareEntries(entries: Iterable<Entry>, trie: TrieReader): Difference 
     const { key, account, slots } = changesOfEntries([entry])[0] as HashedChanges
     const owner = storageOwner(key)
     const slot = slots[0]
+
+    // Compare the leaf's value with the one that the flat row encodes to.
     const stored = slot ? leafValue(trie, owner, slot.key) : leafValue(trie, ACCOUNTS, key)
     const flat = typeof account === 'object' ? accountRlp(account, trieRootOf(trie, owner)) : slot?.value
-    if (stored !== undefined && typeof flat === 'object' && equalBytes(stored, flat)) continue
-    return difference(describeKey(entry), stored, typeof flat === 'object' ? flat : undefined)
+    const encoded = typeof flat === 'object' ? flat : undefined
+    const isEqual = stored !== undefined && encoded !== undefined && equalBytes(stored, encoded)
+    if (!isEqual) return difference(describeKey(entry), stored, encoded)
   }
   return undefined
 }
@@ -116,9 +124,10 @@ function findExtraLeaf(tx: ReadTx, root: Uint8Array): Difference {
     if (tx.get(slot.length > 0 ? 'storage' : 'accounts', keyOf({ account, slot })) === undefined)
       what ??= describeKey({ account, slot })
   })
-  return what === undefined
-    ? { kind: 'differs', what: 'the number of slots without an account', expected: '0', computed: 'more' }
-    : { kind: 'differs', what, expected: 'a leaf of the trie', computed: 'nothing' }
+
+  if (what !== undefined)
+    return { kind: 'differs', what, expected: 'a leaf of the trie', computed: 'nothing' }
+  return { kind: 'differs', what: 'the number of slots without an account', expected: '0', computed: 'more' }
 }
 
 function describeKey({ account, slot }: Omit<Entry, 'value'>): string {

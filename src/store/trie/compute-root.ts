@@ -24,16 +24,19 @@ export function computeStateRoot(
 ): StateRoot | Difference {
   const builder = new StateRootBuilder()
   const counts = { accounts: 0, slots: 0 }
+
   for (const entry of entries) {
     if (!builder.add(entry)) return difference(`the owner of slot ${toHex(entry.slot)}`, entry.account)
     if (entry.slot.length > 0) {
       counts.slots++
       continue
     }
+
     counts.accounts++
     const codeHash = codeHashIn(entry.value)
     if (codeHash && !hasCode(codeHash)) return difference(`the code of ${toHex(entry.account)}`, codeHash)
   }
+
   return { kind: 'root', root: builder.root(), ...counts }
 }
 
@@ -64,6 +67,7 @@ export class StateRootBuilder {
       this.#owner = entry
       return true
     }
+
     if (this.#owner === undefined || !equalBytes(this.#owner.account, entry.account)) return false
     this.#storage.leaf(entry.slot, shortLivedRlp(entry.value))
     return true
@@ -81,6 +85,7 @@ export class StateRootBuilder {
     return this.#trie.root()
   }
 
+  /** Adds the last account to the account trie, now that its storage root is known. */
   #finishOwner(): void {
     const owner = this.#owner
     if (owner) this.#trie.leaf(owner.account, encodeAccountLeaf(owner.value, this.#storage.root()))

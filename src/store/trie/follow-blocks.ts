@@ -44,10 +44,18 @@ export function followBlock(
 ): void {
   const trie = readTrie(tx, status)
   if (!followsBlocks(trie)) return
-  if (trie.kind === 'building') return void updateStateTrie(rowsWithoutHistory(tx, pageCache), delta)
+  if (trie.kind === 'building') {
+    updateStateTrie(rowsWithoutHistory(tx, pageCache), delta)
+    return
+  }
+
   if (trie.kind === 'verified') verifyCleared(tx, refOf(header), delta)
   const root = applyToTrie(tx, { number: header.number, delta }, pageCache)
-  if (trie.kind === 'mismatch' || level === 'healing' || equalBytes(root, header.stateRoot)) return
+
+  // Skip the comparison if the trie is known to be wrong, or if the block is in a gap, where its state is incomplete.
+  if (trie.kind === 'mismatch' || level === 'healing') return
+  if (equalBytes(root, header.stateRoot)) return
+
   const expected = toHex(header.stateRoot)
   const computed = toHex(root)
   throw new Fault(
@@ -63,6 +71,7 @@ export function followBlock(
  */
 function verifyCleared(tx: WriteTx, block: BlockRef, { accounts, cleared }: Delta): void {
   if (!accounts.exists.includes(0)) return
+
   const listed = new Set(cellsOf(cleared, 32).map((hash) => toHex(hash)))
   for (const [i, hash] of cellsOf(accounts.hashes, 32).entries()) {
     if (accounts.exists[i] === 1 || listed.has(toHex(hash))) continue
@@ -78,7 +87,10 @@ function verifyCleared(tx: WriteTx, block: BlockRef, { accounts, cleared }: Delt
 interface KeysToUndo {
   /** The tagged keys that the block changed. */
   readonly keys: readonly Uint8Array[]
-  /** The hashes of the accounts whose slots in the base state it hid, in ascending order. */
+  /**
+   * The hashes of the accounts whose slots in the base state the block hid by clearing their storage, in
+   * ascending order.
+   */
   readonly hidden: readonly Uint8Array[]
 }
 
@@ -91,6 +103,7 @@ export function keysToUndo(tx: WriteTx, status: Status): KeysToUndo | undefined 
   const { number } = status.heads.head
   if ('from' in trie && number > trie.from) return undefined
   if (trie.kind === 'none') return { keys: [], hidden: [] }
+
   const { keys, cleared } = changedKeys(readChanges(tx, number))
   return { keys: followsBlocks(trie) ? keys : [], hidden: markedByHead(tx, status, cleared) }
 }
@@ -103,9 +116,11 @@ export function undoByKeys(
   context: LocalContext,
 ): void {
   const { number } = status.heads.head
-  // The block may have a change set from before the trie was verified.
+
+  // Remove the block's change set, which it may have from before the trie was verified.
   for (let row = firstChangeSetRow(tx, number + 1); row; row = firstChangeSetRow(tx, number + 1))
     tx.remove('trieChanges', row.key)
+
   if (keys.length > 0) {
     const position = headPosition(tx, status, context)
     putLocalRows(
@@ -113,14 +128,18 @@ export function undoByKeys(
       keys.map((key) => ({ key, value: localValue(tx, position, key) ?? new Uint8Array(0) })),
     )
   }
+
   const trie = readTrie(tx, status)
   const from = hidden[0]
   const last = hidden.at(-1)
-  // Only the base state has the slots that are visible again.
-  if (from && last) putTrie(tx, status, rebuildOf(trie, { from, to: afterAccount(last) }))
-  else if (trie.kind === 'verified' && !isInGap(tx, status, number))
+  if (from && last) {
+    // Build the range of the uncovered slots again, because only the base state has their values.
+    putTrie(tx, status, rebuildOf(trie, { from, to: afterAccount(last) }))
+  } else if (trie.kind === 'verified' && !isInGap(tx, status, number)) {
     putTrie(tx, status, compareRoot(tx, status))
-  else if ('from' in trie) putTrie(tx, status, { ...trie, from: number })
+  } else if ('from' in trie) {
+    putTrie(tx, status, { ...trie, from: number })
+  }
 }
 
 /** Returns the position of the state at the head. */
@@ -138,9 +157,10 @@ export function headPosition(
 /** Writes local rows (`LocalRows`) to the trie, without a change set. */
 export function putLocalRows(tx: WriteTx, rows: readonly Row[]): void {
   const leaves: Row[] = []
-  for (const { key, value } of rows)
+  for (const { key, value } of rows) {
     if (key[0] === Tag.cleared) clearStorageTrie(rowsWithoutHistory(tx), key.subarray(1))
     else leaves.push({ key: key.subarray(1), value })
+  }
   updateHashedState(rowsWithoutHistory(tx), changesOfRows(leaves))
 }
 
@@ -151,7 +171,9 @@ export function compareRoot(
 ): { readonly kind: 'verified' | 'mismatch'; readonly from: number } {
   const expected = readHeader(tx, head.number)?.stateRoot
   assertStored(expected !== undefined, 'the header of the head must be stored')
-  // anvil's block 0 always has the root of the empty state. Its block 1 has a correct root.
+
+  // Accept the root of the empty state as a placeholder, because anvil's block 0 always has it. From block 1 on, anvil's
+  // roots are correct.
   const isPlaceholder = toHex(expected) === EMPTY_TRIE_ROOT && !readHasPartialState(tx)
   return {
     kind: isPlaceholder || equalBytes(stateRootOf(tx), expected) ? 'verified' : 'mismatch',

@@ -30,15 +30,17 @@ export interface StateProofs {
 type Reads = Pick<ReadTx, 'get' | 'seek'>
 
 interface TriePosition {
+  /** The block after which the trie is read. */
   readonly number: number
   /** The last block whose changes are in the tables. */
   readonly head: number
   readonly widening: Widening
 }
 
-/** Creates the proof generator for the block after which the trie has these rows. */
+/** Creates a proof generator that reads the trie after some block from `after`. */
 export function proofsOf(after: TrieReader): StateProofs {
-  // Proofs of one trie share their first nodes, and reading a row of an old block is expensive.
+  // Cache the rows, because proofs of one trie share their first nodes, and reading a row of an old block is
+  // expensive.
   const known = new Map<string, Uint8Array | undefined>()
   const rows: TrieReader = {
     get(key) {
@@ -47,6 +49,7 @@ export function proofsOf(after: TrieReader): StateProofs {
       return known.get(text)
     },
   }
+
   return {
     stateRoot: () => trieRootOf(rows, ACCOUNTS),
     account: (address) => prove(rows, ACCOUNTS, keccak256(address)),
@@ -62,6 +65,7 @@ export function proofsOf(after: TrieReader): StateProofs {
  */
 export function trieAt(tx: Reads, position: TriePosition, pace: Pace = unpaced): TrieReader {
   if (position.number === position.head) return trieReader(tx)
+
   return {
     get(key) {
       const row = tx.get('trie', key)
@@ -69,6 +73,7 @@ export function trieAt(tx: Reads, position: TriePosition, pace: Pace = unpaced):
         const [root] = referencesAt(tx, key, { latest: [row?.slice()], position, pace })
         return root
       }
+
       const latest = row === undefined ? emptyBranch() : decodeBranch(row)
       const branch = referencesAt(tx, key, { latest, position, pace })
       return branch.every((child) => child === undefined) ? undefined : encodeBranch(branch)
@@ -90,11 +95,15 @@ function referencesAt(
   }: { readonly latest: (Reference | undefined)[]; readonly position: TriePosition; readonly pace: Pace },
 ): (Reference | undefined)[] {
   const found = latest.slice()
-  let open = 2 ** latest.length - 1
-  const settle = (nibble: number, before: Uint8Array | undefined): void => {
+
+  // A bitmask of the nibbles whose first later change has not been found yet.
+  let unresolved = 2 ** latest.length - 1
+  const resolve = (nibble: number, before: Uint8Array | undefined): void => {
     found[nibble] = before === undefined || before.length === 0 ? undefined : before
-    open &= ~(1 << nibble)
+    unresolved &= ~(1 << nibble)
   }
+
+  // The references of blocks below `keyed` have moved to `trieHistory`, where each nibble is looked up separately.
   const { keyed } = position.widening
   for (let nibble = 0; position.number + 1 < keyed && nibble < latest.length; nibble++) {
     pace()
@@ -103,23 +112,28 @@ function referencesAt(
       ...position,
       head: Math.min(position.head, keyed - 1),
     })
-    if (before !== undefined) settle(nibble, before.slice())
+    if (before !== undefined) resolve(nibble, before.slice())
   }
-  for (let block = Math.max(position.number + 1, keyed); open !== 0 && block <= position.head; block++) {
+
+  // Scan the change sets of the remaining blocks in order.
+  const firstBlock = Math.max(position.number + 1, keyed)
+  for (let block = firstBlock; unresolved !== 0 && block <= position.head; block++) {
     pace()
     const change = findEntry(tx, block, key)
     if (change === undefined) continue
+
     for (const [nibble, before] of referencesOf(change.entry)) {
-      if ((open & (1 << nibble)) === 0) continue
-      settle(nibble, change.kind === INLINE ? before : keyedBefore(tx, positionOf(key, nibble), block))
+      if ((unresolved & (1 << nibble)) === 0) continue
+      resolve(nibble, change.kind === INLINE ? before : keyedBefore(tx, positionOf(key, nibble), block))
     }
   }
+
   return found
 }
 
 /**
- * Reads a previous reference from `trieHistory`, for a block that has moved there although `keyed` has not
- * passed it yet.
+ * Reads a previous reference from `trieHistory`, for a block at or above `keyed` whose change set has already
+ * been moved there in part.
  */
 function keyedBefore(tx: Reads, position: Uint8Array, block: number): Uint8Array {
   const before = tx.get('trieHistory', historyKey(position, block, KEYED_LEVEL))

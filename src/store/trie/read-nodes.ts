@@ -11,22 +11,30 @@ import { splitKey } from '#store/base-state/entries.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 
-/** Nodes in one request, which keeps the read short. */
+/** The maximum number of trie nodes in one request, which keeps the read short. */
 export const TRIE_NODES_MAX = 256
 
 export interface TrieNodesRequest {
   readonly block: BlockRef
-  /** For each node, a hashed key whose path passes through it, and its hash. */
+  /**
+   * One row for each wanted trie node: the key is a hashed key whose path passes through it, and the value is
+   * its hash.
+   */
   readonly wanted: readonly Row[]
 }
 
 export interface TrieNodes {
-  /** Within a gap, this is not the state root of any block. */
+  /** The root of the store's trie after the block. Within a gap, this is not the state root of any block. */
   readonly root: Uint8Array
   readonly nodes: readonly Uint8Array[]
-  /** The store's head. If it is higher, the store may have applied frames that the feed has lost. */
+  /**
+   * The store's head. If it is above the requested block, the store may have applied frames that the feed has
+   * lost.
+   */
   readonly head: number
-  /** Whether the store has the block in a gap. A replica does not send this. */
+  /**
+   * Whether the requested block is within a gap in this store. The field is absent in a replica's response.
+   */
   readonly isInGap?: boolean | undefined
 }
 
@@ -38,14 +46,19 @@ export function readTrieNodes(
   const isAtBlock = storeView.hashAt(block.number) === block.hash
   if (!isAtBlock || storeView.catchingUpTo !== undefined)
     return { reason: `the store has not applied block ${describeBlock(block)}` }
+
   const rows = storeView.trieRows(block.number)
   if (rows === undefined) return { reason: `the store has no trie for block ${block.number}` }
+
+  // Check the root against the header. Within a gap that is impossible, so only require a trie that is not
+  // empty.
   const root = trieRootOf(rows, ACCOUNTS)
   const isInGap = storeView.isInGap(block.number)
   const isPlausible = isInGap
     ? toHex(root) !== EMPTY_TRIE_ROOT
     : equalBytes(root, (storeView.header(block.number) as Header).stateRoot)
   if (!isPlausible) return { reason: "the store's trie has the wrong root" }
+
   return { root, nodes: findNodes(rows, wanted), head: storeView.heads.head.number, isInGap }
 }
 

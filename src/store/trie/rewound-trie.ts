@@ -1,4 +1,4 @@
-/** The state trie of blocks for which the store has no trie history. */
+/** Reconstructs the state trie of blocks for which the store has state history, but no trie history. */
 import type { Row } from '#base/io/storage/key-value.ts'
 import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -7,12 +7,16 @@ import { stagedRows, updateHashedState } from '#ethereum/chain/trie/state-trie.t
 import type { StoreView } from '#store/store-view.ts'
 import { changesOfRows } from './state-changes.ts'
 
-/** About 50 mainnet blocks, whose trie rows take a few hundred MB. */
+/**
+ * The maximum number of keys to rewind. That is about 50 mainnet blocks, whose trie rows take a few hundred
+ * MB.
+ */
 const CHANGES_MAX = 150_000
 
 /**
- * Returns the trie after a block, also if that is from before the store was proven, as after a reorg that comes soon
- * afterwards. The keys that have changed since are then set back in memory, from the state history.
+ * Returns the trie after a block, even if the block is older than the one at which the store's trie was
+ * verified. A reorg soon after the verification needs this. The keys that have changed since the block are
+ * then reverted in memory, with their values from the state history.
  *
  * @returns undefined if the store has no verified trie, or the history does not suffice
  */
@@ -20,10 +24,14 @@ export function rewoundTrie(storeView: StoreView, number: number): TrieReader | 
   const stored = storeView.trieRows(number)
   const from = storeView.proofsFrom()
   if (stored !== undefined || from === undefined || number < storeView.historyFrom) return stored
+
+  // Collect the old value of each key that changed up to the oldest block that has a trie.
   const changed = new Map<string, Row>()
   for (let at = number + 1; at <= from; at++) {
     const { keys, cleared } = storeView.changedBy(at)
-    // The store does not list the slots that a cleared account had in the base state.
+
+    // Give up at a block that clears storage, because the store does not list the slots that the account had
+    // in the base state.
     if (cleared.length > 0) return undefined
     for (const tagged of keys) {
       const value = storeView.valueAt(number, tagged)
@@ -31,6 +39,7 @@ export function rewoundTrie(storeView: StoreView, number: number): TrieReader | 
       changed.set(toHex(tagged), { key: tagged.subarray(1), value })
     }
   }
+
   const rows = stagedRows(storeView.trieRows(from) as TrieReader)
   const root = updateHashedState(rows, changesOfRows([...changed.values()]))
   return equalBytes(root, (storeView.header(number) as Header).stateRoot) ? rows : undefined

@@ -5,7 +5,7 @@ import type { WriteTx } from '#base/io/storage/key-value.ts'
 
 export interface RowWrite {
   readonly key: Uint8Array
-  /** Undefined if the row is removed. */
+  /** The row's new value, or undefined if the row is removed. */
   readonly row: Uint8Array | undefined
 }
 
@@ -18,7 +18,9 @@ interface BufferedWrite extends RowWrite {
 export class RowBuffer implements TrieRows {
   readonly changed?: NonNullable<TrieRows['changed']>
   readonly pageCache: TrieReader['pageCache']
+
   readonly #base: TrieReader
+  /** The newest write for each hash of a key (`hashOf`). */
   readonly #byHash = new Map<number, BufferedWrite>()
   #writes: RowWrite[] = []
 
@@ -57,13 +59,17 @@ export class RowBuffer implements TrieRows {
   }
 }
 
+/** Applies buffered writes to the table `trie`. */
 export function writeRows(tx: WriteTx, writes: readonly RowWrite[]): void {
   for (const { key, row } of writes)
     if (row === undefined) tx.remove('trie', key)
     else tx.put('trie', key, row)
 }
 
-/** FNV-1a, cut to a V8 small integer, which is a far cheaper map key than a string. */
+/**
+ * Hashes a key with FNV-1a, and cuts the result to a V8 small integer, which is a far cheaper map key than a
+ * string.
+ */
 function hashOf(key: Uint8Array): number {
   let hash = 0x811c9dc5 | 0
   for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ (key[i] as number), 0x01000193)

@@ -20,7 +20,10 @@ import type { Entry } from '#store/base-state/entries.ts'
 import { RowBuffer } from './row-buffer.ts'
 import { changesOfEntries } from './state-changes.ts'
 
-/** Each list continues an ascending stream. All keys of `storage` sort before those of `accounts`. */
+/**
+ * The next rows of the storage tries and of the account trie. Each list continues an ascending stream, and
+ * all keys of `storage` sort before those of `accounts`.
+ */
 export interface TrieRowBatch {
   readonly storage: Row[]
   readonly accounts: Row[]
@@ -36,12 +39,16 @@ export class TrieRowStream {
   add(entries: readonly Entry[]): TrieRowBatch {
     const changes = changesOfEntries(entries)
     if (changes.length === 0) return split([])
+
     const buffer = new RowBuffer(this.#reader)
     updateHashedState(buffer, changes, this.#branches)
-    // The sort is stable, so the new version of a row precedes the one that it replaces.
-    const rows = [...buffer.take().map(({ key, row }) => ({ key, value: row as Uint8Array })), ...this.#open]
+    const written = buffer.take().map(({ key, row }) => ({ key, value: row as Uint8Array }))
+
+    // Keep only the first version of each row. The sort is stable, so that is the new one.
+    const rows = [...written, ...this.#open]
       .sort((a, b) => compareBytes(a.key, b.key))
       .filter((row, i, all) => i === 0 || !equalBytes(row.key, (all[i - 1] as Row).key))
+
     const isOpen = openRowTest(changes.at(-1) as HashedChanges)
     this.#open = rows.filter(isOpen)
     return split(rows.filter((row) => !isOpen(row)))
@@ -53,7 +60,11 @@ export class TrieRowStream {
   }
 }
 
-/** A branch sorts after all rows below it, so the rows that sort after a leaf's full path are those above it. */
+/**
+ * Creates a test of whether a row may still change after these changes, the last so far. That holds for the
+ * branches above the last account and above its last slot. They are the rows that sort after the leaf's full
+ * path, because a branch sorts after all rows below it.
+ */
 function openRowTest({ key: account, slots }: HashedChanges): (row: Row) => boolean {
   const owner = storageOwner(account)
   const slot = slots.at(-1)?.key
@@ -62,6 +73,7 @@ function openRowTest({ key: account, slots }: HashedChanges): (row: Row) => bool
   return ({ key }) => compareBytes(key, key[0] === ACCOUNTS[0] ? lastAccount : lastSlot) >= 0
 }
 
+/** Splits sorted rows into those of the storage tries and those of the account trie. */
 function split(rows: readonly Row[]): TrieRowBatch {
   const first = rows.findIndex(({ key }) => accountOfRow(key) === undefined)
   const end = first < 0 ? rows.length : first

@@ -20,12 +20,18 @@ export function changesOfRows(rows: readonly Row[]): HashedChanges[] {
 export function changesOfEntries(entries: readonly Entry[]): HashedChanges[] {
   const accounts: HashedChanges[] = []
   let changes: HashedChanges | undefined
+
   for (const { account, slot, value } of entries) {
-    if (changes === undefined || (changes.key !== account && !equalBytes(changes.key, account)))
-      accounts.push((changes = noChanges(account)))
+    // Start a new group at each new account. Entries of one account usually share the same array for its hash.
+    if (changes === undefined || (changes.key !== account && !equalBytes(changes.key, account))) {
+      changes = noChanges(account)
+      accounts.push(changes)
+    }
+
     if (slot.length === 0) changes.account = accountOf(value)
     else changes.slots.push(slotOf(slot, value))
   }
+
   return accounts
 }
 

@@ -11,7 +11,7 @@ import { putStatus, type Status } from '#store/meta.ts'
 import { Tag } from '#store/rows/rows.ts'
 
 const KEY = utf8('state-trie')
-/** Marks a trie of the earlier layout, whose rows held plain keys. */
+/** The key of the row that marks a trie of the earlier layout, whose rows held plain keys. */
 const OLD_KEY = utf8('trie')
 
 const KINDS = ['building', 'mismatch', 'verified'] as const
@@ -48,10 +48,11 @@ export type TrieStep =
   /** The code of the account with this hashed key is not stored, or does not match its hash. */
   | { readonly kind: 'missingCode'; readonly account: Hash32; readonly codeHash: Hash32 }
 
-/** Hashed keys as in base-state/entries.ts. */
+/** A range of hashed keys, which are ordered as in base-state/entries.ts. */
 export type KeyRange = Pick<Range, 'from' | 'to'>
 export const ALL_KEYS: KeyRange = { from: FIRST_KEY, to: END_KEY }
 
+/** The stored progress of a build. */
 export interface TrieBuild {
   readonly kind: 'building'
   readonly stage: TrieStage
@@ -64,11 +65,15 @@ export interface TrieBuild {
 
 export type StoredTrie = { readonly kind: 'none' } | TrieBuild | BuiltTrie
 
+/** Returns a build of the keys in `range` that has not started yet. */
 export function newBuild(range = ALL_KEYS): TrieBuild {
   return { kind: 'building', stage: 'clear', range, next: range.from, leaves: 0 }
 }
 
-/** Returns the build that repeats the stages for a range, and completes any build that is in progress. */
+/**
+ * Returns a new build of the range `wanted`. If a build is in progress, the new one covers that build's range
+ * too.
+ */
 export function rebuildOf(trie: StoredTrie, wanted: KeyRange): TrieBuild {
   const { from, to } = trie.kind === 'building' ? trie.range : wanted
   return newBuild({
@@ -87,19 +92,25 @@ export function followsBlocks(trie: StoredTrie): boolean {
   return trie.stage === 'local' || trie.stage === 'owners' || !isAllKeys(trie.range)
 }
 
-/** Reads the trie's status. A trie that does not belong to the current state counts as a new build. */
+/**
+ * Reads the trie's status. It reports a new build for a trie of the earlier layout, and for one that the
+ * store has not kept up to date with its state.
+ */
 export function readTrie(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): StoredTrie {
   const row = tx.get('meta', KEY)?.slice()
   if (row === undefined) return tx.get('meta', OLD_KEY) === undefined ? { kind: 'none' } : newBuild()
   if (!status.tracksTrie) return newBuild()
+
   const from = new ByteReader(row)
   const kind = KINDS[from.u8()] as (typeof KINDS)[number]
   if (kind !== 'building') return { kind, from: from.u32(), ...(!from.ended && { orphan: from.sized() }) }
+
   const stage = STAGES[from.u8()] as TrieStage
   const range = { from: from.sized(), to: from.sized() }
   return { kind, stage, range, next: from.sized(), leaves: Number(from.u64()) }
 }
 
+/** Writes the trie's status, and records in the store's status that the trie is kept up to date from now on. */
 export function putTrie(tx: WriteTx, status: Status, trie: TrieBuild | BuiltTrie): void {
   const out = new ByteWriter()
   out.u8(KINDS.indexOf(trie.kind))
@@ -107,9 +118,12 @@ export function putTrie(tx: WriteTx, status: Status, trie: TrieBuild | BuiltTrie
     out.u8(STAGES.indexOf(trie.stage))
     for (const key of [trie.range.from, trie.range.to, trie.next]) out.sized(key)
     out.u64(BigInt(trie.leaves))
-  } else out.u32(trie.from)
+  } else {
+    out.u32(trie.from)
+  }
   if (trie.kind === 'mismatch' && trie.orphan !== undefined) out.sized(trie.orphan)
   tx.put('meta', KEY, out.done())
+
   if (status.tracksTrie) return
   status.tracksTrie = true
   putStatus(tx, status)
@@ -141,10 +155,16 @@ const FRACTIONS = {
 export function describeTrie(trie: StoredTrie): TrieStatus {
   if (trie.kind !== 'building') return trie
   const { kind, stage, next, leaves } = trie
-  const done =
-    stage === 'local'
-      ? Math.max(0, (next[0] as number) - Tag.account + fractionBelow(next.subarray(1))) / 2
-      : fractionBelow(next)
+  const done = stage === 'local' ? fractionOfLocalRows(next) : fractionBelow(next)
   const [from, to] = FRACTIONS[stage]
   return { kind, stage, fraction: from + done * (to - from), leaves }
+}
+
+/**
+ * Estimates the fraction of local rows before a tagged key. Accounts count as the first half, and slots as the
+ * second.
+ */
+function fractionOfLocalRows(tagged: Uint8Array): number {
+  const halvesBefore = (tagged[0] as number) - Tag.account
+  return Math.max(0, halvesBefore + fractionBelow(tagged.subarray(1))) / 2
 }
