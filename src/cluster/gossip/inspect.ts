@@ -14,12 +14,14 @@ import type { MemberDeps } from './member.ts'
 import { createRequestTracker } from './net/requests.ts'
 import { Links } from './net/links.ts'
 
+/** A block filter that matches every block. */
 const ANY_BLOCK = { above: -1 }
 
 export interface InspectOptions {
   readonly join: readonly string[]
   readonly secret: string | undefined
   readonly timeoutMs: number
+  /** A gossip setting to change before the report is made. */
   readonly set?: { readonly name: string; readonly value: string } | undefined
 }
 
@@ -44,23 +46,25 @@ export async function inspectGossip(
     {
       ...deps,
       onLost: lost,
-      onFrame: (peer, frame) =>
-        (frame.kind === 'result' || frame.kind === 'rejection') && onResponse(peer, frame),
+      onFrame(peer, frame) {
+        if (frame.kind === 'result' || frame.kind === 'rejection') onResponse(peer, frame)
+      },
     },
   )
+
   try {
     const peer = await connectToFirst(options.join, links)
     if (options.set !== undefined) await sendRequest(peer, { kind: 'set', ...options.set })
-    const { responses: answers } = await sendRequest(peer, {
-      kind: 'query',
-      timeoutMs: Math.ceil(options.timeoutMs),
-    })
-    return reportOf(await sendRequest(peer, { kind: 'fullSync' }), new Map(answers))
+
+    const { responses } = await sendRequest(peer, { kind: 'query', timeoutMs: Math.ceil(options.timeoutMs) })
+    const copy = await sendRequest(peer, { kind: 'fullSync' })
+    return reportOf(copy, new Map(responses))
   } finally {
     links.close()
   }
 }
 
+/** Tries the addresses in order, and returns the advertised address of the first member that responds. */
 function connectToFirst([first = '', ...others]: readonly string[], links: Links): Promise<string> {
   return links.connect(first).catch((error: unknown) => {
     if (others.length === 0 || !(error instanceof Fault)) throw error
@@ -68,11 +72,14 @@ function connectToFirst([first = '', ...others]: readonly string[], links: Links
   })
 }
 
+/** Builds the report from one member's table and settings, and from the members' responses to a query. */
 function reportOf(copy: Result<'fullSync'>, responses: QueryResponses) {
+  // Merge the copy at time 0, so that `-lastSeenMs` is the time for which a member has been silent.
   const table = new Table()
   const settings = new Settings()
   for (const entry of copy.entries) table.merge(entry, 0)
   for (const setting of copy.settings) settings.merge(setting)
+
   const known = assessHealth(table.rows, Number(settings.get('votes')), 0)
   const replicas = known.filter(({ record }) => record.role === 'replica')
   return {

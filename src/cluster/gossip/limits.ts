@@ -2,11 +2,20 @@
 import type { LimitTable } from '#base/lib/limit.ts'
 import { MEMBERS_MAX } from '#cluster/gossip/codec/facts.ts'
 
-/** Timeouts are counted in ticks instead of clock time, so that a local pause does not make peers look dead. */
+/**
+ * The regular interval between a member's ticks. Timeouts are counted in ticks instead of clock time, so that
+ * a local pause does not make peers look dead.
+ */
 export const TICK_MS = 200
-/** While the membership is stable, a member ticks only with the heartbeats of its connections. */
+/**
+ * The longer interval between ticks while the membership is stable. It matches the heartbeats of the
+ * connections.
+ */
 export const IDLE_TICK_MS = 500
-/** Members of earlier versions expect a keep-alive at every regular tick. */
+/**
+ * The first protocol version that tolerates `IDLE_TICK_MS`. Earlier ones expect a keep-alive at every regular
+ * tick.
+ */
 export const IDLE_TICK_VERSION = 2
 
 export const gossipLimits = {

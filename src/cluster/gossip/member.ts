@@ -42,13 +42,17 @@ import type { TaskDeps } from '#cluster/gossip/tasks/deps.ts'
 import { createQueries } from '#cluster/gossip/tasks/queries.ts'
 import { FailureDetector } from '#cluster/gossip/tasks/failure-detector.ts'
 
+/** How often a member updates its own health report. */
 const REPORT_INTERVAL_MS = 5_000
-/** Regular ticks go on for this long after a change of the membership. */
+/**
+ * How long a member keeps ticking at the regular rate after a change of the membership, before it may idle.
+ */
 const ACTIVE_MS = 2_000
 
 export interface MemberSettings {
-  /** The port's advertised address identifies the member. */
+  /** The port to listen on. Its advertised address identifies the member. */
   readonly listen: ListenAt
+  /** The addresses through which to join (`--join`). */
   readonly contacts: readonly string[]
   readonly expandContact?: ExpandContact | undefined
   readonly secret: string | undefined
@@ -76,6 +80,7 @@ export async function startMember(
   deps: MemberDeps,
   scope: Pick<Scope, 'defer'>,
 ): Promise<Member> {
+  // The member is created after the listener, because it needs the address that the listener advertises.
   let member: Member | undefined
   const identity = {
     name: typeof settings.listen === 'string' ? settings.listen : settings.listen.address,
@@ -85,13 +90,17 @@ export async function startMember(
     services: { gossip: { versions: GOSSIP_VERSIONS, secret: settings.secret } },
     about: () => utf8(member?.dialBack.identity() ?? ''),
   }
+
   const listener = await listenForServices(settings.listen, identity, {
     ...deps,
     logger: deps.log,
-    take: (connection, caller) =>
-      member?.dialBack.accept(connection, caller) || member?.links.add(connection, caller, 'accepted'),
+    take(connection, caller) {
+      if (member === undefined || member.dialBack.accept(connection, caller)) return
+      member.links.add(connection, caller, 'accepted')
+    },
   })
   scope.defer(() => listener.close())
+
   identity.name = parseGossip(addressSchema, listener.address)
   member = new Member({ ...settings, listen: identity.name }, deps)
   scope.defer(() => member.leave())
@@ -108,20 +117,28 @@ export class Member {
   readonly taskDeps: TaskDeps
   readonly failureDetector: FailureDetector
   readonly dialBack: DialBack
+
   readonly #conditions: Conditions<(typeof GOSSIP_CONDITIONS)[number]>
   readonly #antiEntropy: AntiEntropy
   readonly #requests: ReturnType<typeof createRequestTracker>
   readonly #queries: ReturnType<typeof createQueries>
   readonly #contacts: Contacts
   readonly #healthReport: () => HealthReport
+  readonly #duplicateId: ProblemLog
+
   readonly #watchers: (() => void)[] = []
   /** The last rejection from each contact. */
   readonly #rejections = new Map<unknown, Fault>()
-  readonly #duplicateId: ProblemLog
+  /** The list of members for which the watchers were last called. */
   #lastMembers: readonly KnownMember[] = []
+  /** Reads the genesis file that this member offers. */
   #genesis = (): string => ''
+
+  /** The timer of the next tick. */
   #timer: Timer
+  /** True while the membership is stable, which allows ticks at the slower idle rate. */
   #isIdle = false
+  /** The time before which the member does not idle. */
   #activeUntilMs = 0
 
   constructor(
@@ -136,27 +153,27 @@ export class Member {
     deps: MemberDeps,
   ) {
     const metrics = createMemberMetrics(deps.meter)
-    const membership = (this.membership = new MembershipView(
-      self,
-      parseGossip(memberRecordSchema, record),
-      deps,
-    ))
-    const send: Send = (peer, frame) => this.links.send(peer, frame)
-    const { sendRequest, isAwaited } = (this.#requests = createRequestTracker(send, deps.clock))
-    const own = {
-      name: self,
-      secret,
-      get cluster() {
-        return membership.cluster
-      },
-    }
+    const membership = new MembershipView(self, parseGossip(memberRecordSchema, record), deps)
+    this.membership = membership
     this.#contacts = new Contacts(self, contacts, { clock: deps.clock, expand: expandContact })
     this.#healthReport = healthReport
     this.#duplicateId = createProblemLog(deps.log, {
       message: 'another member has the same --id: give each member a unique id',
       resolved: 'duplicate --id resolved',
     })
-    this.links = new Links(own, {
+
+    // Set up the connections, and the protocols that run over them.
+    const send: Send = (peer, frame) => this.links.send(peer, frame)
+    this.#requests = createRequestTracker(send, deps.clock)
+    const { sendRequest, isAwaited } = this.#requests
+    const identity = {
+      name: self,
+      secret,
+      get cluster() {
+        return membership.cluster
+      },
+    }
+    this.links = new Links(identity, {
       ...deps,
       isAwaited,
       isExpected: (address) => this.#isExpected(address),
@@ -178,6 +195,8 @@ export class Member {
       onMissed: () => this.#antiEntropy.expedite(),
       onRejected: (fault) => this.#onRejected(fault),
     })
+
+    // Set up the background tasks.
     this.taskDeps = {
       ...deps,
       membership,
@@ -198,6 +217,7 @@ export class Member {
     })
     this.#antiEntropy = new AntiEntropy(this.taskDeps)
     this.#queries = createQueries(healthReport, this.taskDeps)
+
     this.#wake()
     this.#timer = deps.clock.after(0, () => this.#tick())
   }
@@ -214,9 +234,9 @@ export class Member {
 
   /** Returns the error if every contact has rejected this member, in which case retrying will not help. */
   rejection(): Fault | undefined {
-    return this.#rejections.size < this.#contacts.all().length || this.isSynced()
-      ? undefined
-      : [...this.#rejections.values()][0]
+    const haveAllRejected = this.#rejections.size >= this.#contacts.all().length
+    if (!haveAllRejected || this.isSynced()) return undefined
+    return [...this.#rejections.values()][0]
   }
 
   /** Calls `listener` immediately, within one tick of an urgent change, and about once a second. */
@@ -233,7 +253,10 @@ export class Member {
       this.taskDeps.gossip.broadcast({ kind: 'entry', entry: this.membership.setFact('record', next) })
   }
 
-  /** Offers the genesis file to other members. `read` returns its text, which may be too large to keep. */
+  /**
+   * Offers the genesis file to other members. `read` returns its text, which may be too large to keep in
+   * memory.
+   */
   offerGenesis(read: () => string): void {
     this.#genesis = read
     this.announce({ genesis: genesisHashOf(read()) })
@@ -253,14 +276,17 @@ export class Member {
   /** Handles a decoded frame from a peer. It never throws. */
   onFrame(peer: string, frame: Frame): void {
     this.taskDeps.gossip.markActive(peer)
+
     switch (frame.kind) {
       case 'vector':
       case 'delta':
       case 'behind':
         this.#antiEntropy.onFrame(peer, frame)
-        return this.#antiEntropy.isIdle() ? undefined : this.#wake()
+        if (!this.#antiEntropy.isIdle()) this.#wake()
+        return
       case 'request':
-        return void this.#respond(peer, frame)
+        void this.#respond(peer, frame)
+        return
       case 'result':
       case 'rejection':
         return this.#requests.onResponse(peer, frame)
@@ -271,63 +297,85 @@ export class Member {
     }
   }
 
+  /** Announces that this member has left, then stops its tasks and closes its connections. */
   leave(): void {
     const { gossip, send } = this.taskDeps
     const entry = this.membership.setFact('record', { ...this.membership.own.record, hasLeft: true })
     gossip.broadcast({ kind: 'entry', entry })
-    // Lazy neighbours cannot graft from a process that has exited, so send the entry to all neighbours
-    // directly.
+
+    // Also send the entry to every neighbour directly. The broadcast gives lazy neighbours only its id, and they
+    // cannot graft the payload from a process that has exited.
     for (const peer of gossip.node.peers.active)
       send(peer, { kind: 'delta', entries: [entry], settings: [], wanted: [] })
+
     this.#timer.cancel()
     this.#isIdle = false
     for (const part of [gossip, this.#queries, this.#requests, this.links, this.dialBack]) part.close()
   }
 
-  /** Resumes regular ticks. */
+  /** Prevents idling for `ACTIVE_MS`, and resumes regular ticks if the member was idle. */
   #wake(): void {
     this.#activeUntilMs = this.taskDeps.clock.nowMs() + ACTIVE_MS
     if (!this.#isIdle) return
+
+    // Tick at once, because a keep-alive may already be due at the regular rate.
     this.#isIdle = false
     this.#timer.cancel()
-    this.#timer = this.taskDeps.clock.after(0, () => this.#tick()) // a keep-alive may be due
+    this.#timer = this.taskDeps.clock.after(0, () => this.#tick())
   }
 
+  /** Decides whether the member may idle, and schedules its next tick. */
   #schedule(): void {
-    const { membership, gossip, clock } = this.taskDeps
-    const isSettled = this.#isIsolated()
-      ? this.#contacts.all().length === 0 && membership.table.rows.size === 1
-      : this.#antiEntropy.isIdle()
-    this.#isIdle = isSettled && this.failureDetector.isIdle() && clock.nowMs() >= this.#activeUntilMs
+    const { gossip, clock } = this.taskDeps
+    this.#isIdle = this.#isSettled() && this.failureDetector.isIdle() && clock.nowMs() >= this.#activeUntilMs
     this.#timer.cancel()
     this.#timer = gossip.schedule(this.#isIdle, () => this.#tick())
   }
 
+  /** Returns true if only routine exchanges are due, or if the member is isolated and knows nobody to join. */
+  #isSettled(): boolean {
+    if (!this.#isIsolated()) return this.#antiEntropy.isIdle()
+    return this.#contacts.all().length === 0 && this.membership.table.rows.size === 1
+  }
+
+  /** Runs the periodic work of all parts, and schedules the next tick. */
   #tick(): void {
-    const { membership, gossip, metrics } = this.taskDeps
+    const { membership, gossip } = this.taskDeps
     const ticks = gossip.ticksPassed()
+
     const { report } = membership.own.facts
-    if (report === undefined || membership.upMs() - report.version >= REPORT_INTERVAL_MS)
-      this.#publishReport()
+    const isReportDue = report === undefined || membership.upMs() - report.version >= REPORT_INTERVAL_MS
+    if (isReportDue) this.#publishReport()
+
     this.#contacts.tick(this.#isIsolated() ? 'isolated' : 'joined')
     for (const part of [this.links, gossip, this.#antiEntropy, this.failureDetector, this.dialBack])
       part.tick(ticks)
     this.#schedule()
+
+    // Announce the cluster's name if this member has learnt it since it started.
     if (membership.own.record.cluster !== membership.cluster) this.announce({ cluster: membership.cluster })
-    if (membership.members() === this.#lastMembers) return
+    if (membership.members() !== this.#lastMembers) this.#onMembersChanged()
+  }
+
+  /** Updates the metrics, checks whether another member has the same `--id`, and calls the watchers. */
+  #onMembersChanged(): void {
+    const { membership, gossip, metrics } = this.taskDeps
     this.#lastMembers = membership.members()
+
     metrics.neighbours.set(gossip.node.peers.active.length)
     for (const health of ['alive', 'failing', 'left'] as const)
-      metrics.members.set(this.#lastMembers.filter((one) => one.health === health).length, { health })
+      metrics.members.set(this.#lastMembers.filter((member) => member.health === health).length, { health })
+
     const duplicate = findDuplicate(membership.own, membership.others('alive'))
     if (duplicate === undefined) this.#duplicateId.resolved()
     else this.#duplicateId.report({ id: duplicate.record.name, address: duplicate.owner })
+
     for (const listener of this.#watchers) listener()
   }
 
   /**
-   * Updates this member's health report. If the member is marked failing, it broadcasts the report, which
-   * voids the votes.
+   * Updates this member's health report. If the member is marked failing, it also broadcasts the report,
+   * because a newer fact voids the failure votes against it.
    */
   #publishReport(): void {
     const { membership, gossip } = this.taskDeps
@@ -342,7 +390,11 @@ export class Member {
     return this.taskDeps.gossip.node.peers.active.length === 0
   }
 
-  /** Returns false for an address that is only dialled in case a member is still there, such as a member's old one. */
+  /**
+   * Returns true if a member should be running at the address, because it is a contact or belongs to a member
+   * that has not left. Other addresses, such as a member's old one, are dialled only in case a member is
+   * still there.
+   */
   #isExpected(address: string): boolean {
     return (
       this.#contacts.all().includes(address) ||
@@ -355,8 +407,12 @@ export class Member {
     const { membership, random } = this.taskDeps
     const owners = (health: KnownMember['health']): string[] =>
       membership.others(health).map(({ owner }) => owner)
-    const seen = owners('alive').length > 0 ? owners('alive') : [...owners('failing'), ...membership.lost()]
-    return [this.#contacts.all(), seen].flatMap((all) => all[Math.floor(random.unit() * all.length)] ?? [])
+    const pickOne = (addresses: readonly string[]): string | undefined =>
+      addresses[Math.floor(random.unit() * addresses.length)]
+
+    const alive = owners('alive')
+    const known = alive.length > 0 ? alive : [...owners('failing'), ...membership.lost()]
+    return [pickOne(this.#contacts.all()), pickOne(known)].filter((address) => address !== undefined)
   }
 
   /** Broadcasts this member's facts when it gains its first neighbour. */
@@ -364,9 +420,11 @@ export class Member {
     this.#wake()
     const { membership, gossip, clock } = this.taskDeps
     if (gossip.node.peers.active.length > 1) return
+
+    // Give the record a new version, so that peers see it as recent. A vector without versions selects all facts.
     membership.setFact('record', membership.own.record)
-    for (const entry of membership.table.missingFrom([[membership.self, []]], 'named', clock.nowMs()))
-      gossip.broadcast({ kind: 'entry', entry })
+    const ownEntries = membership.table.missingFrom([[membership.self, []]], 'named', clock.nowMs())
+    for (const entry of ownEntries) gossip.broadcast({ kind: 'entry', entry })
     this.#antiEntropy.expedite()
   }
 
@@ -375,10 +433,12 @@ export class Member {
     this.taskDeps.gossip.lost(peer)
   }
 
+  /** Records and logs a rejection by a configured contact, unless the contact last gave the same reason. */
   #onRejected(fault: Fault): void {
     const { address } = fault.detail
-    if (!this.#contacts.all().includes(String(address)) || this.#rejections.get(address)?.code === fault.code)
-      return
+    const isContact = this.#contacts.all().includes(String(address))
+    if (!isContact || this.#rejections.get(address)?.code === fault.code) return
+
     this.#rejections.set(address, fault)
     this.taskDeps.log.error('gossip contact rejected the join', { code: fault.code, error: fault.message })
   }
@@ -386,15 +446,15 @@ export class Member {
   #onBroadcast(payload: BroadcastPayload): void {
     this.#wake()
     if (payload.kind === 'query') this.#queries.onQuery(payload)
-    else
-      this.membership.merge(
-        payload.kind === 'entry' ? { entries: [payload.entry] } : { settings: [payload.setting] },
-      )
+    else if (payload.kind === 'entry') this.membership.merge({ entries: [payload.entry] })
+    else this.membership.merge({ settings: [payload.setting] })
   }
 
+  /** Serves a peer's request, and sends the result, or a rejection if it fails with a Fault. */
   async #respond(peer: string, { id, request }: FrameOf<'request'>): Promise<void> {
     try {
-      this.links.send(peer, { kind: 'result', id, result: (await this.#handleRequest(peer, request)) ?? {} })
+      const result = await this.#handleRequest(peer, request)
+      this.links.send(peer, { kind: 'result', id, result: result ?? {} })
     } catch (error) {
       if (!(error instanceof Fault)) throw error
       this.links.send(peer, { kind: 'rejection', id, reason: error.message })
@@ -411,9 +471,8 @@ export class Member {
       case 'genesis':
         return serveGenesis({ ...request, peer }, this.#genesis, this.taskDeps)
       case 'stateSlot':
-        return request.action === 'hold'
-          ? admission.admit('state', 'sync', peer)
-          : admission.release('state', peer)
+        if (request.action === 'hold') return admission.admit('state', 'sync', peer)
+        return admission.release('state', peer)
       case 'report':
         return this.#healthReport()
       case 'query':

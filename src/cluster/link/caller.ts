@@ -38,34 +38,51 @@ import type {
 import { traced } from './traced.ts'
 import { InFlightRequest } from './in-flight-request.ts'
 
-/** Concurrent requests per link, until their responses are fully sent; more are rejected as overloaded. */
+/**
+ * Maximum number of concurrent requests per link. A request counts until its response is fully sent, and
+ * further ones are rejected as overloaded.
+ */
 export const REQUESTS_PER_LINK_MAX = 1_024
-/** Queued responses per link; then large ones are rejected. Below what the other end buffers. */
+/**
+ * Limit on the queued responses of one link, above which long ones are rejected. It is below the amount that
+ * the caller can buffer (`COLLECTED_BYTES_MAX`).
+ */
 export const OUTBOX_BYTES_MAX = 48 * 1024 * 1024
-/** Unread bytes at which a link is closed. More than all head changes that a replica keeps. */
+/**
+ * The link is closed if the caller leaves more bytes than this unread. The limit exceeds the size of all head
+ * moves that a replica keeps, which are sent at once.
+ */
 export const UNREAD_BYTES_MAX = 8 * 1024 * 1024
-/** Unread bytes at which pending transactions wait for a link. */
+/** Pending transactions are held back while the caller leaves more bytes than this unread. */
 const PENDING_UNREAD_BYTES_MAX = 1024 * 1024
-/** A subscription ends if its notification would leave more than this unread, so that it never closes the link. */
+/**
+ * A subscription ends if its notification would leave more bytes than this unread, so that notifications
+ * never cause the link to be closed.
+ */
 const NOTIFIED_UNREAD_BYTES_MAX = UNREAD_BYTES_MAX - 1024 * 1024
 
 type CallerDeps = LinkServerDeps & {
   readonly isDraining: () => boolean
   readonly onClose: () => void
+  /** Called when the caller requests the fast pace of statuses. */
   readonly onFast: () => void
 }
 
 /** Serves the requests of one caller, on a connection whose handshake is complete. */
 export class LinkCaller {
+  /** The pace at which the caller wants to receive statuses. */
   pace: Pace = 'fast'
+
   readonly #connection: Connection
   readonly #name: string
   readonly #deps: CallerDeps
-  readonly #running = new Map<number, InFlightRequest<unknown>>()
   readonly #outbox: Outbox
   readonly #moves: MoveSender
   readonly #memo = createHeadMemo()
   readonly #blockMemo = new BlockMemo()
+
+  /** The requests whose handlers have not finished yet, by id. */
+  readonly #running = new Map<number, InFlightRequest<unknown>>()
   /** The function that closes each of the caller's subscriptions, by id. */
   readonly #subscriptions = new Map<number, () => void>()
   #pending: PendingFollower | undefined
@@ -77,6 +94,7 @@ export class LinkCaller {
     this.#deps = deps
     this.#outbox = createOutbox(connection, deps.clock)
     this.#moves = createMoveSender(connection, deps)
+
     connection.onLost(() => this.#end())
     connection.onMessage((bytes) => {
       try {
@@ -100,6 +118,7 @@ export class LinkCaller {
     return this.#running.size === 0 && this.#outbox.size() === 0
   }
 
+  /** Sends an encoded status, after any new head moves. It closes the link instead if the caller has stopped reading. */
   status(message: Uint8Array): void {
     if (this.#connection.queuedBytes() > UNREAD_BYTES_MAX) return this.#connection.close()
     this.#moves.flush()
@@ -123,7 +142,8 @@ export class LinkCaller {
         return this.#outbox.acknowledge(message.id, message.bytes)
       case 'setPace':
         this.pace = message.pace
-        return message.pace === 'fast' ? this.#deps.onFast() : undefined
+        if (message.pace === 'fast') this.#deps.onFast()
+        return
       case 'wantMoves':
         return this.#moves.start()
       case 'wantPending':
@@ -133,19 +153,24 @@ export class LinkCaller {
       case 'unsubscribe':
         return this.#unsubscribe(message.id)
       case 'requestFeedEnd':
-        return void this.#sendFeedEnd(message.nonce)
+        void this.#sendFeedEnd(message.nonce)
+        return
     }
   }
 
+  /** Passes a request to its handler and sends the response, or rejects the request. */
   #run<Head>(message: LinkRequest, head: Head, handler: LinkHandler<Head> | undefined): void {
     const { id, body, deadlineMs } = message
-    const reason = handler === undefined ? 'failed' : this.#rejectReason(id)
-    if (reason !== undefined || handler === undefined)
-      return this.#sendMessage({ kind: 'rejected', id, reason: reason ?? 'failed' })
+    if (handler === undefined) return this.#reject(id, 'failed')
+    const reason = this.#rejectReason(id)
+    if (reason !== undefined) return this.#reject(id, reason)
+
     const request = new InFlightRequest(head, message.callerKey, this.#deps.clock.nowMs() + deadlineMs)
     try {
       const response = traced(handler, message, this.#deps.tracer)(body, request)
       if (!(response instanceof Promise)) return this.#send(id, response)
+
+      // Only an asynchronous request is tracked, so that it can be cancelled or time out.
       this.#running.set(id, request)
       request.onFetch = (units) => this.#sendMessage({ kind: 'fetching', id, units })
       request.setDeadline(deadlineMs, this.#deps.clock)
@@ -155,12 +180,16 @@ export class LinkCaller {
     }
   }
 
+  /** Returns why a new request must be rejected, or undefined if it may run. */
   #rejectReason(id: number): RejectReason | undefined {
     if (this.#deps.isDraining()) return 'draining'
-    const full = this.#running.size + this.#outbox.size() >= REQUESTS_PER_LINK_MAX
-    return full || this.#running.has(id) || this.#deps.isShort?.() === true ? 'overloaded' : undefined
+
+    const isFull = this.#running.size + this.#outbox.size() >= REQUESTS_PER_LINK_MAX
+    const isOverloaded = isFull || this.#running.has(id) || this.#deps.isShort?.() === true
+    return isOverloaded ? 'overloaded' : undefined
   }
 
+  /** Waits for an asynchronous handler, and sends its response unless the request has been aborted meanwhile. */
   async #finish(
     id: number,
     response: Promise<LinkHandlerResult>,
@@ -178,13 +207,13 @@ export class LinkCaller {
     }
   }
 
+  /** Encodes a handler's result and queues it for sending. The result's buffers are freed once they are not needed. */
   #send(id: number, response: LinkHandlerResult, request?: InFlightRequest<unknown>): void {
-    if ('kind' in response)
-      return this.#sendMessage(
-        response.kind === 'notHeld'
-          ? { kind: 'notHeld', id }
-          : { kind: 'rejected', id, reason: 'overloaded' },
-      )
+    if ('kind' in response) {
+      if (response.kind === 'notHeld') return this.#sendMessage({ kind: 'notHeld', id })
+      return this.#reject(id, 'overloaded')
+    }
+
     const [item] = response.items
     if (item?.kind === 'streamed') return this.#sendStream(id, response, item.stream)
 
@@ -193,38 +222,42 @@ export class LinkCaller {
     const reason = this.#reasonNotToSend(response, length)
     if (reason !== undefined) {
       discard(response)
-      return this.#sendMessage({ kind: 'rejected', id, reason })
+      return this.#reject(id, reason)
     }
 
     const { free } = response
     const releasePermit = request?.takePermit()
-    // A single part is a copy of the whole response.
+    // Free the buffers at once if there is a single part, because that part is a copy of the whole response.
     if (free === undefined || parts.length === 1) {
       free?.()
       return this.#outbox.add(id, { parts, length }, releasePermit)
     }
 
-    // Even if the response is dropped, the connection refers to its earlier pieces until the OS has accepted them.
+    // Otherwise free them only when the connection has drained. Even if the response is dropped, the
+    // connection refers to its earlier pieces until the OS has accepted them.
     this.#outbox.add(id, { parts, length }, () => {
       releasePermit?.()
       void this.#connection.drained().then(free)
     })
   }
 
+  /** Returns why an encoded response of `length` bytes must be replaced by a rejection, or undefined to send it. */
   #reasonNotToSend(response: RpcResponse, length: number): RejectReason | undefined {
-    // Exceeding the caller's buffer limit would close the connection and fail every response on it. The
-    // caller buffers batches and the responses of masters, which carry no block.
+    // Reject a response that exceeds the caller's buffer limit, because it would close the connection and
+    // fail every response on it. The caller buffers batches, and also the responses of masters, which carry
+    // no block.
     const isCollected = response.items.length > 1 || response.block === undefined
     if (isCollected && length > COLLECTED_BYTES_MAX) return 'failed'
 
-    // Always send short responses. Otherwise one user who reads a long response slowly would block the link
-    // for everyone.
+    // If the outbox is full, reject only long responses. Otherwise one user who reads a long response slowly
+    // would block the link for everyone.
     const isFull = this.#outbox.size() > 0 && this.#outbox.bytes() + length > OUTBOX_BYTES_MAX
     return isFull && length > PIECE_BYTES_MAX ? 'overloaded' : undefined
   }
 
   /**
-   * If the stream fails, the caller receives `failed` instead of the last piece and aborts its own response.
+   * Queues a streamed response. If the stream fails, the caller receives `failed` instead of the last piece,
+   * and aborts its own response.
    */
   #sendStream(id: number, response: RpcResponse, stream: ByteStream): void {
     this.#outbox.addStream(
@@ -234,26 +267,35 @@ export class LinkCaller {
     )
   }
 
+  /** Logs a request's error and rejects only that request. The caller then retries on another member. */
   #failed(id: number, error: unknown): void {
-    // One failed request must not affect the others. The caller retries on another member.
     this.#deps.log.error('a request failed', { caller: this.#name, error: messageOf(error) })
-    this.#sendMessage({ kind: 'rejected', id, reason: 'failed' })
+    this.#reject(id, 'failed')
   }
 
+  #reject(id: number, reason: RejectReason): void {
+    this.#sendMessage({ kind: 'rejected', id, reason })
+  }
+
+  /** Starts or stops sending the node's pending transactions to the caller, or changes their form. */
   #followPending(form: PendingForm | 'none'): void {
     const onTransactions: PendingReader['onTransactions'] = (batch) => {
       if (this.#connection.queuedBytes() > PENDING_UNREAD_BYTES_MAX) return false
       this.#sendMessage({ kind: 'pending', ...batch })
       return true
     }
+
     if (form === 'none') {
       this.#pending?.stop()
       this.#pending = undefined
-    } else if (this.#pending === undefined)
+    } else if (this.#pending === undefined) {
       this.#pending = this.#deps.pending?.follow({ onTransactions }, form)
-    else this.#pending.want(form)
+    } else {
+      this.#pending.want(form)
+    }
   }
 
+  /** Opens a subscription at the master's node, and relays its events to the caller. */
   #subscribe(id: number, params: string): void {
     const send = (event: SubscriptionEvent['event'], json: Uint8Array): void =>
       this.#sendMessage({ kind: 'subscription', id, event, json })
@@ -261,15 +303,19 @@ export class LinkCaller {
       this.#unsubscribe(id)
       send('ended', utf8(JSON.stringify(error)))
     }
+    const onNotification = (result: Uint8Array): void => {
+      const isBacklogged = this.#connection.queuedBytes() + result.length > NOTIFIED_UNREAD_BYTES_MAX
+      if (isBacklogged) onEnded(retryError('client_unavailable', 'too many notifications'))
+      else send('notified', result)
+    }
+
     const { subscribe } = this.#deps
     if (subscribe === undefined || this.#subscriptions.has(id))
       return onEnded(retryError('client_unavailable'))
+
     const close = subscribe(params, {
       onStarted: () => send('started', new Uint8Array(0)),
-      onNotification: (result) =>
-        this.#connection.queuedBytes() + result.length > NOTIFIED_UNREAD_BYTES_MAX
-          ? onEnded(retryError('client_unavailable', 'too many notifications'))
-          : send('notified', result),
+      onNotification,
       onEnded,
     })
     this.#subscriptions.set(id, close)
@@ -283,10 +329,11 @@ export class LinkCaller {
   async #sendFeedEnd(nonce: number): Promise<void> {
     const { feedEnd, log } = this.#deps
     if (feedEnd === undefined) return
+
     try {
       this.#sendMessage({ kind: 'feedEnd', nonce, next: await feedEnd() })
     } catch (error) {
-      // The gateway retries, and treats the end of the feed as unknown until then.
+      // Send no response. The gateway retries, and treats the end of the feed as unknown until then.
       log.warn("cannot read the feed's end position for a starting gateway", { error: messageOf(error) })
     }
   }
@@ -295,6 +342,7 @@ export class LinkCaller {
     this.#connection.send(encodeToCaller(message))
   }
 
+  /** Aborts the caller's requests and closes its subscriptions, after the connection has closed. */
   #end(): void {
     this.#outbox.clear()
     for (const request of this.#running.values()) request.abort('caller disconnected')
@@ -305,7 +353,7 @@ export class LinkCaller {
   }
 }
 
-/** Releases what a response holds that will not be sent. */
+/** Releases the stream or the buffers of a response that will not be sent. */
 function discard({ items: [item], free }: RpcResponse): void {
   if (item?.kind === 'streamed') item.stream.cancel()
   free?.()

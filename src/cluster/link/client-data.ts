@@ -1,39 +1,57 @@
-/** Reads from a master's status what its node can know: whether it has a block, and how much history it keeps. */
+/**
+ * Derives from a master's status which data its node has: whether it has a block, and how much history it
+ * keeps.
+ */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { hasBlock } from '#ethereum/chain/block/client-chain.ts'
 import type { Need } from '#ethereum/rpc/methods/need.ts'
 import type { ClientStatus } from './codec/master-status.ts'
 
-/** Nodes that follow the same chain, or keep the same window, differ by this much from time to time. */
+/**
+ * How many blocks apart two nodes may be at times, although they follow the same chain or keep equally long
+ * histories.
+ */
 export const SKEW_BLOCKS = 8
 
-/** What a call reads. */
+/** The data that a call reads. */
 export type Read = Pick<Need, 'range' | 'named' | 'resource'>
 
-/** Returns true if a node has reached a recent block, and has no other one at that height. */
+/** Returns true if a node has reached the height of `head`, and is not known to have a different block there. */
 export function hasHead({ number, chain }: ClientStatus, head: BlockRef): boolean {
-  return (chain?.blocks[0].number ?? number) >= head.number && (chain && hasBlock(chain, head)) !== false
+  const nodeNumber = chain?.blocks[0].number ?? number
+  if (nodeNumber < head.number) return false
+  return chain === undefined || hasBlock(chain, head) !== false
 }
 
-/** Returns the oldest block for which a node can serve a read. One that has not been probed may have all. */
+/**
+ * Returns the oldest block for which a node can serve a read, or Infinity if it cannot serve that kind of
+ * data. A node that has not been probed yet is assumed to have all blocks.
+ */
 export function oldestAt(client: ClientStatus | undefined, { resource, named }: Read): number {
   const profile = client?.profile
   if (profile === undefined) return 0
+
   const oldest = (resource === 'receipts' ? profile.oldestReceipts : profile.oldest[resource]) ?? Infinity
-  const index = named?.by === 'transaction' ? (profile.oldest.tx ?? Infinity) : 0
-  // The genesis block has no transactions, so a node that starts at block 1 has all there is.
-  const first = Math.max(oldest, index)
+  // A read by transaction hash also needs the node's transaction index.
+  const oldestIndexed = named?.by === 'transaction' ? (profile.oldest.tx ?? Infinity) : 0
+
+  // Treat block 1 like block 0, because the genesis block has no transactions.
+  const first = Math.max(oldest, oldestIndexed)
   return first === 1 ? 0 : first
 }
 
-/** Returns what a node must have kept to find the hash of a read, whatever it needs afterwards. */
+/**
+ * Returns the first step of a read by hash: finding the block or transaction, without the data that is read
+ * next.
+ */
 export function lookupOf({ named }: Read): Read {
   return { named, range: undefined, resource: 'blocks' }
 }
 
 /**
- * Returns true if a node is known to keep data for a read that the node `lacking` has pruned. One that has older data
- * only because it has stopped does not count, since it prunes that as soon as it catches up.
+ * Returns true if the node `other` is known to keep the data for a read that the node `lacking` has pruned. A
+ * node that has older data only because it lags does not count, since it prunes that data as soon as it
+ * catches up.
  */
 export function keepsMore(
   other: ClientStatus | undefined,
@@ -41,9 +59,12 @@ export function keepsMore(
   read: Read,
 ): boolean {
   if (other?.profile === undefined || lacking === undefined) return false
-  const others = oldestAt(other, read)
-  const own = oldestAt(lacking, read)
-  const { from, to } = read.range ?? { from: others, to: others + 1 }
-  const isLonger = other.number - others > lacking.number - own + SKEW_BLOCKS
-  return isLonger && others <= from && from < own && to <= other.number
+
+  const otherOldest = oldestAt(other, read)
+  const lackingOldest = oldestAt(lacking, read)
+  const hasLongerHistory = other.number - otherOldest > lacking.number - lackingOldest + SKEW_BLOCKS
+
+  // If the read's blocks are unknown, assume that it needs the oldest ones that `other` has.
+  const { from, to } = read.range ?? { from: otherOldest, to: otherOldest + 1 }
+  return hasLongerHistory && otherOldest <= from && from < lackingOldest && to <= other.number
 }

@@ -18,6 +18,7 @@ import {
   type ReplicaStatus,
   STATUS_INTERVAL_MS,
   type SubscriptionEvent,
+  type ToCaller,
 } from '#cluster/link/codec/link.ts'
 import type { MasterStatus, PendingBatch, PendingForm } from '#cluster/link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#cluster/net/versions.ts'
@@ -28,10 +29,12 @@ import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { Subscribe, SubscriptionReader } from './shared-subscriptions.ts'
 import { type SendRequest, PendingRequests, type RequestDeps } from './requests.ts'
 
+/** How much later a status may arrive at the slow pace than at the fast one. */
 const EXTENSION_MS_MAX = STATUS_INTERVAL_MS.slow - STATUS_INTERVAL_MS.fast
 
 export type Status = ReplicaStatus | MasterStatus
 
+/** One open connection to a replica or master. */
 export interface Link {
   readonly address: string
   /** Address of the member's first connection, which identifies the member. */
@@ -40,20 +43,26 @@ export interface Link {
   readonly roundTrip: RoundTripView
   /** True if the member runs on this host. */
   readonly isSameHost?: boolean | undefined
+
   /** Returns the latest status and the time at which it was received. */
   lastStatus(): { readonly status: Status; readonly atMs: number } | undefined
   /**
-   * Sets the pace of the member's heartbeats, unless its release has only the fast one.
+   * Sets the pace of the member's heartbeats. A member whose release has only the fast pace keeps that.
    *
-   * @param waitedMs for how long a request has already waited
+   * @param waitedMs how long the request that prompts the fast pace has already waited
    */
   setPace?(pace: Pace, waitedMs?: number): void
-  /** Returns the time by which the slow pace has extended the deadline of the next status. */
+  /**
+   * Returns how much later than at the fast pace the next status may arrive, because the pace has been slow for some
+   * or all of the time since the last one.
+   */
   extensionMs?(): number
   /** Returns how long the member has been silent, or 0 unless several heartbeats are overdue. */
   silentMs?(): number
+
   inFlight(): number
   readonly request: SendRequest
+  /** Requests the end of the feed from a replica. The response arrives at `onFeedEnd`, with the same `nonce`. */
   requestFeedEnd(nonce: number): void
   /** Subscribes to a master's pending transactions, changes their form, or unsubscribes. */
   wantPending(form: PendingForm | 'none'): void
@@ -61,6 +70,7 @@ export interface Link {
   readonly subscribe: Subscribe
   /** Resolves all pending requests as `silent`. Responses that arrive later are dropped. */
   abortRequests(): void
+
   /** Resolves when the connection has closed. */
   readonly ended: Promise<unknown>
   /** Returns true if the connection was given up because a new one could not reach the member either. */
@@ -97,7 +107,8 @@ export interface LinkOptions {
 export type LinkDeps = RequestDeps & LinkEvents
 
 /**
- * Opens a link to a member's first stream, with slow heartbeats. It is closed when the signal is aborted.
+ * Opens one link to a member's main address, with slow heartbeats. The link is closed when the
+ * signal is aborted.
  *
  * @throws Fault handshake/*, link/malformed, net/*, and whatever `onOpen` throws
  */
@@ -137,9 +148,9 @@ export function createLink(
   let lastStatus: ReturnType<Link['lastStatus']>
   let wasUnreachable = false
   let pace: Pace = 'fast'
+  /** When the fast pace began, backdated by the time that a request had waited. It is infinite at the slow pace. */
   let fastSinceMs = -Infinity
-  /** Most statuses of a master repeat the previous one, and are not decoded again. */
-  let decoded: { readonly bytes: Uint8Array; readonly status: MasterStatus } | undefined
+
   const link: Link = {
     ...endpoint,
     member: { ...decodeMember(host.about), name: host.name, cluster: host.cluster ?? '' },
@@ -164,53 +175,89 @@ export function createLink(
     wasUnreachable: () => wasUnreachable,
     close: () => connection.close(),
   }
+
   connection.onLost((cause) => {
     wasUnreachable = cause instanceof Fault && faultCode(cause.cause) === 'net/unreachable'
     requests.end()
     subscriptions.endAll()
     ended.resolve(cause)
   })
+
+  const decode = createMessageDecoder()
   connection.onMessage((bytes) => {
-    const message = decoded && equalBytes(bytes, decoded.bytes) ? decoded.status : decodeToCaller(bytes)
-    if (message.kind === 'masterStatus' && message !== decoded?.status)
-      decoded = { bytes: new Uint8Array(bytes), status: message }
-    if (message.kind === 'status' || message.kind === 'masterStatus') {
-      lastStatus = { status: message, atMs: deps.clock.nowMs() }
-      deps.onStatus(link, message)
-    } else if (message.kind === 'feedEnd') deps.onFeedEnd(message.nonce, message.next, link)
-    else if (message.kind === 'headMoved') deps.onMove?.(message, link)
-    else if (message.kind === 'pending') deps.onPending?.(link, message)
-    else if (message.kind === 'subscription') subscriptions.receive(message)
-    else requests.onMessage(message)
+    const message = decode(bytes)
+    switch (message.kind) {
+      case 'status':
+      case 'masterStatus':
+        lastStatus = { status: message, atMs: deps.clock.nowMs() }
+        return deps.onStatus(link, message)
+      case 'feedEnd':
+        return deps.onFeedEnd(message.nonce, message.next, link)
+      case 'headMoved':
+        return deps.onMove?.(message, link)
+      case 'pending':
+        return deps.onPending?.(link, message)
+      case 'subscription':
+        return subscriptions.receive(message)
+      default:
+        return requests.onMessage(message)
+    }
   }, 'borrowed')
+
   deps.onOpen(link)
   if (deps.onMove !== undefined) connection.send(encodeToServer({ kind: 'wantMoves' }))
   return link
 }
 
+/**
+ * Creates the decoder for the messages of one connection. It caches a master's last status, because most statuses
+ * repeat the previous one.
+ */
+function createMessageDecoder(): (bytes: Uint8Array) => ToCaller {
+  let cached: { readonly bytes: Uint8Array; readonly status: MasterStatus } | undefined
+
+  return (bytes) => {
+    if (cached !== undefined && equalBytes(bytes, cached.bytes)) return cached.status
+
+    const message = decodeToCaller(bytes)
+    if (message.kind === 'masterStatus') cached = { bytes: new Uint8Array(bytes), status: message }
+    return message
+  }
+}
+
+/** Tracks the subscriptions of one connection by id, and passes each event to its reader. */
 function trackSubscriptions(connection: Connection) {
   const readers = new Map<number, SubscriptionReader>()
   let lastId = 0
+
   const subscribe: Subscribe = (params, reader) => {
-    const id = (lastId = (lastId + 1) >>> 0)
+    lastId = (lastId + 1) >>> 0
+    const id = lastId
     readers.set(id, reader)
     connection.send(encodeToServer({ kind: 'subscribe', id, params }))
     return () => {
       if (readers.delete(id)) connection.send(encodeToServer({ kind: 'unsubscribe', id }))
     }
   }
+
   const end = (id: number, error: RpcError): void => {
     const reader = readers.get(id)
     readers.delete(id)
     reader?.onEnded(error)
   }
+
   return {
     subscribe,
     receive({ id, event, json }: SubscriptionEvent): void {
-      if (event === 'started') readers.get(id)?.onStarted()
-      else if (event === 'notified')
-        readers.get(id)?.onNotification(new Uint8Array(json)) // the message is borrowed
-      else end(id, JSON.parse(fromUtf8(json)) as RpcError)
+      switch (event) {
+        case 'started':
+          return readers.get(id)?.onStarted()
+        case 'notified':
+          // Copy the result, because the message is borrowed.
+          return readers.get(id)?.onNotification(new Uint8Array(json))
+        case 'ended':
+          return end(id, JSON.parse(fromUtf8(json)) as RpcError)
+      }
     },
     endAll(): void {
       for (const id of [...readers.keys()]) end(id, retryError('no_master'))

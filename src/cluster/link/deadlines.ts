@@ -30,6 +30,7 @@ export function watchDeadlines<Entry extends { readonly dueMs: number }>(
     armedMs = dueMs
     timer = clock.after(dueMs - clock.nowMs(), sweep)
   }
+
   const sweep = (): void => {
     armedMs = Infinity
     const nowMs = clock.nowMs()
@@ -41,5 +42,6 @@ export function watchDeadlines<Entry extends { readonly dueMs: number }>(
     }
     schedule(nextMs)
   }
+
   return { schedule, close: () => timer?.cancel() }
 }

@@ -12,13 +12,16 @@ export interface FilterRecord {
   readonly kind: 'blocks' | 'logs' | 'transactions'
   /** The caller's original parameter: the log criteria, or whether to return full transactions. */
   readonly param: unknown
-  /** Counts the polls that have begun and the responses that were sent. Of two records, the one with more is newer. */
+  /**
+   * The number of polls that have begun plus responses that were sent. Of two records, the higher count is
+   * newer.
+   */
   readonly reads: number
   /** The gateway process that has begun a poll, and may be sending its response. */
   readonly poller?: string
   /** The head at which the last response ended and the next one starts. */
   readonly from: ServedPosition
-  /** The same for pending transactions. */
+  /** The position among pending transactions at which the last response ended and the next one starts. */
   readonly offsets: StreamOffsets
   /** Time since the last response. */
   readonly ageMs: number
@@ -27,13 +30,14 @@ export interface FilterRecord {
 /** A position among pending transactions: the offset of the next one in the stream of each master. */
 export type StreamOffsets = readonly (readonly [stream: number, offset: number])[]
 
+/** A gateway's request: `find` reads a filter's record, `keep` stores it, and `end` uninstalls the filter. */
 export type FilterRequest =
   | { readonly request: 'find' | 'end'; readonly id: string }
   | { readonly request: 'keep'; readonly id: string; readonly record: FilterRecord }
 
 /**
- * The filter's newest record, or null if there is none. `end` also returns the record; for some minutes after
- * that, the reply is `ended`.
+ * The response to a request: the filter's newest record, or null if there is none. `end` also returns the
+ * record. For some minutes after that, the response is `ended`.
  */
 export type FilterStatus = FilterRecord | 'ended' | null
 

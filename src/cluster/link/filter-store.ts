@@ -12,15 +12,17 @@ import { resultText } from '#ethereum/rpc/server/errors.ts'
 
 const UNREAD_MS_MAX = filterLimits.filterTimeoutMs.value
 const BYTES_MAX = filterLimits.filterRecordsBytesMax.value
-/** Size of a record without its parameter. */
+/** The size that is charged for a record, in addition to the length of its request. */
 const RECORD_BYTES = 500
+/** The start of every `FilterRequest`, which distinguishes it from a JSON-RPC call. */
 const REQUEST_PREFIX = utf8('{"request":')
 
 interface Entry {
-  /** Undefined once the filter was uninstalled. */
+  /** The filter's record, or undefined once the filter has been uninstalled. */
   readonly record: FilterRecord | undefined
   /** When the filter was last polled. */
   readonly polledMs: number
+  /** When the entry expires. */
   readonly dueMs: number
   readonly bytes: number
   /** The caller that first stored the record, and whose quota it uses. */
@@ -32,7 +34,7 @@ interface Entry {
  * a filter.
  */
 export function createFilterStore(clock: Clock): LinkHandler<undefined> {
-  /** In order of expiry. */
+  /** The filters by id, in order of expiry. */
   const filters = new Map<string, Entry>()
   const quota = new Semaphore(BYTES_MAX, { fairShare: true })
 
@@ -41,42 +43,65 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
     if (entry !== undefined) quota.release(entry.callerKey, entry.bytes)
     filters.delete(id)
   }
+
   const put = (id: string, entry: Omit<Entry, 'dueMs'>): void => {
     drop(id)
     filters.set(id, { ...entry, dueMs: clock.nowMs() + UNREAD_MS_MAX })
     quota.forceAcquire(entry.callerKey, entry.bytes)
   }
+
   const sweep = (): void => {
     for (const [id, { dueMs }] of filters) {
       if (dueMs > clock.nowMs()) return
       drop(id)
     }
   }
+
   const statusOf = (id: string): FilterStatus => {
     const entry = filters.get(id)
     if (entry === undefined) return null
     if (entry.record === undefined) return 'ended'
     return { ...entry.record, ageMs: Math.ceil(clock.nowMs() - entry.polledMs) }
   }
+
+  /**
+   * Stores a record unless the filter has a newer one or was uninstalled, and postpones the expiry in any case.
+   * Returns false if a new filter exceeds the caller's quota. An existing filter is always updated, even if its new
+   * position needs a few more bytes.
+   */
+  const keep = (id: string, record: FilterRecord, bytes: number, callerKey: CallerKey): boolean => {
+    const known = filters.get(id)
+    const fresh = { record, polledMs: clock.nowMs() - record.ageMs, bytes }
+    if (known === undefined) {
+      if (!quota.isAvailable(callerKey, bytes)) return false
+      put(id, { ...fresh, callerKey })
+      return true
+    }
+
+    const isNewer = known.record !== undefined && known.record.reads < record.reads
+    put(id, isNewer ? { ...fresh, callerKey: known.callerKey } : known)
+    return true
+  }
+
+  /** Drops a filter's record, but keeps its entry for a while, so that no gateway can store the filter again. */
+  const uninstall = (id: string): void => {
+    const known = filters.get(id)
+    if (known !== undefined) put(id, { ...known, record: undefined, bytes: RECORD_BYTES })
+  }
+
   return (body, caller) => {
     sweep()
     const request = JSON.parse(fromUtf8(body)) as FilterRequest
     const { id } = request
-    const known = filters.get(id)
-    const before = statusOf(id)
-    if (request.request === 'end' && known !== undefined)
-      put(id, { ...known, record: undefined, bytes: RECORD_BYTES })
+
     if (request.request === 'keep') {
-      const { record } = request
-      const fresh = { record, polledMs: clock.nowMs() - record.ageMs, bytes: RECORD_BYTES + body.length }
-      const isNewer = known === undefined || (known.record !== undefined && known.record.reads < record.reads)
-      const newest = isNewer ? fresh : known
-      // An existing filter is always updated, even if its new position needs a few more bytes.
-      if (known === undefined && !quota.isAvailable(caller.callerKey, newest.bytes))
-        return { kind: 'overloaded' }
-      put(id, { ...newest, callerKey: (known ?? caller).callerKey })
+      const isKept = keep(id, request.record, RECORD_BYTES + body.length, caller.callerKey)
+      if (!isKept) return { kind: 'overloaded' }
     }
-    const status = request.request === 'keep' ? statusOf(id) : before
+
+    // Read the status before uninstalling, because `end` returns the last record.
+    const status = statusOf(id)
+    if (request.request === 'end') uninstall(id)
     return { batch: false, items: [{ kind: 'responded', json: resultText('1', JSON.stringify(status)) }] }
   }
 }
@@ -84,6 +109,8 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
 /** Returns a handler that serves the requests about filters from a new store, and passes on all others. */
 export function withFilterStore(clock: Clock, others: LinkHandler<undefined>): LinkHandler<undefined> {
   const store = createFilterStore(clock)
-  return (body, context) =>
-    (equalBytes(body.subarray(0, REQUEST_PREFIX.length), REQUEST_PREFIX) ? store : others)(body, context)
+  return (body, context) => {
+    const isFilterRequest = equalBytes(body.subarray(0, REQUEST_PREFIX.length), REQUEST_PREFIX)
+    return isFilterRequest ? store(body, context) : others(body, context)
+  }
 }

@@ -12,8 +12,12 @@ export class InFlightRequest<Head> {
   /** The caller's deadline, on this member's clock. */
   readonly untilMs: number
   isAborted = false
-  /** Set once the request has turned out to be asynchronous. */
+  /**
+   * Reports the cost of a state fetch to the caller. It is set once the request has turned out to be
+   * asynchronous.
+   */
   onFetch?: (units: number) => void
+
   #controller: AbortController | undefined
   #deadline: Timer | undefined
   #release: (() => void) | undefined
@@ -52,6 +56,7 @@ export class InFlightRequest<Head> {
     this.#controller.abort(reason)
   }
 
+  /** Cancels the deadline, and releases the permit unless it has been transferred. */
   end(): void {
     this.#deadline?.cancel()
     this.takePermit()?.()

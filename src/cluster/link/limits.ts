@@ -10,7 +10,10 @@ export const linkServerLimits = {
   },
 } as const satisfies LimitTable
 
-/** Together they stay below the limit of the link's server, which rejects requests. */
+/**
+ * Limits on a link client's requests to one master. Their sum is below the server's limit per link, so that
+ * excess requests wait at the client instead of being rejected by the server.
+ */
 export const linkClientLimits = {
   linkCallsMax: {
     value: 744,
@@ -29,5 +32,5 @@ export const linkClientLimits = {
 /** Flow-control window: bytes of one response that are sent but not yet acknowledged. */
 export const WINDOW_BYTES = 1024 * 1024
 
-/** Delays before work is offered again to a replica that had no room for it. */
+/** Delays before work is retried on a replica that had no capacity for it. */
 export const BUSY_BACKOFF = { minMs: 10, maxMs: 250 }

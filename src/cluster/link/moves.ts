@@ -20,15 +20,20 @@ export function createMoveSender(
 ): MoveSender {
   let isStarted = false
   let lastSent: HeadMove | undefined
+
   const flush = (): void => {
     if (!isStarted) return
+
+    // Find the last sent move by identity instead of by position, because a feed that has lost its tail reuses
+    // positions. If that move is no longer retained, all moves are sent.
     const retained = moves()
-    // Not by position, because a feed that has lost its tail reuses positions.
-    for (const move of retained.slice(retained.findLastIndex((one) => one === lastSent) + 1)) {
+    const firstUnsent = retained.findLastIndex((move) => move === lastSent) + 1
+    for (const move of retained.slice(firstUnsent)) {
       connection.send(encodeToCaller({ kind: 'headMoved', ...move }))
       lastSent = move
     }
   }
+
   return {
     start() {
       isStarted = true

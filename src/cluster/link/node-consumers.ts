@@ -1,7 +1,7 @@
 /**
- * The contracts, functions and API keys whose calls needed a node most often. They reveal what callers do, so a gateway
- * sends them only on its internal port and its admin port. They are not part of its status, which is public by default,
- * and which a gateway of release 0.3.0 would relay unread.
+ * The contracts, functions and API keys whose calls needed a node most often. This data reveals what callers
+ * do, so a gateway sends it only on its internal port and its admin port. It is not part of the gateway's
+ * status, because that is public by default, and a gateway of release 0.3.0 would relay it without filtering.
  */
 
 /** A contract, function or API key whose calls needed a node for one reason. */
@@ -11,13 +11,16 @@ export interface NodeConsumer {
   /** An address, an address and a selector, or the name of a key. */
   readonly name: string
   readonly reason: string
-  /** A lower bound for the last minute. */
+  /** A lower bound for the number of such calls in the last minute. */
   readonly calls: number
 }
 
 export const CONSUMER_KINDS = ['contract', 'function', 'key'] as const
 
-/** A process reports more of each kind than are shown, because one that leads in the sum may not lead everywhere. */
+/**
+ * How many consumers of each kind a process reports. It is more than are shown, because a consumer that ranks
+ * first in the cluster's sum may rank lower in each process.
+ */
 const REPORTED_MAX = 16
 
 /** Adds up the calls of equal consumers, and returns the largest `max` of each kind, most calls first. */

@@ -31,6 +31,7 @@ export interface EncodedResponse {
 }
 
 export interface Outbox {
+  /** Returns the number of queued responses. */
   size(): number
   /**
    * Returns the total size of buffered responses. Streams do not count, because they are produced as they are
@@ -49,16 +50,19 @@ export interface Outbox {
     response: { readonly head: readonly Uint8Array[]; readonly stream: ByteStream },
     events: { readonly onDone?: (() => void) | undefined; readonly onError: (error: unknown) => void },
   ): void
+  /** Records that the caller has consumed `bytes` more bytes of a response, so that as many more may be sent. */
   acknowledge(id: number, bytes: number): void
   drop(id: number): void
   clear(): void
 }
 
+/** Creates the outbox of one connection. */
 export function createOutbox(connection: Connection, clock: Clock): Outbox {
   const queue = new Map<number, QueuedResponse>()
   let queuedBytes = 0
   let retry: Timer | undefined
 
+  /** Removes a response from the queue and calls its `onDone`. Returns undefined if it was not queued. */
   const end = (id: number): QueuedResponse | undefined => {
     const response = queue.get(id)
     if (response === undefined) return undefined
@@ -67,7 +71,10 @@ export function createOutbox(connection: Connection, clock: Clock): Outbox {
     response.onDone?.()
     return response
   }
+
   const drop = (id: number): void => end(id)?.pieces.cancel()
+
+  /** Sends pieces round-robin until the socket is full, or every response waits for data or an acknowledgement. */
   const pump = (): void => {
     for (const [id, response] of queue) {
       if (connection.queuedBytes() > SOCKET_BYTES_MAX) {
@@ -77,28 +84,36 @@ export function createOutbox(connection: Connection, clock: Clock): Outbox {
         })
         return
       }
+
       if (response.unackedBytes >= WINDOW_BYTES) continue
       const piece = response.pieces.next()
       if (piece === undefined) continue
+
       connection.send(...encodePiece(id, piece))
-      if (piece.last) end(id)
-      else {
-        response.unackedBytes += piece.parts.reduce((sum, { length }) => sum + length, 0)
-        queue.delete(id)
-        queue.set(id, response) // move to the back of the queue: the Map iterator visits it again
+      if (piece.last) {
+        end(id)
+        continue
       }
+
+      // Move the response to the back of the queue, where this loop's Map iterator visits it again.
+      response.unackedBytes += piece.parts.reduce((sum, { length }) => sum + length, 0)
+      queue.delete(id)
+      queue.set(id, response)
     }
   }
+
   const enqueue = (id: number, response: Omit<QueuedResponse, 'unackedBytes'>): void => {
     queue.set(id, { ...response, unackedBytes: 0 })
     queuedBytes += response.bytes
     pump()
   }
+
   return {
     size: () => queue.size,
     bytes: () => queuedBytes,
     drop,
     add(id, { parts, length }, onDone) {
+      // Bypass the queue if it is empty, the response fits one piece, and the socket has capacity.
       if (queue.size === 0 && length <= PIECE_BYTES_MAX && connection.queuedBytes() <= SOCKET_BYTES_MAX) {
         connection.send(...encodePiece(id, { last: true, parts }))
         return onDone?.()

@@ -1,4 +1,4 @@
-/** Tells from a replica's status whether it still depends on a node for state. */
+/** Determines from a replica's status whether it still depends on a node for state. */
 import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
 
 /** Returns true if the replica started with partial state and has not finished state sync. */

@@ -31,26 +31,39 @@ import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { type Deadlines, watchDeadlines } from './deadlines.ts'
 import { linkClientLimits, WINDOW_BYTES } from './limits.ts'
 
-/** Requests in flight per link. Below the server's limit, so a router learns without a round trip that it is busy. */
+/**
+ * Maximum number of requests in flight per link. It is below the server's limit, so a gateway learns without
+ * a round trip that the member is busy.
+ */
 const REQUESTS_PER_LINK_MAX = 1_000
-/** Leaves headroom for the envelope. A body can grow when it is re-encoded for a master. */
+/**
+ * Maximum size of a request's body, which leaves headroom for the envelope. It must be checked here because a
+ * body can grow when it is re-encoded for a master.
+ */
 const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
+/** The number of distinct request ids, which wrap around as a u32. */
 const IDS = 4_294_967_296
 /** A request that is pending for this long counts as slow, and only then is its abort signal watched. */
 export const SLOW_REQUEST_MS = 20
 /** How long a gateway holds requests for members that have become unreachable. It is enough for a process to restart. */
 export const OUTAGE_WAIT_MS = 5_000
-/** A message that follows this many requests, or such a body, may take long to be read. */
+/**
+ * The number of requests in flight, or the size of one body, at which a link counts as backlogged. The member
+ * may then take long to read a later message, such as a change of pace.
+ */
 const BACKLOG = { requests: 8, bodyBytes: 65_536 }
 
 export type Outcome =
+  /** The member has responded. */
   | { readonly kind: 'response'; readonly response: RpcResponse }
+  /** The replica cannot read the requested head. */
   | { readonly kind: 'notHeld' }
   | { readonly kind: 'rejected'; readonly reason: RejectReason }
   /** The connection was lost, or the caller aborted the request. */
   | { readonly kind: 'lost' }
   /** The member stopped responding, and the request was abandoned. */
   | { readonly kind: 'silent' }
+  /** The deadline has passed. */
   | { readonly kind: 'late' }
 
 /**
@@ -63,13 +76,13 @@ export interface Caller {
   /** Set if the request is traced. */
   readonly traceparent?: string | undefined
   readonly callerKey?: CallerKey
-  /** Set if the user requested the route of the request. Each call records one step. */
+  /** Records one step of the request's route. It is set if the user has asked for that route. */
   readonly explain?: ((step: string) => void) | undefined
   /** If true, this caller's transactions go only to private relays. */
   readonly isPrivate?: boolean | undefined
   /** The size limits of the caller's API key. */
   readonly sizes?: Readonly<Partial<Record<'batchCalls' | 'rangeBlocks', number | undefined>>> | undefined
-  /** The lists of the caller's API key. */
+  /** The lists of methods that the caller's API key may or may not forward. */
   readonly forwardLists?: ForwardLists | undefined
   /** The name of the caller's API key. */
   readonly keyName?: string | undefined
@@ -82,18 +95,21 @@ export interface Caller {
 }
 
 export interface OutgoingRequest {
+  /** The head at which a replica must serve the request. It is absent in a request for this particular member. */
   readonly head?: LinkHead
   /** Sent without a copy, so it must not be modified afterwards. */
   readonly body: Uint8Array
   readonly deadlineMs: number
-  /** A transaction does not wait behind other requests to a master. */
+  /**
+   * Set for a transaction, which has its own permits and so does not wait behind other requests to a master.
+   */
   readonly isTransaction?: boolean | undefined
   readonly onSlow?: OnSlow | undefined
 }
 
 /**
- * Sends a request and resolves with its outcome; never rejects. A request to a master has no head, and its
- * response is buffered unless the master streams it, because the gateway reads it.
+ * Sends a request and resolves with its outcome; never rejects. A request to a master has no head. Its
+ * response is buffered, because the gateway must read it, unless the master itself streams it.
  */
 export type SendRequest = (request: OutgoingRequest, caller: Caller) => Promise<Outcome>
 
@@ -107,10 +123,14 @@ interface PendingRequest {
   readonly onSlow: OnSlow | undefined
   readonly settle: (outcome: Outcome) => void
   readonly caller: Caller
+  /** The request's deadline. */
   readonly endsMs: number
-  /** The next timer event: first the end of SLOW_REQUEST_MS, then `endsMs`. */
+  /** When the request's timer fires next: first after SLOW_REQUEST_MS, then at `endsMs`. */
   dueMs: number
-  /** A longer response is streamed even if its sender has it in one piece. */
+  /**
+   * Maximum length of a response that is buffered. A longer one is streamed, even if its sender has all of
+   * it.
+   */
   readonly bufferedBytesMax: number
   /** Listener on the caller's signal, set once the request has become slow. */
   onAbort: (() => void) | undefined
@@ -121,7 +141,10 @@ export interface RequestDeps {
   readonly chunks: BufferPool
   /** Under memory pressure, a response that would have to be buffered resolves as `overloaded`. */
   readonly memory?: MemoryGuard | undefined
-  /** Called when a request has become slow or must be repeated, and before one is sent that causes a backlog. */
+  /**
+   * Called when a request has become slow or must be repeated, and before one is sent that causes a backlog.
+   * A gateway then switches to fast heartbeats, so that it detects a failed member sooner.
+   */
   readonly onWaiting?: (waitedMs: number) => void
 }
 
@@ -129,55 +152,64 @@ export interface RequestDeps {
 export class PendingRequests {
   readonly #connection: Connection
   readonly #deps: RequestDeps
+  readonly #memo = createHeadMemo()
+
   readonly #pending = new TransientMap<number, PendingRequest>()
+  readonly #deadlines: Deadlines
   readonly #collector: ResponseCollector
   readonly #streams: IncomingStreams
+
+  /** The permits for requests without a head. */
   readonly #calls = new Semaphore(linkClientLimits.linkCallsMax.value, { fairShare: true })
   readonly #transactions = new Semaphore(linkClientLimits.linkTransactionsMax.value, { fairShare: true })
+
   #nextId = 0
   #ended = false
   /** True if a response was dropped during the current memory shortage. */
   #hasDropped = false
-  readonly #memo = createHeadMemo()
-  readonly #deadlines: Deadlines
 
   constructor(connection: Connection, deps: RequestDeps) {
     this.#connection = connection
     this.#deps = deps
     this.#collector = createResponseCollector(deps.chunks)
     this.#streams = createIncomingStreams(connection, { clock: deps.clock, chunks: deps.chunks })
-    this.#deadlines = watchDeadlines(this.#pending, deps.clock, (id, request) => {
-      deps.onWaiting?.(SLOW_REQUEST_MS)
-      if (request.onAbort === undefined && request.endsMs > deps.clock.nowMs()) this.#watch(id, request)
-      else this.#abandon(id, { kind: 'late' })
-    })
+    this.#deadlines = watchDeadlines(this.#pending, deps.clock, (id, request) => this.#onDue(id, request))
   }
 
   /** Implements {@link SendRequest}. */
   send(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
-    if (request.head === undefined) return this.#sendInTurn(request, caller)
-    // Its response might be dropped again, so a retry would only keep the replica and the garbage collector busy.
-    if (this.#hasDropped && !caller.isShared && (this.#hasDropped = this.#deps.memory?.isShort() === true))
-      return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
+    if (request.head === undefined) return this.#sendWithPermit(request, caller)
+
+    // Once a response has been dropped for lack of memory, reject requests until the shortage ends. Their responses
+    // might be dropped too, so sending them would only keep the replica and the garbage collector busy.
+    if (this.#hasDropped && !caller.isShared) {
+      this.#hasDropped = this.#deps.memory?.isShort() === true
+      if (this.#hasDropped) return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
+    }
     return this.#sendNow(request, caller)
   }
 
-  /** A request without a head is meant for this member, so it waits for room on the link. */
-  async #sendInTurn(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
+  /**
+   * Sends a request without a head, once a permit is available. Such a request is meant for this particular member,
+   * so it waits for capacity on the link instead of being rejected.
+   */
+  async #sendWithPermit(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
     const { clock } = this.#deps
     const { callerKey } = caller
     const permits = request.isTransaction ? this.#transactions : this.#calls
+
     let { deadlineMs } = request
     if (!permits.tryAcquire(callerKey)) {
       const untilMs = clock.nowMs() + deadlineMs
-      const turn = await permits.acquire({
+      const acquisition = await permits.acquire({
         caller: callerKey,
         signal: caller.signal,
         deadline: { clock, untilMs },
       })
-      if (turn !== 'acquired') return { kind: turn === 'aborted' ? 'lost' : 'late' }
+      if (acquisition !== 'acquired') return { kind: acquisition === 'aborted' ? 'lost' : 'late' }
       deadlineMs = Math.max(1, untilMs - clock.nowMs())
     }
+
     try {
       return await this.#sendNow({ ...request, deadlineMs }, caller)
     } finally {
@@ -185,16 +217,20 @@ export class PendingRequests {
     }
   }
 
+  /** Registers a request as pending and sends it, unless the link has ended or is full. */
   #sendNow(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
     // The connection may have been lost since this link was chosen.
     if (this.#ended) return Promise.resolve({ kind: 'lost' })
     if (this.count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
       return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
-    if (this.count() === BACKLOG.requests || request.body.length > BACKLOG.bodyBytes)
-      this.#deps.onWaiting?.(0)
+
+    const causesBacklog = this.count() === BACKLOG.requests || request.body.length > BACKLOG.bodyBytes
+    if (causesBacklog) this.#deps.onWaiting?.(0)
+
     const id = this.#nextId
     this.#nextId = (this.#nextId + 1) % IDS
     const { promise, resolve } = Promise.withResolvers<Outcome>()
+
     const nowMs = this.#deps.clock.nowMs()
     const endsMs = nowMs + request.deadlineMs
     const { head, body, onSlow } = request
@@ -210,6 +246,7 @@ export class PendingRequests {
       onAbort: undefined,
     })
     this.#deadlines.schedule(dueMs)
+
     const deadlineMs = Math.ceil(request.deadlineMs)
     const { traceparent, callerKey } = caller
     const message = { kind: 'request', id, head, body, deadlineMs, traceparent, callerKey } as const
@@ -217,11 +254,14 @@ export class PendingRequests {
     return promise
   }
 
-  /** A streamed response counts as in flight until its last piece has arrived. */
+  /**
+   * Returns the number of requests in flight. A streamed response counts until its last piece has arrived.
+   */
   count(): number {
     return this.#pending.size + this.#streams.count()
   }
 
+  /** Cancels all pending requests, and resolves them with the given outcome. */
   endAll(kind: 'lost' | 'silent'): void {
     for (const id of this.#pending.keys()) this.#abandon(id, { kind })
   }
@@ -234,31 +274,58 @@ export class PendingRequests {
     this.#deadlines.close()
   }
 
+  /** Handles a message from the member that concerns one request. */
   onMessage(message: Extract<ToCaller, { kind: 'piece' | 'notHeld' | 'rejected' | 'fetching' }>): void {
     if (message.kind === 'fetching') return this.#pending.get(message.id)?.caller.surcharge?.(message.units)
     if (this.#streams.deliver(message)) return
+
+    // Ignore the message if its request has been cancelled or has timed out.
     const request = this.#pending.get(message.id)
-    if (request === undefined) return // cancelled or late
-    if (message.kind === 'piece') {
-      const mayStream = !this.#collector.has(message.id)
-      const response =
-        (mayStream ? this.#streams.tryOpen(message, request.bufferedBytesMax) : undefined) ??
-        this.#collect(message, request.caller)
-      if (response !== undefined) this.#settle(message.id, { kind: 'response', response })
-    } else if (message.kind === 'notHeld') this.#settle(message.id, { kind: 'notHeld' })
-    else this.#settle(message.id, { kind: 'rejected', reason: message.reason })
+    if (request === undefined) return
+
+    switch (message.kind) {
+      case 'piece':
+        return this.#onPiece(message, request)
+      case 'notHeld':
+        return this.#settle(message.id, { kind: 'notHeld' })
+      case 'rejected':
+        return this.#settle(message.id, { kind: 'rejected', reason: message.reason })
+    }
   }
 
+  /** Opens a stream if the piece starts a long response, or else buffers it. Either may yield the response. */
+  #onPiece(piece: Piece, request: PendingRequest): void {
+    const isFirst = !this.#collector.has(piece.id)
+    const streamed = isFirst ? this.#streams.tryOpen(piece, request.bufferedBytesMax) : undefined
+    const response = streamed ?? this.#collect(piece, request.caller)
+    if (response !== undefined) this.#settle(piece.id, { kind: 'response', response })
+  }
+
+  /** Handles a request's timer, which fires once when the request becomes slow, and again at its deadline. */
+  #onDue(id: number, request: PendingRequest): void {
+    this.#deps.onWaiting?.(SLOW_REQUEST_MS)
+
+    const hasBecomeSlow = request.onAbort === undefined && request.endsMs > this.#deps.clock.nowMs()
+    if (hasBecomeSlow) this.#watch(id, request)
+    else this.#abandon(id, { kind: 'late' })
+  }
+
+  /** Resolves a pending request with its outcome, and forgets it. */
   #settle(id: number, outcome: Outcome): void {
     const request = this.#pending.get(id)
     if (request === undefined) return
+
     this.#pending.delete(id)
     if (request.onAbort !== undefined) request.caller.signal.removeEventListener('abort', request.onAbort)
-    // The member's next status decides where it goes, for example if its node has just gone down.
-    if (outcome.kind !== 'response' || outcome.response.items[0]?.kind === 'retry') this.#deps.onWaiting?.(0)
+
+    // Report a request that must be repeated, because the member's next status decides where the retry goes, for
+    // example if its node has just gone down.
+    const needsRetry = outcome.kind !== 'response' || outcome.response.items[0]?.kind === 'retry'
+    if (needsRetry) this.#deps.onWaiting?.(0)
     request.settle(outcome)
   }
 
+  /** Cancels a pending request at the member, and resolves it with `outcome`. */
   #abandon(id: number, outcome: Outcome): void {
     if (!this.#pending.has(id)) return
     this.#connection.send(encodeToServer({ kind: 'cancel', id }))
@@ -266,30 +333,35 @@ export class PendingRequests {
     this.#settle(id, outcome)
   }
 
-  /** Cancels a slow request when its caller aborts. Most requests complete before this runs. */
+  /**
+   * Starts to watch a slow request, so that it is cancelled if its caller aborts. Most requests complete
+   * before this.
+   */
   #watch(id: number, request: PendingRequest): void {
     const { signal } = request.caller
     if (signal.aborted) return this.#abandon(id, { kind: 'lost' })
+
     request.onAbort = () => this.#abandon(id, { kind: 'lost' })
     signal.addEventListener('abort', request.onAbort)
     request.dueMs = request.endsMs
     request.onSlow?.((outcome) => this.#abandon(id, outcome))
   }
 
+  /** Buffers a piece, and returns the response if it is now complete. */
   #collect(piece: Piece, { isShared }: Caller): RpcResponse | undefined {
+    // Drop a response of several pieces if memory is short. The last piece may need as much again as is buffered,
+    // because the whole response may then be copied.
     const bufferedBytes = this.#collector.bytesOf(piece.id)
-    // A response may be copied once more after its last piece.
-    if (
-      bufferedBytes > 0 &&
-      !isShared &&
-      this.#deps.memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)
-    ) {
+    const neededBytes = piece.last ? bufferedBytes : piece.bytes.length
+    if (bufferedBytes > 0 && !isShared && this.#deps.memory?.isShort(neededBytes)) {
       this.#hasDropped = true
       this.#abandon(piece.id, { kind: 'rejected', reason: 'overloaded' })
       return undefined
     }
+
     const response = this.#collector.add(piece)
-    // The sender may be one window ahead. A short response fits into the window and needs no acknowledgement.
+    // Acknowledge pieces once half a window is buffered, because the sender stops when it is one window
+    // ahead. A shorter response needs no acknowledgement.
     if (response === undefined && this.#collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
       this.#connection.send(encodeToServer({ kind: 'consumed', id: piece.id, bytes: piece.bytes.length }))
     return response

@@ -1,7 +1,10 @@
-/** What a gateway's status says about its self-check (docs/production/move-traffic.md#when-drover-differs-from-the-node). */
+/**
+ * The report on its self-check that a gateway includes in its status
+ * (docs/production/move-traffic.md#when-drover-differs-from-the-node).
+ */
 
 export interface SelfCheckReport {
-  /** Answers that were compared with a node's since the gateway started. */
+  /** The number of responses that have been compared with a node's since the gateway started. */
   readonly checked: number
   readonly differences: readonly DifferenceReport[]
 }
@@ -19,7 +22,10 @@ export interface DifferenceReport {
   readonly node: string
   readonly nodeValue: string
   readonly replicaValue: string
-  /** The replicas that differ, if others agree with the node. Empty if none agrees. */
+  /**
+   * The replicas that differ from the node, if other replicas agree with it. It is empty if no replica
+   * agrees.
+   */
   readonly replicas: readonly string[]
   readonly remedy: string
 }
@@ -29,8 +35,12 @@ export function sumSelfChecks(
   statuses: readonly { readonly selfCheck?: SelfCheckReport }[],
 ): SelfCheckReport {
   const reports = statuses.flatMap(({ selfCheck }) => selfCheck ?? [])
-  // A former coordinator keeps its findings for a while.
-  const byRemedy = new Map(reports.flatMap(({ differences }) => differences.map((one) => [one.remedy, one])))
+
+  // Keep one difference for each remedy. Several gateways may report the same one, because a former coordinator
+  // keeps its findings for a while.
+  const all = reports.flatMap(({ differences }) => differences)
+  const byRemedy = new Map(all.map((difference) => [difference.remedy, difference]))
+
   return {
     checked: reports.reduce((sum, { checked }) => sum + checked, 0),
     differences: [...byRemedy.values()].sort((a, b) => b.replicas.length - a.replicas.length),

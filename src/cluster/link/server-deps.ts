@@ -15,7 +15,10 @@ import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
 import type { MasterStatus, PendingBatch, PendingForm } from '#cluster/link/codec/master-status.ts'
 import type { Subscribe } from './shared-subscriptions.ts'
 
-/** If only the feed position has changed, callers at the slow pace get it with the next heartbeat. */
+/**
+ * Called after a change of status. `position` means that only the feed position has changed, which callers at
+ * the slow pace then get with their next heartbeat.
+ */
 export type StatusListener = (change?: 'position') => void
 
 export interface LinkServerOptions {
@@ -36,6 +39,7 @@ export type LinkHandler<Head> = (
     readonly signal: AbortSignal
     /** The caller's deadline, on this member's clock. */
     readonly untilMs?: number
+    /** Holds the permit of a large body until the response has been sent, and then calls `release`. */
     holdPermit(release: () => void): void
     /** Charges the user for a call to a node. */
     onFetch?(units: number): void
@@ -51,7 +55,7 @@ export interface PendingSource {
 }
 
 export interface PendingFollower {
-  /** Changes the form, which is confirmed again. */
+  /** Changes the form of the transactions. An empty batch then confirms the new form. */
   want(form: PendingForm): void
   stop(): void
 }
@@ -64,6 +68,7 @@ export interface PendingReader {
   onTransactions(batch: PendingBatch): boolean
 }
 
+/** A status as the role provides it. The server adds `inFlight` when it sends the status. */
 type Unsent<Status> = Omit<Status, 'inFlight'>
 
 export interface LinkServerDeps {
@@ -87,7 +92,7 @@ export interface LinkServerDeps {
   readonly moves?: (() => readonly HeadMove[]) | undefined
   /** Masters only: the pending transactions of the node. */
   readonly pending?: PendingSource | undefined
-  /** Masters only: opens a subscription that only the node has. */
+  /** Masters only: opens a subscription of a kind that only the node offers. */
   readonly subscribe?: Subscribe | undefined
   /** Undefined if tracing is disabled. */
   readonly tracer?: Tracer | undefined

@@ -17,9 +17,11 @@ import { LinkCaller } from './caller.ts'
 import { linkServerLimits } from './limits.ts'
 import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
-/** Connections to the `state` service; further ones are closed. A replica that fetches keys holds up to four. */
+/** Maximum number of connections to the `state` service. A replica that fetches keys holds up to four. */
 const STATE_CONNECTIONS_MAX = 512
-/** A heartbeat that is this late shows a stall. Between two slow ones, a short stall goes unnoticed. */
+/**
+ * How late a heartbeat must be to count as a stall. A short stall between two slow heartbeats goes unnoticed.
+ */
 const STALL_MS = 2 * STATUS_INTERVAL_MS.fast
 const LINKS_MAX = linkServerLimits.linksMax.value
 
@@ -50,44 +52,57 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
   const callers = new Set<LinkCaller>()
   let draining: Draining | undefined
   const done = Promise.withResolvers<void>()
+
   let timer: Timer | undefined
+  let intervalMs = STATUS_INTERVAL_MS.slow
   let stalls = 0
+  /** When a status was last due, and when one was last due for all callers. */
   let pushedMs = deps.clock.nowMs()
   let pushedToAllMs = pushedMs
-  let intervalMs = STATUS_INTERVAL_MS.slow
 
   const inFlight = (): number => [...callers].reduce((sum, caller) => sum + caller.inFlight(), 0)
+  const fastCallers = (): LinkCaller[] => [...callers].filter(({ pace }) => pace === 'fast')
+
+  /** Sends the current status to the given callers, and counts a stall if it is overdue. */
   const pushStatus = (to = [...callers]): void => {
     const nowMs = deps.clock.nowMs()
     if (nowMs - pushedMs > intervalMs + STALL_MS) stalls++
     pushedMs = nowMs
     if (to.length === callers.size) pushedToAllMs = nowMs
+
     if (to.length === 0) return
     const current = deps.status()
     if (current === undefined) return
+
     const phase = draining === undefined ? {} : { phase: 'draining' as const }
     const status = { ...current, ...phase, inFlight: inFlight(), stalls }
     const message = encodeToCaller(status)
     for (const caller of to) caller.status(message)
   }
-  const fastCallers = (): LinkCaller[] => [...callers].filter(({ pace }) => pace === 'fast')
+
   const heartbeat = (): void => {
+    // At the fast pace, skip the slow callers if the next heartbeat is still soon enough for them.
     const isFast = draining !== undefined || fastCallers().length > 0
     const maySkipSlow = isFast && deps.clock.nowMs() + intervalMs <= pushedToAllMs + STATUS_INTERVAL_MS.slow
     pushStatus(maySkipSlow ? fastCallers() : undefined)
+
     if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
     schedule(isFast ? 'fast' : 'slow')
   }
+
   const schedule = (pace: Pace): void => {
     timer?.cancel()
     intervalMs = STATUS_INTERVAL_MS[pace]
     timer = onTick(deps.clock, intervalMs, heartbeat)
   }
+
+  /** Sends every caller a status at once, and switches to fast heartbeats. */
   const speedUp = (): void => {
     pushStatus()
     if (intervalMs !== STATUS_INTERVAL_MS.fast) schedule('fast')
   }
 
+  /** The connections to the `state` service. */
   const exchanges = new Set<Connection>()
   const serveState = (connection: Connection): void => {
     if (deps.state === undefined || exchanges.size >= STATE_CONNECTIONS_MAX) return connection.close()
@@ -95,6 +110,8 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     connection.onLost(() => exchanges.delete(connection))
     serveExchange(connection, deps.state)
   }
+
+  /** Serves a connection that has completed its handshake. */
   const take = (connection: Connection, { name, service }: Caller): void => {
     if (service === 'state') return serveState(connection)
     if (callers.size >= LINKS_MAX) {
@@ -102,6 +119,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
       connection.close()
       return
     }
+
     const caller = new LinkCaller(connection, name, {
       ...deps,
       isDraining: () => draining !== undefined,
@@ -111,6 +129,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     callers.add(caller)
     speedUp()
   }
+
   const listener = await listenForServices(options.address, serverIdentityOf(options, deps), {
     ...deps,
     logger: deps.log,

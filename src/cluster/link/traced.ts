@@ -33,7 +33,9 @@ export function traced<Head>(
 ): LinkHandler<Head> {
   const span = traceparent === undefined ? undefined : tracer?.begin(traceparent)
   if (span === undefined) return handler
-  const name = spanNameOf(requestBody) // the body is borrowed, so read it now
+
+  // Read the name now, because the body is borrowed.
+  const name = spanNameOf(requestBody)
   const end = (failure?: string): void => span.end({ name, failure, attributes: { 'rpc.system': 'jsonrpc' } })
   const onResult = (result: LinkHandlerResult): LinkHandlerResult => {
     end('kind' in result ? result.kind : undefined)
@@ -43,6 +45,7 @@ export function traced<Head>(
     end('failed')
     throw error
   }
+
   return (body, context) => {
     try {
       const result = handler(body, context)

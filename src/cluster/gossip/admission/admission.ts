@@ -30,9 +30,12 @@ export interface AdmissionOptions {
 export class Admission<P> {
   readonly #options: AdmissionOptions
   readonly #random: Pick<Prng, 'unit'>
+
   readonly #syncs: Slots<P>
   readonly #scans: Slots<P>
+  /** The peers that are in cooldown. */
   readonly #cooling: Slots<P>
+
   /** The peers that responded to the last scan. */
   #found: P[] = []
   #nextScanMs = Number.NEGATIVE_INFINITY
@@ -51,6 +54,7 @@ export class Admission<P> {
    */
   admit(work: 'scan' | 'sync', peer: P, nowMs: number): boolean {
     if (work === 'scan') return this.#scans.acquire(peer, nowMs)
+
     if (!this.#syncs.acquire(peer, nowMs)) return false
     this.#cooling.acquire(peer, nowMs)
     return true
@@ -66,24 +70,31 @@ export class Admission<P> {
    */
   scan(known: readonly P[], nowMs: number): P[] {
     if (nowMs < this.#nextScanMs || known.length === 0) return []
+
     const { scanEveryMs, scanPeersMax } = this.#options
     this.#nextScanMs = nowMs + scanEveryMs * (1 + this.#random.unit() / 2)
     this.#found = []
+
+    // Take consecutive peers from a random index, and wrap around at the end of the list.
     const first = Math.floor(this.#random.unit() * known.length)
     const peers = known.slice(first, first + scanPeersMax)
     return peers.concat(known.slice(0, Math.min(first, scanPeersMax - peers.length)))
   }
 
+  /** Records that a peer has responded to the current scan. */
   found(peer: P): void {
     if (this.#found.length < this.#options.scanPeersMax) this.#found.push(peer)
   }
 
   /** Returns the next peer to sync from, or undefined if all peers from the last scan are in cooldown. */
   next(nowMs: number): P | undefined {
-    const peer = this.#found.find((one) => !this.#cooling.has(one, nowMs))
+    const peer = this.#found.find((candidate) => !this.#cooling.has(candidate, nowMs))
     if (peer === undefined) return undefined
+
+    // Start the peer's cooldown and move it to the end of the list, so that the other peers are tried first.
     this.#cooling.acquire(peer, nowMs)
-    this.#found.push(...this.#found.splice(this.#found.indexOf(peer), 1))
+    this.#found.splice(this.#found.indexOf(peer), 1)
+    this.#found.push(peer)
     return peer
   }
 }

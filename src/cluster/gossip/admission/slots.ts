@@ -2,8 +2,11 @@
  * A fixed pool of slots that peers lease for a limited time, so a peer that disappears cannot hold one
  * forever.
  */
+
 export interface SlotOptions {
+  /** The number of slots. */
   readonly count: number
+  /** The duration of a lease. */
   readonly holdMs: number
 }
 
@@ -19,16 +22,19 @@ export class Slots<P> {
 
   /** Acquires or renews the peer's slot. Returns false if other peers hold all slots. */
   acquire(peer: P, nowMs: number): boolean {
+    // Remove the peer's current lease, so that a renewal moves to the end of the map, and all expired leases.
     this.#untilMs.delete(peer)
-    for (const [holder, untilMs] of this.#untilMs) {
+    for (const [other, untilMs] of this.#untilMs) {
       if (untilMs > nowMs) break
-      this.#untilMs.delete(holder)
+      this.#untilMs.delete(other)
     }
+
     if (this.#untilMs.size >= this.#options.count) return false
     this.#untilMs.set(peer, nowMs + this.#options.holdMs)
     return true
   }
 
+  /** Returns true if the peer has a lease that has not expired. */
   has(peer: P, nowMs: number): boolean {
     return (this.#untilMs.get(peer) ?? nowMs) > nowMs
   }

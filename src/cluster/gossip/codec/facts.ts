@@ -7,10 +7,15 @@ import * as v from 'valibot'
 import { Fault } from '#base/lib/fault.ts'
 import { boundedArray, integer, matching, parse, type Schema } from '#base/lib/schema.ts'
 
+/** Maximum number of members in a membership table. */
 export const MEMBERS_MAX = 2_048
+/** Maximum number of failure votes that one member publishes. */
 export const VOTES_MAX = 32
+/** Maximum number of snapshots that one member offers. */
 export const OFFERS_MAX = 4
+/** Maximum number of names in a ranking. */
 export const TOP_MAX = 16
+/** Number of registers in a HyperLogLog sketch. */
 export const SKETCH_REGISTERS = 256
 
 /** Validates a gossiped value and returns a copy without unknown fields. @throws Fault member/malformed */
@@ -18,6 +23,7 @@ export function parseGossip<T>(schema: Schema<T>, value: unknown): T {
   return parse(schema, value, malformed)
 }
 
+/** Creates the fault for an invalid message. `problem` continues the sentence, as in ` must be JSON`. */
 export function malformed(problem: string): Fault {
   return new Fault('member/malformed', `malformed gossip: message${problem}`)
 }
@@ -33,7 +39,7 @@ export function pair<A, B>(first: Schema<A>, second: Schema<B>): Schema<readonly
   return v.tuple([first, second])
 }
 
-/** Fits the longest host name with a port. */
+/** Accepts a member's address. The limit fits the longest host name with a port. */
 export const addressSchema = text(260, /^\P{Cc}+$/u)
 export const hashSchema = matching('a 32-byte hash', /^0x[\da-f]{64}$/)
 export const chainIdSchema = v.union([integer(), matching('a decimal integer', /^\d{16,20}$/)])
@@ -48,17 +54,19 @@ export const memberRecordSchema = v.object({
   cluster: v.optional(text(255)),
   /** The address at which it serves its role. */
   link: v.optional(addressSchema),
-  /** Masters only. The address never contains credentials. */
+  /** The feed that a master publishes to. The address never contains credentials. */
   feed: v.optional(v.object({ address: text(1_024), chainId: chainIdSchema })),
   /** Set by a master that follows a dev node, which can change state without a block. */
   isDevNode: v.optional(v.boolean()),
-  /** keccak-256 of the genesis file that it serves. */
+  /** The keccak-256 hash of the genesis file that the member serves. */
   genesis: v.optional(hashSchema),
-  /** Replicas only: it has the full state from before the feed, or is syncing it from a node. */
+  /** Set by a replica that has the full state from before the feed (`full`), or is syncing it from a node. */
   state: v.optional(v.picklist(['full', 'syncing'])),
   /** Set by a `syncing` replica that can read reth's database: the progress of its copy. */
   rethPermille: v.optional(integer()),
-  /** Set by a replica that has the full state, from any source, and so serves keys to those that lack it. */
+  /**
+   * Set by a replica that has the full state, from any source, and so serves keys to replicas that lack it.
+   */
   isComplete: v.optional(v.literal(true)),
   /** The newest complete snapshot of each generation that it serves on its link. */
   snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),
@@ -84,16 +92,28 @@ const votes = boundedArray(
   VOTES_MAX,
 )
 
-/** The most frequent names with their counts. No other name has a count above `rest`. */
+/** The most frequent names with their counts. `rest` is an upper bound for the count of any unlisted name. */
 const ranking = v.object({ top: boundedArray(pair(text(64), integer()), TOP_MAX), rest: integer() })
-/** `sketch` estimates the number of distinct contracts (cluster/gossip/membership/distinct.ts). */
+/**
+ * A gateway's most requested methods and contracts. `sketch` estimates the number of distinct contracts
+ * (cluster/gossip/membership/distinct.ts).
+ */
 const trend = v.object({ methods: ranking, contracts: ranking, sketch: text(SKETCH_REGISTERS, /^[\da-z]*$/) })
 
-/** A fact's version is its owner's uptime in milliseconds when it published the fact. */
+/**
+ * Wraps a schema as an optional fact. The version is the owner's uptime in milliseconds when it published the
+ * fact.
+ */
 const fact = <T>(value: Schema<T>) => v.optional(v.object({ version: integer(), value }))
+
+/** The kinds of facts that a member publishes, in the order in which a version vector lists them. */
 export const TOPICS = ['record', 'report', 'votes', 'trend'] as const
 
-/** Some facts of one member. `upMs` is the sender's estimate of its current uptime, so clocks need not agree. */
+/**
+ * Some or all facts of one member, the `owner`. `incarnation` rises with each of its restarts. `upMs` is the
+ * sender's estimate of the owner's current uptime, from which the receiver dates the facts, so clocks need
+ * not agree.
+ */
 export const entrySchema = v.object({
   owner: addressSchema,
   incarnation: integer(),
@@ -113,6 +133,7 @@ export const vectorSchema = boundedArray(
 )
 
 export const settingFields = { name: text(32), value: text(1_024) }
+/** A change of a cluster-wide setting. The change with the highest `stamp` wins. */
 export const settingSchema = v.object({ ...settingFields, stamp: integer() })
 
 export type MemberRecord = Readonly<v.InferOutput<typeof memberRecordSchema>>

@@ -19,12 +19,16 @@ import {
   vectorSchema,
 } from './facts.ts'
 
-/** Most frames are this one. */
+/**
+ * The encoded keep-alive. It is by far the most frequent frame, so encoding and decoding skip JSON for it.
+ */
 const KEEP_ALIVE = utf8('{"kind":"keepAlive"}')
 
+/** Maximum length of one piece of the genesis file. */
 export const PIECE_CHARACTERS_MAX = 65_536
 export const QUERY_TIME_MAX_MS = 10_000
 const SETTINGS_MAX = 32
+/** Maximum number of peers in a shuffle: the sender, and some of its active and passive peers. */
 const SAMPLE_MAX = 1 + PEER_OPTIONS.shuffleActive + PEER_OPTIONS.shufflePassive
 
 const ttl = integer(0, PEER_OPTIONS.activeWalk)
@@ -47,7 +51,7 @@ const broadcast = v.variant('kind', [
   v.object({ kind: v.literal('query'), caller: address, id, timeoutMs }),
 ])
 
-/** Each kind of work has its own admission control. */
+/** The kinds of work that a member does for its peers. Each kind has its own admission control. */
 const work = v.picklist(['probe', 'fullSync', 'genesis', 'state'])
 const request = v.variant('kind', [
   v.object({ kind: v.literal('scan'), work }),
@@ -58,6 +62,8 @@ const request = v.variant('kind', [
   v.object({ kind: v.literal('query'), timeoutMs }),
   v.object({ kind: v.literal('set'), ...settingFields }),
 ])
+
+/** The schema of the result for each kind of request. */
 const RESULTS = {
   scan: v.object({}),
   fullSync: v.object(stateFields),
@@ -69,8 +75,9 @@ const RESULTS = {
   set: v.object({}),
 } satisfies Record<Request['kind'], unknown>
 
-/** valibot tries the variants in order, so the frequent ones come first. */
+/** The schema of all frames. valibot tries the variants in order, so the frequent ones come first. */
 const frame = v.variant('kind', [
+  // Plumtree
   v.object({ kind: v.literal('gossip'), notice, payload: broadcast }),
   v.object({ kind: v.literal('ihave'), notices: boundedArray(notice, TREE_OPTIONS.batchMax) }),
   v.object({
@@ -80,6 +87,7 @@ const frame = v.variant('kind', [
   }),
   v.object({ kind: v.literal('prune'), tree: address }),
 
+  // HyParView
   v.object({ kind: v.literal('keepAlive') }),
   v.object({ kind: v.literal('join') }),
   v.object({ kind: v.literal('accept') }),
@@ -90,12 +98,14 @@ const frame = v.variant('kind', [
   v.object({ kind: v.literal('shuffle'), origin: address, ttl, sample }),
   v.object({ kind: v.literal('shuffleReply'), sample }),
 
+  // Anti-entropy
   v.object({ kind: v.literal('vector'), vector: vectorSchema }),
   // `wanted` holds the sender's versions of the members for which the receiver has newer facts.
   v.object({ kind: v.literal('delta'), ...stateFields, wanted: vectorSchema }),
-  // Replaces a delta that would be too large.
+  // `behind` is sent instead of a delta that would be too large, and makes the receiver run a full sync.
   v.object({ kind: v.literal('behind') }),
 
+  // Requests and queries
   v.object({ kind: v.literal('request'), id: integer(), request }),
   // Only the caller knows the kind of the request, so it validates the result with `parseResult`.
   v.object({ kind: v.literal('result'), id: integer(), result: v.optional(v.unknown()) }),
@@ -110,6 +120,7 @@ export type Work = v.InferOutput<typeof work>
 export type Request = Readonly<v.InferOutput<typeof request>>
 export type Result<K extends Request['kind']> = Readonly<v.InferOutput<(typeof RESULTS)[K]>>
 
+/** Encodes a frame as JSON, without the `from` and `to` fields that the state machines add to their messages. */
 export function encodeFrame(sent: Frame): Uint8Array {
   if (sent.kind === 'keepAlive') return KEEP_ALIVE
   return utf8(JSON.stringify({ ...sent, from: undefined, to: undefined }))
@@ -118,6 +129,7 @@ export function encodeFrame(sent: Frame): Uint8Array {
 /** Parses and validates a frame, and drops its unknown fields. @throws Fault member/malformed */
 export function decodeFrame(bytes: Uint8Array): Frame {
   if (equalBytes(bytes, KEEP_ALIVE)) return { kind: 'keepAlive' }
+
   let value: unknown
   try {
     value = JSON.parse(fromUtf8(bytes))

@@ -20,13 +20,16 @@ export type PeerMessage<P> = { readonly from: P; readonly to: P } & (
 export type PeerEvent<P> =
   | PeerMessage<P>
   | { readonly kind: 'contactFound' | 'peerLost'; readonly peer: P }
-  /** Timers. `cycle` shuffles and refills the active set, and `probe` sends keep-alives. */
+  /** Timer events. `cycle` shuffles and refills the active set, and `probe` sends keep-alives. */
   | { readonly kind: 'cycle' | 'probe' }
 
 export type PeerEffect<P> =
   | PeerMessage<P>
   | { readonly kind: 'neighbourUp' | 'neighbourDown'; readonly peer: P }
-  /** The node may be isolated. The driver responds with `contactFound`. */
+  /**
+   * Requests a peer to join through, because the node may be isolated. The driver responds with
+   * `contactFound`.
+   */
   | { readonly kind: 'findContact' }
 
 export interface PeerOptions {
@@ -45,7 +48,7 @@ export interface PeerOptions {
   readonly ageCyclesMax: number
 }
 
-/** The values of the paper's evaluation. */
+/** The default options, which are the values of the paper's evaluation, except for `ageCyclesMax`. */
 export const PEER_OPTIONS: PeerOptions = {
   activeMax: 5,
   passiveMax: 30,

@@ -23,8 +23,10 @@ export class PeerSets<P> {
   readonly #self: P
   readonly #options: PeerOptions
   readonly #random: Pick<Prng, 'unit'>
+
   readonly #active: P[] = []
   readonly #passive: PassiveSet<P>
+
   /** The peer with a pending neighbour request, and the candidates to try after it. */
   #pendingPeer: P | undefined
   #candidates: P[] = []
@@ -41,6 +43,7 @@ export class PeerSets<P> {
   get active(): readonly P[] {
     return this.#active
   }
+
   get passive(): readonly P[] {
     return this.#passive.peers
   }
@@ -57,15 +60,14 @@ export class PeerSets<P> {
       case 'cycle':
         return this.#onCycle(effects)
       case 'contactFound':
-        return this.#isStranger(event.peer) ? this.#send('join', event.peer, effects) : undefined
+        if (this.#isStranger(event.peer)) this.#send('join', event.peer, effects)
+        return
       case 'join':
         return this.#onJoin(event.from, effects)
       case 'forwardJoin':
         return this.#onForwardJoin(event, effects)
       case 'neighbour':
-        return event.priority === 'low' && this.#isFull() && this.#isStranger(event.from)
-          ? this.#reject(event.from, effects)
-          : this.#accept(event.from, effects)
+        return this.#onNeighbourRequest(event, effects)
       case 'accept':
         this.#link(event.from, effects)
         return this.#onResponse(event.from, effects)
@@ -78,29 +80,45 @@ export class PeerSets<P> {
       case 'probe':
         return this.#probe(effects)
       case 'keepAlive':
-        return this.#isStranger(event.from) ? this.#send('disconnect', event.from, effects) : undefined
+        if (this.#isStranger(event.from)) this.#send('disconnect', event.from, effects)
+        return
     }
   }
 
+  /** Links to the joiner, and starts a random walk for it from each other neighbour. */
   #onJoin(joiner: P, effects: Effects<P>): void {
     this.#accept(joiner, effects)
+
     const ttl = this.#options.activeWalk
     for (const to of this.#active)
       if (to !== joiner) effects.push({ kind: 'forwardJoin', from: this.#self, to, joiner, ttl })
   }
 
+  /** Forwards a join along its random walk. The node at which the walk ends links to the joiner. */
   #onForwardJoin({ from, joiner, ttl }: Message<P, 'forwardJoin'>, effects: Effects<P>): void {
     const to = ttl > 0 ? this.#nextHop(from, joiner) : undefined
-    if (to === undefined) return this.#isStranger(joiner) ? this.#accept(joiner, effects) : undefined
+    if (to === undefined) {
+      if (this.#isStranger(joiner)) this.#accept(joiner, effects)
+      return
+    }
+
     if (ttl === this.#options.passiveWalk) this.#remember(joiner, 0)
     effects.push({ kind: 'forwardJoin', from: this.#self, to, joiner, ttl: ttl - 1 })
+  }
+
+  /** Accepts a neighbour request, unless it has low priority and would evict another neighbour. */
+  #onNeighbourRequest({ from, priority }: Message<P, 'neighbour'>, effects: Effects<P>): void {
+    if (priority === 'low' && this.#isFull() && this.#isStranger(from)) this.#reject(from, effects)
+    else this.#accept(from, effects)
   }
 
   #onDisconnect(peer: P, effects: Effects<P>): void {
     if (!this.#unlink(peer, effects)) return
     this.#remember(peer, 0)
-    // Each join evicts about five nodes. If each of them contacted every passive peer, a join would cost a
-    // hundred connections. As in the paper, a node that still has most of its links waits for its next cycle.
+
+    // Search all passive peers only if no link is left, and try a single one if few are left. Otherwise wait for the
+    // next cycle, as in the paper. Each join evicts about five nodes, so if each of them contacted every passive
+    // peer, a join would cost a hundred connections.
     if (this.#isIsolated()) this.#search(effects)
     else if (this.#pendingPeer === undefined && this.#hasFew()) this.#search(effects, 1)
   }
@@ -111,17 +129,28 @@ export class PeerSets<P> {
     this.#onResponse(peer, effects)
   }
 
+  /** Runs the periodic maintenance: refills the active set, and starts a shuffle. */
   #onCycle(effects: Effects<P>): void {
+    this.#passive.age()
+    this.#hasProbed = false
+
+    // Give up on a neighbour request that is still pending, because its response may have been lost.
+    this.#pendingPeer = undefined
+    if (!this.#isFull()) this.#search(effects)
+    if (this.#isIsolated()) return
+
+    // Not in the paper: also look for a contact while there are few neighbours, because a few nodes that are linked
+    // only to each other are partitioned from the rest.
+    if (this.#hasFew()) effects.push({ kind: 'findContact' })
+    this.#startShuffle(effects)
+  }
+
+  /** Sends a random neighbour a sample that consists of this node and some of its active and passive peers. */
+  #startShuffle(effects: Effects<P>): void {
     const { shuffleActive, shufflePassive, activeWalk: ttl } = this.#options
     const active = this.#active
     const from = this.#self
-    this.#passive.age()
-    this.#hasProbed = false
-    this.#pendingPeer = undefined // treat its response as lost
-    if (!this.#isFull()) this.#search(effects)
-    if (active.length === 0) return
-    // Not in the paper: a few nodes that are linked only to each other are also partitioned from the rest.
-    if (this.#hasFew()) effects.push({ kind: 'findContact' })
+
     const peers = [from]
     const ages = [0]
     const first = this.#randomIndex(active.length)
@@ -130,6 +159,7 @@ export class PeerSets<P> {
       ages.push(0)
     }
     this.#passive.sample(shufflePassive, peers, ages)
+
     effects.push({
       kind: 'shuffle',
       from,
@@ -140,43 +170,54 @@ export class PeerSets<P> {
     })
   }
 
+  /** Forwards a shuffle along its random walk. The node at which the walk ends exchanges samples with the origin. */
   #onShuffle({ from, origin, ttl, sample }: Message<P, 'shuffle'>, effects: Effects<P>): void {
     const to = ttl > 1 ? this.#nextHop(from, origin) : undefined
-    if (to !== undefined)
+    if (to !== undefined) {
       effects.push({ kind: 'shuffle', from: this.#self, to, origin, ttl: ttl - 1, sample })
-    else if (origin !== this.#self) {
-      const peers: P[] = []
-      const ages: number[] = []
-      this.#passive.sample(sample.peers.length, peers, ages)
-      effects.push({ kind: 'shuffleReply', from: this.#self, to: origin, sample: { peers, ages } })
-      this.#integrate(sample)
+      return
     }
+    if (origin === this.#self) return
+
+    const peers: P[] = []
+    const ages: number[] = []
+    this.#passive.sample(sample.peers.length, peers, ages)
+    effects.push({ kind: 'shuffleReply', from: this.#self, to: origin, sample: { peers, ages } })
+    this.#integrate(sample)
   }
 
+  /** Adds the peers of a received sample to the passive set. */
   #integrate({ peers, ages }: Sample<P>): void {
     for (let i = 0; i < peers.length; i++) this.#remember(peers[i] as P, ages[i] ?? 0)
   }
 
+  /** Searches for new neighbours: samples candidates from the passive set, and sends them requests one at a time. */
   #search(effects: Effects<P>, candidatesMax = this.#options.passiveMax): void {
     this.#candidates = []
     this.#passive.sample(candidatesMax, this.#candidates, [])
     if (this.#pendingPeer === undefined) this.#requestNext(effects)
   }
 
+  /** Continues the search with the next candidate if `peer` is the one whose response was pending. */
   #onResponse(peer: P, effects: Effects<P>): void {
     if (peer === this.#pendingPeer) this.#requestNext(effects)
   }
 
+  /** Sends a neighbour request to the next candidate. An isolated node without candidates looks for a contact. */
   #requestNext(effects: Effects<P>): void {
-    const to = (this.#pendingPeer = this.#isFull() ? undefined : this.#candidates.pop())
-    if (to !== undefined)
+    const to = this.#isFull() ? undefined : this.#candidates.pop()
+    this.#pendingPeer = to
+
+    if (to !== undefined) {
       effects.push({ kind: 'neighbour', from: this.#self, to, priority: this.#isIsolated() ? 'high' : 'low' })
-    else if (this.#active.length === 0) effects.push({ kind: 'findContact' })
+    } else if (this.#isIsolated()) {
+      effects.push({ kind: 'findContact' })
+    }
   }
 
   /**
-   * Not in the paper: the active set may be full of dead nodes, so a node that rejects a peer also probes its
-   * links.
+   * Rejects a neighbour request. Unlike in the paper, the node also probes its links, at most once per cycle,
+   * because the active set may be full of dead nodes.
    */
   #reject(peer: P, effects: Effects<P>): void {
     this.#send('reject', peer, effects)
@@ -189,44 +230,51 @@ export class PeerSets<P> {
   }
 
   /**
-   * Emits `accept` before `neighbourUp`, so the peer learns of the link before any other message arrives on
-   * it.
+   * Accepts a peer as a neighbour. It emits `accept` before `neighbourUp`, so that the peer learns of the
+   * link before any other message arrives on it.
    */
   #accept(peer: P, effects: Effects<P>): void {
     this.#send('accept', peer, effects)
     this.#link(peer, effects)
   }
 
+  /** Adds a peer to the active set. If the set is full, a random neighbour is evicted to the passive set. */
   #link(peer: P, effects: Effects<P>): void {
     if (!this.#isStranger(peer)) return
     this.#passive.remove(peer)
+
     if (this.#isFull()) {
       const evicted = this.#active[this.#randomIndex(this.#active.length)] as P
       this.#send('disconnect', evicted, effects)
       this.#unlink(evicted, effects)
       this.#remember(evicted, 0)
     }
+
     this.#active.push(peer)
     effects.push({ kind: 'neighbourUp', peer })
   }
 
+  /** Removes a peer from the active set. Returns false if it was not a neighbour. */
   #unlink(peer: P, effects: Effects<P>): boolean {
     const at = this.#active.indexOf(peer)
     if (at < 0) return false
+
     this.#active[at] = this.#active.at(-1) as P
     this.#active.pop()
     effects.push({ kind: 'neighbourDown', peer })
     return true
   }
 
+  /** Adds a peer to the passive set, unless it is this node or a neighbour. */
   #remember(peer: P, age: number): void {
     if (this.#isStranger(peer)) this.#passive.add(peer, age)
   }
 
-  /** Picks a random neighbour other than `sender` and `origin`. */
+  /** Picks a random neighbour other than `sender` and `origin`, or returns undefined if there is none. */
   #nextHop(sender: P, origin: P): P | undefined {
     const active = this.#active
     if (active.length <= 2) return active.find((peer) => peer !== sender && peer !== origin)
+
     for (;;) {
       const peer = active[this.#randomIndex(active.length)]
       if (peer !== sender && peer !== origin) return peer
@@ -236,18 +284,25 @@ export class PeerSets<P> {
   #send(kind: 'join' | 'accept' | 'reject' | 'disconnect' | 'keepAlive', to: P, effects: Effects<P>): void {
     effects.push({ kind, from: this.#self, to })
   }
+
+  /** Returns true if the peer is neither this node nor one of its neighbours. */
   #isStranger(peer: P): boolean {
     return peer !== this.#self && !this.#active.includes(peer)
   }
+
   #isFull(): boolean {
     return this.#active.length >= this.#options.activeMax
   }
+
+  /** Returns true if the active set is less than half full. */
   #hasFew(): boolean {
     return 2 * this.#active.length < this.#options.activeMax
   }
+
   #isIsolated(): boolean {
     return this.#active.length === 0
   }
+
   #randomIndex(count: number): number {
     return (this.#random.unit() * count) | 0
   }

@@ -9,7 +9,7 @@ import { isGone, type KnownMember } from './health.ts'
 import type { MembershipView } from './membership-view.ts'
 import { parseNames } from './settings.ts'
 
-/** Gossip members that a replica queries for snapshots. */
+/** Maximum number of members that a replica queries for snapshots. */
 const SNAPSHOT_PEERS_MAX = 8
 /** Number of state servers to query, one at a time and best first. */
 const STATE_SERVERS_MAX = 4
@@ -17,8 +17,9 @@ const STATE_SERVERS_MAX = 4
 /**
  * Returns the link addresses of the replicas and masters that a gateway should connect to.
  *
- * Failing members other than on-demand replicas stay listed until they are forgotten. A gateway's own link detects a failure sooner and
- * more reliably, and a wrong vote must not take a working replica out of service (docs/decisions/0021).
+ * Failing members other than on-demand replicas stay listed until they are forgotten. A gateway's own link
+ * detects a failure sooner and more reliably, and a wrong vote must not take a working replica out of service
+ * (docs/decisions/0021).
  */
 export function directoryOf(membership: MembershipView): Members {
   const withRole = (role: string): KnownMember[] =>
@@ -28,9 +29,9 @@ export function directoryOf(membership: MembershipView): Members {
       withRole(role).filter((member) => !isGone(member, membership.members())),
       membership,
     )
+
+  // If all masters have left, keep listing them, because calls wait for a restarting master only while one is listed.
   const master = present('master')
-  // Calls wait for a restarting master only while one is listed, so keep those that left if there is no
-  // other.
   return {
     replica: present('replica'),
     master: master.length > 0 ? master : linksOf(withRole('master'), membership),
@@ -38,14 +39,16 @@ export function directoryOf(membership: MembershipView): Members {
 }
 
 /**
- * Lists the other replicas that can serve state, best first: alive before others, then those without a
- * snapshot, then those with the full state, then by lowest load. Members that have left are included, because
- * they may return.
+ * Lists the other replicas that can serve state, best first. The criteria, in order: being alive, offering no
+ * snapshot, having the full state, and a low load. Members that have left are included, because they may
+ * return.
  */
 export function stateServers(membership: MembershipView): KnownMember[] {
   const load = ({ facts }: KnownMember): number => facts.report?.value.load ?? 0
+  // A lower rank is better, and each penalty outweighs all later ones together.
   const rank = ({ health, record }: KnownMember): number =>
     (health === 'alive' ? 0 : 4) + (record.snapshots ? 2 : 0) + (record.state === 'full' ? 0 : 1)
+
   const { link } = membership.own.record
   return membership
     .members()
@@ -65,7 +68,10 @@ export function completeReplicas(membership: MembershipView): string[] {
   return linksOf(complete, membership)
 }
 
-/** Returns the link addresses of the best state servers, and of the best live ones that serve the whole state. */
+/**
+ * Returns the link addresses of the best state servers (`servers`), and of the best among those that are
+ * alive, have the full state and offer no snapshot (`full`).
+ */
 export function bestStateServers(membership: MembershipView): { servers: string[]; full: string[] } {
   const servers = stateServers(membership)
   const full = servers.filter(
@@ -76,33 +82,39 @@ export function bestStateServers(membership: MembershipView): { servers: string[
 }
 
 /**
- * Returns the link addresses of live members that serve a snapshot, best first: members that serve no users,
- * then those with a newer snapshot.
- *
- * Each member breaks ties from a different starting point, which spreads new replicas over the servers. Every
- * generation is represented.
+ * Returns the link addresses of live members that serve a snapshot, best first. The best server of each
+ * generation is listed before all others, so that the limit on the list's length drops no generation.
  */
 export function snapshotServers(membership: MembershipView): string[] {
   const { self, own } = membership
-  const blockOf = ({ record }: KnownMember): number => record.snapshots?.[0]?.block ?? 0
   const servers = membership
     .others('alive')
     .filter(({ record }) => record.snapshots !== undefined && record.link !== own.record.link)
-    .sort(
-      (a, b) =>
-        Number(a.record.role === 'replica') - Number(b.record.role === 'replica') ||
-        blockOf(b) - blockOf(a) ||
-        Number(a.owner < self) - Number(b.owner < self) ||
-        (a.owner < b.owner ? -1 : 1),
-    )
-  const generations = new Set(
-    servers.flatMap(({ record }) => record.snapshots?.map((one) => one.generation) ?? []),
-  )
-  const bestOfEach = [...generations].flatMap(
-    (wanted) =>
-      servers.find(({ record }) => record.snapshots?.some(({ generation }) => generation === wanted)) ?? [],
-  )
+    .sort((a, b) => compareSnapshotServers(a, b, self))
+
+  const generationsOf = ({ record }: KnownMember): number[] =>
+    record.snapshots?.map(({ generation }) => generation) ?? []
+  const bestOfEach = [...new Set(servers.flatMap(generationsOf))]
+    .map((generation) => servers.find((server) => generationsOf(server).includes(generation)))
+    .filter((server) => server !== undefined)
+
   return linksOf([...bestOfEach, ...servers], membership).slice(0, SNAPSHOT_PEERS_MAX)
+}
+
+/** Orders two snapshot servers for the member at address `self`. The result is negative if `a` is the better one. */
+function compareSnapshotServers(a: KnownMember, b: KnownMember, self: string): number {
+  // Prefer a server that is not a replica, because it serves no callers.
+  const isReplica = ({ record }: KnownMember): boolean => record.role === 'replica'
+  if (isReplica(a) !== isReplica(b)) return isReplica(a) ? 1 : -1
+
+  // Then prefer the newer snapshot.
+  const blockOf = ({ record }: KnownMember): number => record.snapshots?.[0]?.block ?? 0
+  if (blockOf(a) !== blockOf(b)) return blockOf(b) - blockOf(a)
+
+  // Break ties by address, starting at `self` and wrapping around, which spreads new replicas over the servers.
+  const isBeforeSelf = ({ owner }: KnownMember): boolean => owner < self
+  if (isBeforeSelf(a) !== isBeforeSelf(b)) return isBeforeSelf(a) ? 1 : -1
+  return a.owner < b.owner ? -1 : 1
 }
 
 /**
@@ -123,17 +135,17 @@ export function discoverChain(
     record.feed === undefined ? [] : { owner, ...record.feed, genesis: record.genesis },
   )
   if (masters[0] === undefined) return undefined
-  const reached = masters.filter(({ address, owner }) => reaches(membership.self, owner, address))
-  const isOwn = membership
-    .others('alive')
-    .some(({ record }) => own !== undefined && record.feed?.address === own)
-  const named = isOwn ? own : reached[0]?.address
-  const [hosted] = linksOf(
-    all.filter(({ record }) => record.role === 'feed host'),
-    membership,
-  )
+
+  // Prefer the store's own feed, then a master's feed that this machine can reach, then the link of a feed host.
+  const isOwnAnnounced =
+    own !== undefined && membership.others('alive').some(({ record }) => record.feed?.address === own)
+  const reachable = masters.find(({ address, owner }) => reaches(membership.self, owner, address))
+  const announced = isOwnAnnounced ? own : reachable?.address
+  const feedHosts = all.filter(({ record }) => record.role === 'feed host')
+  const [hosted] = linksOf(feedHosts, membership)
+
   return {
-    feed: named ?? hosted,
+    feed: announced ?? hosted,
     chainId: masters[0].chainId,
     genesis: masters.find(({ genesis }) => genesis)?.genesis,
   }
@@ -144,19 +156,16 @@ export function discoverChain(
  * are omitted, unless no serving member would remain.
  */
 export function linksOf(members: readonly KnownMember[], { self, settings }: MembershipView): string[] {
-  const avoided = parseNames(settings.get('avoid'))
-  const reached = members.filter(
+  const reachable = members.filter(
     ({ owner, record }) => record.link !== undefined && reaches(self, owner, record.link),
   )
-  const wanted = reached.filter(({ record }) => !avoided.includes(record.name))
-  return [
-    ...new Set(
-      (wanted.some(({ health, record }) => health === 'alive' && !record.isStarting)
-        ? wanted
-        : reached
-      ).flatMap(({ record }) => record.link ?? []),
-    ),
-  ]
+
+  const avoided = parseNames(settings.get('avoid'))
+  const preferred = reachable.filter(({ record }) => !avoided.includes(record.name))
+  const canPreferredServe = preferred.some(({ health, record }) => health === 'alive' && !record.isStarting)
+
+  const listed = canPreferredServe ? preferred : reachable
+  return [...new Set(listed.flatMap(({ record }) => record.link ?? []))]
 }
 
 /** Returns the host of a `host:port` address, or `127.0.0.1` for a Unix socket. */

@@ -7,17 +7,25 @@
 import { gossipLimits } from '#cluster/gossip/limits.ts'
 import type { Row } from './table.ts'
 
-/** By the time the votes against a dead member expire, its silence alone marks it as failing. */
+/**
+ * How long a failure vote counts. It equals the member timeout, so by the time the votes against a dead
+ * member expire, its silence alone marks it as failing.
+ */
 export const VOTE_WINDOW_MS = gossipLimits.memberTimeoutMs.value
 /**
- * A fact voids a vote only if it is at least this much newer, so a flapping member stays marked as failing.
+ * How much newer than a vote a member's fact must be to void it. The margin keeps a flapping member marked as
+ * failing.
  */
 const FLAP_GUARD_MS = 3_000
-/** A single faulty reporter cannot mark a member as failing, however small the cluster is. */
+/**
+ * Minimum number of votes that mark a member as failing, so that one faulty reporter cannot, even in a small
+ * cluster.
+ */
 export const VOTES_MIN = 2
 
 export interface KnownMember extends Row {
   readonly health: 'alive' | 'failing' | 'left'
+  /** The addresses of the members whose votes against this one currently count. */
   readonly reporters: ReadonlySet<string>
 }
 
@@ -32,28 +40,38 @@ export function assessHealth(
 ): KnownMember[] {
   const all = [...rows.values()].sort((a, b) => a.startedMs - b.startedMs)
   const isSilent = ({ lastSeenMs }: Row): boolean => nowMs - lastSeenMs > VOTE_WINDOW_MS
+
+  // In a small cluster, require no more votes than there are other members to cast them.
   const present = all.filter((row) => !row.record.hasLeft && !isSilent(row)).length
-  const needed = Math.max(VOTES_MIN, Math.min(votesWanted, present - 1))
+  const votesNeeded = Math.max(VOTES_MIN, Math.min(votesWanted, present - 1))
   const against = reportersIn(rows, nowMs)
+  const assess = (row: Row): KnownMember => {
+    const reporters = against.get(row.owner) ?? new Set()
+    if (row.record.hasLeft) return { ...row, reporters, health: 'left' }
+
+    const isFailing = reporters.size >= votesNeeded || isSilent(row)
+    return { ...row, reporters, health: isFailing ? 'failing' : 'alive' }
+  }
+
+  // A row is replaced if the same member has started at another address since the row's last fact.
   const newest = new Map(all.map((row) => [identityOf(row), row]))
   const isReplaced = (row: Row): boolean => {
     const { owner, startedMs, record } = newest.get(identityOf(row)) ?? row
-    // An accidental second process leaves immediately, and must not replace the first one.
-    return owner !== row.owner && row.lastSeenMs < startedMs && !(record.hasLeft && record.isStarting)
+    // Ignore a successor that left while it was still starting, as a second process started by accident does.
+    const hasAbortedStart = record.hasLeft && record.isStarting
+    return owner !== row.owner && row.lastSeenMs < startedMs && !hasAbortedStart
   }
+
   return all
-    .map((row): KnownMember => {
-      const reporters = against.get(row.owner) ?? new Set()
-      const isFailing = reporters.size >= needed || isSilent(row)
-      return { ...row, reporters, health: row.record.hasLeft ? 'left' : isFailing ? 'failing' : 'alive' }
-    })
-    .filter((one) => one.health === 'alive' || !isReplaced(one))
+    .map(assess)
+    .filter((member) => member.health === 'alive' || !isReplaced(member))
     .sort((a, b) => (`${a.record.name} ${a.owner}` < `${b.record.name} ${b.owner}` ? -1 : 1))
 }
 
 /**
- * Returns true if a member is not expected back: it has left, or it is a failing on-demand replica beside replicas
- * that keep the state. An autoscaler may kill those at any time.
+ * Returns true if a member is not expected back. That is so if it has left. It is also so for a failing
+ * on-demand replica, which an autoscaler may kill at any time, provided that the cluster has replicas that
+ * keep the state.
  */
 export function isGone({ health, record }: KnownMember, all: readonly KnownMember[]): boolean {
   if (health !== 'failing' || !record.isOnDemand) return health === 'left'
@@ -67,21 +85,28 @@ export function isGone({ health, record }: KnownMember, all: readonly KnownMembe
 export function findDuplicate(own: Row, alive: readonly KnownMember[]): KnownMember | undefined {
   const { role, name } = own.record
   if (role !== 'replica' && role !== 'master') return undefined
+
   return alive.find(
     ({ record, lastSeenMs }) =>
       record.role === role && record.name === name && lastSeenMs > own.startedMs + FLAP_GUARD_MS,
   )
 }
 
+/** Maps the address of each member that has valid votes against it to the addresses of the voters. */
 function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string, Set<string>> {
   const reporters = new Map<string, Set<string>>()
-  for (const { owner, votes } of rows.values())
+  for (const { owner, votes } of rows.values()) {
     for (const { against, incarnation, votedMs } of votes) {
+      // Skip a vote that concerns another incarnation, has expired, or was voided by a newer fact of its target.
       const target = rows.get(against)
       if (target?.incarnation !== incarnation || nowMs - votedMs > VOTE_WINDOW_MS) continue
-      if (target.lastSeenMs < votedMs + FLAP_GUARD_MS)
-        reporters.set(against, (reporters.get(against) ?? new Set<string>()).add(owner))
+      if (target.lastSeenMs >= votedMs + FLAP_GUARD_MS) continue
+
+      const voters = reporters.get(against) ?? new Set<string>()
+      voters.add(owner)
+      reporters.set(against, voters)
     }
+  }
   return reporters
 }
 

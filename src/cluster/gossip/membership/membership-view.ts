@@ -17,31 +17,45 @@ import { assessHealth, type KnownMember } from './health.ts'
 import { Settings } from './settings.ts'
 import { type Row, silentMsOf, Table } from './table.ts'
 
-/** How long assessed health is cached. Time and health reports also change it, but not urgently. */
+/**
+ * How long assessed health is cached. An urgent change clears the cache, whereas the effects of passing time
+ * and of routine health reports can wait this long.
+ */
 const HEALTH_CACHE_MS = 1_000
 /** How many addresses of forgotten members are kept and dialled occasionally. */
 const LOST_MAX = 16
-/** Settings stamped further ahead than this are ignored, because no later change could override them. */
+/**
+ * How far in the future a setting's stamp may be. A later one is ignored, because no new change could
+ * override it.
+ */
 const STAMP_AHEAD_MAX_MS = 365 * 86_400_000
 const REJECTION_LOG_INTERVAL_MS = 60_000
 
 export class MembershipView {
+  /** This member's advertised address. */
   readonly self: string
   readonly table = new Table()
   readonly settings = new Settings()
+
   readonly #clock: Clock
   readonly #log: Logger
   readonly #startedMs: number
+
   #cluster: string | undefined
   #incarnation: number
+  /** The version of the last fact that this member published. */
   #version = 0
+
   /**
    * Eviction candidates: the members that were not alive at the last assessment, least recently seen last.
    * The list is cached so that a full table is not reassessed for each new member.
    */
   #evictable: Row[] = []
+  /** The addresses of forgotten members that may still be running, most recent first. */
   #lost: readonly string[] = []
+  /** The cached result of `members`. */
   #assessed: { readonly atMs: number; readonly members: readonly KnownMember[] } | undefined
+  /** When a rejected entry was last logged. */
   #rejectedMs = Number.NEGATIVE_INFINITY
 
   constructor(
@@ -52,6 +66,7 @@ export class MembershipView {
     this.self = self
     this.#clock = clock
     this.#log = log
+
     this.#cluster = record.cluster
     this.#startedMs = clock.nowMs()
     this.#incarnation = Math.floor(clock.wallMs())
@@ -62,14 +77,19 @@ export class MembershipView {
   get cluster(): string | undefined {
     return this.#cluster
   }
-  /** Names the cluster, unless it has a name already. Returns false if that is another one. */
+
+  /**
+   * Sets the cluster's name if it has none yet. Returns false if the cluster already has a different name.
+   */
   claimCluster(name: string): boolean {
     this.#cluster ??= name
     return this.#cluster === name
   }
+
   get own(): Row {
     return this.table.rows.get(this.self) as Row
   }
+
   upMs(): number {
     return Math.floor(this.#clock.nowMs() - this.#startedMs)
   }
@@ -79,17 +99,20 @@ export class MembershipView {
     const atMs = this.#clock.nowMs()
     if (this.#assessed !== undefined && atMs - this.#assessed.atMs < HEALTH_CACHE_MS)
       return this.#assessed.members
+
     const members = assessHealth(this.table.rows, Number(this.settings.get('votes')), atMs)
     this.#assessed = { atMs, members }
-    const alive = new Set(members.flatMap(({ health, owner }) => (health === 'alive' ? owner : [])))
+
+    const alive = new Set(members.filter(({ health }) => health === 'alive').map(({ owner }) => owner))
     this.#evictable = [...this.table.rows.values()]
       .filter(({ owner }) => !alive.has(owner) && owner !== this.self)
       .sort((a, b) => b.lastSeenMs - a.lastSeenMs)
     return members
   }
 
+  /** Returns the other members that have the given health. */
   others(health: KnownMember['health']): KnownMember[] {
-    return this.members().filter((one) => one.health === health && one.owner !== this.self)
+    return this.members().filter((member) => member.health === health && member.owner !== this.self)
   }
 
   /** Updates one of this member's facts, and returns the entry to broadcast. */
@@ -108,11 +131,19 @@ export class MembershipView {
     readonly entries?: readonly Entry[]
     readonly settings?: readonly Setting[]
   }): boolean {
-    const changed = settings.filter(
-      (setting) => setting.stamp < this.#clock.wallMs() + STAMP_AHEAD_MAX_MS && this.settings.merge(setting),
-    )
-    for (const { name, value } of changed) this.#log.info('gossip setting changed', { name, value })
-    const isUrgent = entries.filter((entry) => this.#mergeEntry(entry)).length + changed.length > 0
+    let isUrgent = false
+    for (const setting of settings) {
+      const isStampPlausible = setting.stamp < this.#clock.wallMs() + STAMP_AHEAD_MAX_MS
+      if (!isStampPlausible || !this.settings.merge(setting)) continue
+
+      this.#log.info('gossip setting changed', { name: setting.name, value: setting.value })
+      isUrgent = true
+    }
+
+    for (const entry of entries) {
+      if (this.#mergeEntry(entry)) isUrgent = true
+    }
+
     if (isUrgent) this.#assessed = undefined
     return isUrgent
   }
@@ -125,6 +156,8 @@ export class MembershipView {
     const beforeMs = this.#clock.nowMs() - this.#forgetMs()
     for (const { owner, lastSeenMs, record } of this.table.rows.values()) {
       if (lastSeenMs >= beforeMs || owner === this.self) continue
+
+      // Keep the address for later dials, unless the member has left or has restarted at another address.
       const hasMoved = !this.members().some((member) => member.owner === owner)
       this.table.forget(owner)
       if (!record.hasLeft && !hasMoved) this.noteLost(owner)
@@ -139,52 +172,66 @@ export class MembershipView {
     return this.#lost.filter((address) => !this.table.rows.has(address))
   }
 
+  /** Adds an address to those that `lost` returns, and drops the oldest one if there are too many. */
   noteLost(address: string): void {
     this.#lost = [...new Set([address, ...this.lost()])].slice(0, LOST_MAX)
   }
 
+  /** Merges one entry from a peer. Returns true if the change should reach the neighbours soon. */
   #mergeEntry(entry: Entry): boolean {
     if (entry.owner === this.self) return this.#refute(entry)
-    // A peer that has not forgotten this member yet must not reintroduce it.
+
+    // Ignore an unknown member that has been silent for long enough to be forgotten, so that a peer which has not
+    // forgotten it yet does not reintroduce it.
     if (!this.table.rows.has(entry.owner) && silentMsOf(entry) > this.#forgetMs()) return false
+
     const cluster = entry.facts.record?.value.cluster
-    if (cluster !== undefined && cluster !== (this.#cluster ??= cluster))
+    if (cluster !== undefined && !this.claimCluster(cluster))
       return this.#reject(entry, {
         code: 'handshake/cluster',
         reason: `it belongs to cluster ${cluster}, but this member belongs to ${this.#cluster}`,
       })
+
     let merged = this.table.merge(entry, this.#clock.nowMs())
     if (merged === 'full' && this.#evictFor(entry)) merged = this.table.merge(entry, this.#clock.nowMs())
     if (merged !== 'full') return merged === 'urgent'
+
     return this.#reject(entry, {
       code: 'member/full',
       reason: `the membership table is full (${this.table.rows.size} members, ${this.table.bytes} bytes): split the cluster`,
     })
   }
 
-  /** Evicts a member that is not alive, if the new entry's owner was seen more recently. */
+  /**
+   * Evicts the least recently seen member that is not alive, if the new entry's owner was seen more recently.
+   * Returns false if there is no such candidate.
+   */
   #evictFor(entry: Entry): boolean {
     const oldest = this.#evictable.at(-1)
     if (oldest === undefined || oldest.lastSeenMs >= this.#clock.nowMs() - silentMsOf(entry)) return false
+
+    // Keep the candidate's row if it has published new facts since the list was cached.
     this.#evictable.pop()
     if (this.table.rows.get(oldest.owner)?.facts === oldest.facts) this.table.forget(oldest.owner)
     return true
   }
 
   /**
-   * Refutes facts about this member that it has not published, by raising its incarnation. An earlier
-   * incarnation whose clock was ahead leaves such facts behind.
+   * Refutes facts about this member that it has not published, by raising its incarnation, and returns true
+   * if it had to. An earlier incarnation whose clock was ahead leaves such facts behind.
    */
   #refute({ incarnation, facts }: Entry): boolean {
     const isAhead = TOPICS.some(
       (topic) => (facts[topic]?.version ?? 0) > (this.own.facts[topic]?.version ?? 0),
     )
     if (incarnation < this.#incarnation || (incarnation === this.#incarnation && !isAhead)) return false
+
     this.#incarnation = Math.min(incarnation + 1, Number.MAX_SAFE_INTEGER)
     this.#storeOwn(this.own.facts)
     return true
   }
 
+  /** Stores facts in this member's own row, and returns them as an entry. */
   #storeOwn(facts: Facts): Entry {
     const entry = { owner: this.self, incarnation: this.#incarnation, upMs: this.upMs(), facts }
     this.table.merge(entry, this.#clock.nowMs(), 'own')
@@ -192,6 +239,7 @@ export class MembershipView {
     return entry
   }
 
+  /** Logs a rejected entry, at most once a minute. Returns false, which is the result of such a merge. */
   #reject({ owner }: Entry, { code, reason }: { code: FaultCode; reason: string }): false {
     if (this.#clock.nowMs() - this.#rejectedMs < REJECTION_LOG_INTERVAL_MS) return false
     this.#rejectedMs = this.#clock.nowMs()

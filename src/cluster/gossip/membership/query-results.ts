@@ -8,6 +8,7 @@ import type { KnownMember } from './health.ts'
 /** The current health report of each member that responded in time, by address. */
 export type QueryResponses = ReadonlyMap<string, HealthReport>
 
+/** A value, and how far the true value may be from it. */
 export interface Bounded {
   readonly value: number
   readonly error: number
@@ -26,11 +27,13 @@ export function aggregate(
 ): Record<'count' | 'sum' | 'min' | 'max', Bounded> | undefined {
   const confirmed = members.flatMap(({ owner }) => responses.get(owner)?.[of] ?? [])
   if (confirmed.length === 0) return undefined
+
   const unconfirmed = nonResponders(members, responses).flatMap(({ facts }) => facts.report?.value[of] ?? [])
   const bounded = (reduce: (values: number[]) => number): Bounded => ({
     value: reduce(confirmed),
     error: Math.abs(reduce([...confirmed, ...unconfirmed]) - reduce(confirmed)),
   })
+
   return {
     count: bounded(({ length }) => length),
     sum: bounded((values) => values.reduce((sum, value) => sum + value)),
@@ -52,10 +55,9 @@ export function snapshotHolders(
   filter: BlockFilter,
 ): (SnapshotOffer & { readonly name: string })[] {
   return members.flatMap(({ owner, record: { name, snapshots = [] } }) => {
-    const offer = snapshots.find(
-      ({ block, generation }) => block > filter.above && generation === (filter.generation ?? generation),
-    )
-    return offer !== undefined && responses.has(owner) ? { name, ...offer } : []
+    const offer = snapshots.find(({ block, generation }) => matches(filter, block, generation))
+    if (offer === undefined || !responses.has(owner)) return []
+    return { name, ...offer }
   })
 }
 
@@ -67,8 +69,12 @@ export function holders(
 ): KnownMember[] {
   return members.filter(({ owner, record }) => {
     const { head = -1, generation } = responses.get(owner) ?? {}
-    return record.state === 'full' && head > filter.above && generation === (filter.generation ?? generation)
+    return record.state === 'full' && matches(filter, head, generation)
   })
+}
+
+function matches(filter: BlockFilter, block: number, generation: number | undefined): boolean {
+  return block > filter.above && (filter.generation === undefined || generation === filter.generation)
 }
 
 /** Lists the members that have neither left nor responded. */

@@ -24,10 +24,12 @@ export class Settings {
     return this.#changed.get(name)?.value ?? SETTINGS[name].defaultValue
   }
 
+  /** Returns the current value of every setting, including the defaults. */
   values(): Readonly<Record<string, string>> {
     return Object.fromEntries(Object.keys(SETTINGS).map((name) => [name, this.get(name as Name)]))
   }
 
+  /** Returns the latest change of each setting that has been changed. */
   changes(): Setting[] {
     return [...this.#changed.values()]
   }
@@ -40,6 +42,7 @@ export class Settings {
   draft(name: string, value: string, wallMs: number): Setting {
     const reason = validationError(name, value)
     if (reason !== undefined) throw new Fault('member/setting', reason)
+
     const stamp = Math.max(Math.floor(wallMs), (this.#changed.get(name)?.stamp ?? 0) + 1)
     return { name, value, stamp: Math.min(stamp, Number.MAX_SAFE_INTEGER) }
   }
@@ -50,10 +53,15 @@ export class Settings {
    */
   merge(setting: Setting): boolean {
     const { name, value, stamp } = setting
-    const before = this.#changed.get(name)
     if (validationError(name, value) !== undefined) return false
-    if (before !== undefined && (stamp === before.stamp ? value <= before.value : stamp < before.stamp))
-      return false
+
+    const before = this.#changed.get(name)
+    if (before !== undefined) {
+      // Break a tie between stamps by the greater value, so that all members choose the same change.
+      const isNewer = stamp === before.stamp ? value > before.value : stamp > before.stamp
+      if (!isNewer) return false
+    }
+
     this.#changed.set(name, setting)
     return true
   }
@@ -61,14 +69,21 @@ export class Settings {
 
 /** Splits the value of the `avoid` setting into member names. */
 export function parseNames(list: string): string[] {
-  return list.split(',').flatMap((name) => name.trim() || [])
+  return list
+    .split(',')
+    .map((name) => name.trim())
+    .filter((name) => name !== '')
 }
 
+/** Returns the reason why a setting is invalid, or undefined if it is valid. */
 function validationError(name: string, value: string): string | undefined {
   if (!Object.hasOwn(SETTINGS, name))
     return `unknown setting "${name}": expected one of ${Object.keys(SETTINGS).join(', ')}`
+
   const { range } = SETTINGS[name as Name]
-  if (range === undefined || (/^\d+$/.test(value) && Number(value) >= range[0] && Number(value) <= range[1]))
-    return undefined
+  if (range === undefined) return undefined
+
+  const isInRange = /^\d+$/.test(value) && Number(value) >= range[0] && Number(value) <= range[1]
+  if (isInRange) return undefined
   return `${name} must be an integer from ${range[0]} to ${range[1]}, got "${value}"`
 }

@@ -17,6 +17,7 @@ import {
 /** Total size of the data that members publish about themselves; more fails with `member/full`. */
 export const FACTS_BYTES_MAX = 4 << 20
 
+/** Everything that the table knows about one member, whose address is `owner`. */
 export interface Row {
   readonly owner: string
   readonly incarnation: number
@@ -25,15 +26,23 @@ export interface Row {
   /** When the owner started and when it published its latest fact, both by the local clock. */
   readonly startedMs: number
   readonly lastSeenMs: number
+  /** The failure votes that the owner has cast against other members. */
   readonly votes: readonly DatedVote[]
+  /** The size of `facts` as JSON. */
   readonly bytes: number
 }
 
 type Vote = NonNullable<Facts['votes']>['value'][number]
-/** `votedMs` is by the local clock. */
+/** A failure vote with the time at which it was cast, by the local clock. */
 type DatedVote = Vote & { readonly votedMs: number }
 
-/** The outcome of a merge. `urgent` means that a member record or failure votes have changed. */
+/**
+ * The outcome of a merge:
+ * - `urgent`: a member record or failure votes have changed.
+ * - `new`: only other facts have changed.
+ * - `old`: the entry had nothing new to store.
+ * - `full`: the entry was rejected, because the table is at a size limit.
+ */
 export type MergeResult = 'urgent' | 'new' | 'old' | 'full'
 
 export class Table {
@@ -43,6 +52,7 @@ export class Table {
   get rows(): ReadonlyMap<string, Row> {
     return this.#rows
   }
+
   get bytes(): number {
     return this.#bytes
   }
@@ -54,20 +64,27 @@ export class Table {
   merge({ owner, incarnation, upMs, facts: received }: Entry, nowMs: number, whose?: 'own'): MergeResult {
     const before = this.#rows.get(owner)
     if (before !== undefined && incarnation < before.incarnation) return 'old'
-    const kept = before?.incarnation === incarnation ? before.facts : {}
+
+    // Combine the newer facts with the stored ones, which are discarded if they are from an earlier incarnation.
+    const current = before?.incarnation === incarnation ? before : undefined
+    const kept = current?.facts ?? {}
     const fresh = newer(received, versionsOf(kept))
     const facts = { ...kept, ...fresh }
     if (fresh === undefined || facts.record === undefined) return 'old'
+
     const bytes = utf8(JSON.stringify(facts)).length
     const allBytes = this.#bytes + bytes - (before?.bytes ?? 0)
     const isFull = before === undefined && this.#rows.size >= gossipLimits.membersMax.value
     if (whose !== 'own' && (isFull || allBytes > FACTS_BYTES_MAX)) return 'full'
+
+    // Convert the owner's uptimes to the local clock.
     const startedMs = nowMs - upMs
     const lastSeenMs = nowMs - silentMsOf({ upMs, facts })
-    const earlier = before?.incarnation === incarnation ? before.votes : []
+    const earlier = current?.votes ?? []
     const votes = (facts.votes?.value ?? []).map((vote) =>
       dated(vote, Math.min(startedMs + vote.atMs, lastSeenMs), earlier),
     )
+
     const record = facts.record.value
     this.#rows.set(owner, { owner, incarnation, record, facts, startedMs, lastSeenMs, votes, bytes })
     this.#bytes = allBytes
@@ -79,6 +96,7 @@ export class Table {
     this.#rows.delete(owner)
   }
 
+  /** Returns the table's version vector. */
   vector(): Vector {
     return [...this.#rows.keys()].map((owner) => [owner, this.#versions(owner)])
   }
@@ -89,26 +107,36 @@ export class Table {
    */
   missingFrom(vector: Vector, of: 'all' | 'named', nowMs: number): Entry[] {
     const theirs = new Map(vector)
-    return [...(of === 'all' ? this.#rows : theirs).keys()].flatMap((owner) => {
+    const owners = of === 'all' ? this.#rows.keys() : theirs.keys()
+
+    const entries: Entry[] = []
+    for (const owner of owners) {
       const row = this.#rows.get(owner)
       const [incarnation = 0, ...versions] = theirs.get(owner) ?? []
-      if (row === undefined || row.incarnation < incarnation) return []
+      if (row === undefined || row.incarnation < incarnation) continue
+
       const facts = newer(row.facts, row.incarnation === incarnation ? versions : [])
+      if (facts === undefined) continue
+
       const upMs = Math.min(Math.round(nowMs - row.startedMs), Number.MAX_SAFE_INTEGER)
-      return facts === undefined ? [] : { owner, incarnation: row.incarnation, upMs, facts }
-    })
+      entries.push({ owner, incarnation: row.incarnation, upMs, facts })
+    }
+    return entries
   }
 
   /** Returns this table's versions of the members for which `vector` has newer facts. */
   wantedFrom(vector: Vector): Vector {
-    return vector.flatMap(([owner, theirs]) => {
+    const wanted: Vector[number][] = []
+    for (const [owner, theirs] of vector) {
       const ours = this.#versions(owner)
-      const isAhead =
-        (theirs[0] ?? 0) >= (ours[0] ?? 0) && theirs.some((version, i) => version > (ours[i] ?? 0))
-      return isAhead ? [[owner, ours] as const] : []
-    })
+      const isOlderIncarnation = (theirs[0] ?? 0) < (ours[0] ?? 0)
+      const isAhead = !isOlderIncarnation && theirs.some((version, i) => version > (ours[i] ?? 0))
+      if (isAhead) wanted.push([owner, ours])
+    }
+    return wanted
   }
 
+  /** Returns a member's incarnation followed by the version of each topic, or an empty list if it is unknown. */
   #versions(owner: string): number[] {
     const row = this.#rows.get(owner)
     return row === undefined ? [] : [row.incarnation, ...versionsOf(row.facts)]
@@ -133,6 +161,7 @@ function versionsOf(facts: Facts): number[] {
   return TOPICS.map((topic) => facts[topic]?.version ?? 0)
 }
 
+/** Returns the facts that are newer than `versions`, which has one version per topic, or undefined if none is. */
 function newer(facts: Facts, versions: readonly number[]): Facts | undefined {
   const topics = TOPICS.filter((topic, i) => (facts[topic]?.version ?? 0) > (versions[i] ?? 0))
   return topics.length === 0 ? undefined : Object.fromEntries(topics.map((topic) => [topic, facts[topic]]))

@@ -7,8 +7,8 @@ import { countDistinct, sketchOf } from './distinct.ts'
 import type { KnownMember } from './health.ts'
 
 /**
- * The true count lies between `count` and `count + error`, because each member reports only its highest
- * counts.
+ * A method or contract with its number of requests. The true count lies between `count` and `count + error`,
+ * because each member reports only its highest counts.
  */
 export interface Ranked {
   readonly name: string
@@ -29,7 +29,11 @@ export function trendOf({
 
 /** Sums the counts of the members that are alive. */
 export function trending(members: readonly KnownMember[]) {
-  const trends = members.flatMap(({ health, facts }) => (health === 'alive' && facts.trend?.value) || [])
+  const trends = members
+    .filter(({ health }) => health === 'alive')
+    .map(({ facts }) => facts.trend?.value)
+    .filter((trend) => trend !== undefined)
+
   return {
     methods: mergeRankings(trends.map(({ methods }) => methods)),
     contracts: mergeRankings(trends.map(({ contracts }) => contracts)),
@@ -37,17 +41,20 @@ export function trending(members: readonly KnownMember[]) {
   }
 }
 
+/** Returns the names with the highest counts, and the highest count that is left out. */
 function rankingOf(counts: ReadonlyMap<string, number>): Ranking {
   const all = [...counts]
     .map(([name, count]) => [name, Math.round(count)] as const)
-    .sort(([a, m], [b, n]) => n - m || (a < b ? -1 : 1))
+    .sort(([nameA, countA], [nameB, countB]) => countB - countA || (nameA < nameB ? -1 : 1))
   return { top: all.slice(0, TOP_MAX), rest: all[TOP_MAX]?.[1] ?? 0 }
 }
 
+/** Sums the rankings of several members. Each ranking that omits a name adds its `rest` to that name's error. */
 function mergeRankings(rankings: readonly Ranking[]): Ranked[] {
   const counts = new Map<string, number>()
   for (const [name, count] of rankings.flatMap(({ top }) => top))
     counts.set(name, (counts.get(name) ?? 0) + count)
+
   return rankingOf(counts).top.map(([name, count]) => {
     const omitting = rankings.filter(({ top }) => !top.some(([listed]) => listed === name))
     return { name, count, error: omitting.reduce((sum, { rest }) => sum + rest, 0) }

@@ -1,14 +1,14 @@
 /**
- * The addresses through which a member joins: its `--join` list, with each name that stands for several members (such
- * as a headless Service in Kubernetes) replaced by their addresses. Otherwise every dial would reach the same one, which
- * may be this member itself.
+ * The addresses through which a member joins: its `--join` list, with each name that resolves to several
+ * members (such as a headless Service in Kubernetes) replaced by their addresses. Without that, every dial of
+ * the name would reach the same member, which may be this member itself.
  */
 import type { Clock } from '#base/io/clock.ts'
 
 /** How often names are resolved again. */
 const REFRESH_MS = { isolated: 2_000, joined: 30_000 }
 
-/** Returns the addresses that a contact stands for, or the contact itself. It never rejects. */
+/** Returns the addresses that a contact resolves to, or the contact itself. It never rejects. */
 export type ExpandContact = (contact: string) => Promise<readonly string[]>
 
 export class Contacts {
@@ -16,10 +16,11 @@ export class Contacts {
   readonly #configured: readonly string[]
   readonly #clock: Clock
   readonly #expand: ExpandContact
+
   /** The advertised address of the member that each contact led to since the last refresh. */
   readonly #members = new Map<string, string>()
   #addresses: readonly string[]
-  /** Infinite during a refresh. */
+  /** When the last refresh ended. It is infinite during a refresh, so that no second one starts. */
   #refreshedMs = Number.NEGATIVE_INFINITY
 
   constructor(
@@ -31,7 +32,8 @@ export class Contacts {
     }: { readonly clock: Clock; readonly expand?: ExpandContact | undefined },
   ) {
     this.#self = self
-    this.#configured = this.#addresses = configured
+    this.#configured = configured
+    this.#addresses = configured
     this.#clock = clock
     this.#expand = expand
   }
@@ -46,19 +48,23 @@ export class Contacts {
     return this.#members.get(contact) ?? contact
   }
 
+  /** Records which member responded at `address`, if that address is a contact. */
   noteReached(address: string, member: string): void {
     if (this.#addresses.includes(address)) this.#members.set(address, member)
   }
 
+  /** Resolves the contacts again if a refresh is due, which is more often while the member is isolated. */
   tick(state: keyof typeof REFRESH_MS): void {
     if (this.#clock.nowMs() - this.#refreshedMs >= REFRESH_MS[state]) void this.#refresh()
   }
 
   async #refresh(): Promise<void> {
     this.#refreshedMs = Number.POSITIVE_INFINITY
+
+    // Resolve one name at a time, because a lookup blocks a thread of a small pool while DNS is down.
     const addresses: string[] = []
-    // One at a time, because a lookup blocks a thread of a small pool while DNS is down.
     for (const contact of this.#configured) addresses.push(...(await this.#expand(contact)))
+
     this.#addresses = [...new Set(addresses)]
     this.#members.clear()
     this.#refreshedMs = this.#clock.nowMs()

@@ -19,19 +19,22 @@ import { onTick } from '#base/io/ticks.ts'
 
 /** Bounds of the time without a message after which a neighbour is replaced and probed. */
 const NEIGHBOUR_TIMEOUT_MS = { min: 4 * TICK_MS, max: PROBE_TIMEOUT_MS }
-/** A new neighbour may have to be dialled first. */
+/** Extra ticks before a new neighbour times out, because it may have to be dialled first. */
 const GRACE_TICKS = PROBE_TIMEOUT_MS / TICK_MS
+/** Interval between HyParView's cycles, which shuffle and refill the active set. */
 const CYCLE_TICKS = 10_000 / TICK_MS
 /** A node with fewer than three neighbours runs a cycle this soon after it has lost one. */
 const EARLY_CYCLE_TICKS = 2
 /**
- * Processes start in any order, so an unreachable contact is not logged for this long. After that it is
- * dialled less often.
+ * Ticks of isolation before an unreachable contact is logged, because processes start in any order. Until
+ * then a contact is dialled at every tick.
  */
 const QUIET_TICKS = 10_000 / TICK_MS
+/** Interval between dials once the node has been isolated for `QUIET_TICKS`. */
 const SLOW_DIAL_TICKS = 1_000 / TICK_MS
-/** Timers and keep-alives may be this late without a reason. */
+/** How late a timer or a keep-alive may be before that counts as a pause or as silence. */
 const JITTER_MS = 50
+/** Maximum number of concurrent dials to join through. */
 const DIALS_MAX = 4
 const INCARNATION_ID_BYTES = 8
 
@@ -48,6 +51,7 @@ export interface GossipDriverDeps {
   readonly onNeighbour: (peer: string) => void
   /** Called when a neighbour's connection breaks or times out. */
   readonly onNeighbourLost: (peer: string) => void
+  /** Called when an announced broadcast could not be fetched, so that anti-entropy delivers its content instead. */
   readonly onMissed: () => void
   /** Called when a contact belongs to another cluster, has another secret, or is not a gossip member. */
   readonly onRejected: (fault: Fault) => void
@@ -56,17 +60,27 @@ export interface GossipDriverDeps {
 export class GossipDriver {
   readonly node: GossipNode<string, BroadcastPayload>
   readonly #deps: GossipDriverDeps
-  readonly #silentTicks = new Map<string, number>()
-  readonly #dialling = new Set<string>()
   readonly #isolation: ProblemLog
+
+  /** A random prefix for the ids that this process creates, and the number of ids so far. */
   readonly #incarnationId: string
   #ids = 0
+
+  /** For each neighbour, the ticks from its last message to the last tick. It is negative if the message came later. */
+  readonly #silentTicks = new Map<string, number>()
+  /** The addresses that `join` is dialling. */
+  readonly #dialling = new Set<string>()
+
   #tickedMs = -Infinity
+  /** The interval with which the next tick was scheduled. */
   #intervalMs = TICK_MS
-  #timeout: Timer | undefined
   #ticksIsolated = 0
   #ticksToCycle: number
-  #timer: Timer | undefined
+
+  /** Runs an early tick when a neighbour would time out before the next regular one. */
+  #timeoutTimer: Timer | undefined
+  /** The timer that Plumtree has requested with a `wake` effect. */
+  #wakeTimer: Timer | undefined
   #isClosed = false
 
   constructor(self: string, deps: GossipDriverDeps) {
@@ -75,6 +89,7 @@ export class GossipDriver {
       peers: new PeerSets(self, PEER_OPTIONS, random),
       trees: new Trees(self, TREE_OPTIONS, random),
     }
+
     this.#deps = deps
     this.#incarnationId = toHex(random.bytes(INCARNATION_ID_BYTES))
     this.#ticksToCycle = EARLY_CYCLE_TICKS + random.unit() * CYCLE_TICKS
@@ -93,53 +108,63 @@ export class GossipDriver {
     this.step({ kind: 'broadcast', id: this.newId(), payload })
   }
 
+  /** Passes an event to the state machine, and runs the resulting effects. */
   step(event: NodeEvent<string, BroadcastPayload>): void {
     if (this.#isClosed) return
     for (const effect of stepNode(this.node, event, this.#deps.clock.nowMs())) this.#runEffect(effect)
   }
 
+  /** Records that a message has arrived from the peer, and cancels the early tick if no timeout needs it any more. */
   markActive(peer: string): void {
     if (this.#silentTicks.has(peer)) this.#silentTicks.set(peer, -this.ticksPassed())
-    if (this.#untilTimeoutMs() >= this.#intervalMs) this.#timeout?.cancel()
+    if (this.#untilTimeoutMs() >= this.#intervalMs) this.#timeoutTimer?.cancel()
   }
 
+  /** Handles the loss of a peer, whose connection has broken or timed out. */
   lost(peer: string): void {
     const wasNeighbour = this.#silentTicks.has(peer)
     this.step({ kind: 'peerLost', peer })
     if (wasNeighbour) this.#deps.onNeighbourLost(peer)
   }
 
-  /** Returns the time since the last tick. If this process was paused, that counts as one tick. */
+  /**
+   * Returns the time since the last tick, in regular ticks. A pause of this process counts as only one tick.
+   */
   ticksPassed(): number {
     const passedMs = this.#deps.clock.nowMs() - this.#tickedMs
     return passedMs > this.#intervalMs + JITTER_MS ? 1 : passedMs / TICK_MS
   }
 
-  /** Schedules the next tick: later if this member and all its neighbours allow it, and earlier if one times out. */
+  /**
+   * Schedules the next tick. It uses the idle interval if this member may idle, and if all neighbours support
+   * that and have sent a message recently. The tick runs earlier if a neighbour would time out before it.
+   */
   schedule(mayIdle: boolean, tick: () => void): Timer {
     const { clock, links } = this.#deps
-    const silences = [...this.#silentTicks]
     const isIdle =
       mayIdle &&
-      silences.every(
+      [...this.#silentTicks].every(
         ([peer, ticks]) => ticks * TICK_MS < IDLE_TICK_MS + JITTER_MS && links.allowsIdling(peer),
       )
     this.#intervalMs = isIdle ? IDLE_TICK_MS : TICK_MS
+
     const leftMs = this.#untilTimeoutMs()
-    this.#timeout = leftMs < this.#intervalMs ? clock.after(Math.ceil(leftMs), tick) : undefined
-    const timers = [onTick(clock, this.#intervalMs, tick), this.#timeout]
+    this.#timeoutTimer = leftMs < this.#intervalMs ? clock.after(Math.ceil(leftMs), tick) : undefined
+    const timers = [onTick(clock, this.#intervalMs, tick), this.#timeoutTimer]
     return { cancel: () => timers.forEach((timer) => timer?.cancel()) }
   }
 
   /** Returns the time from the last tick until the first neighbour times out. */
   #untilTimeoutMs(): number {
-    return (
-      TICK_MS * Math.min(...[...this.#silentTicks].map(([peer, ticks]) => this.#silentTicksMax(peer) - ticks))
-    )
+    const ticksLeft = [...this.#silentTicks].map(([peer, ticks]) => this.#silentTicksMax(peer) - ticks)
+    return TICK_MS * Math.min(...ticksLeft)
   }
 
+  /** Runs the periodic work. `ticks` is the time since the last call, as `ticksPassed` returns it. */
   tick(ticks: number): void {
     this.#tickedMs = this.#deps.clock.nowMs()
+
+    // Drop the neighbours that have timed out, and send keep-alives to the remaining ones.
     for (const [peer, before] of this.#silentTicks) {
       this.#silentTicks.set(peer, before + ticks)
       if (before + ticks < this.#silentTicksMax(peer)) continue
@@ -147,10 +172,18 @@ export class GossipDriver {
       this.lost(peer)
     }
     this.step({ kind: 'probe' })
-    if (this.#silentTicks.size > 0) this.#ticksIsolated = 0
-    else if (++this.#ticksIsolated < QUIET_TICKS || this.#ticksIsolated % SLOW_DIAL_TICKS === 0)
-      this.#findContact()
-    if ((this.#ticksToCycle -= ticks) > 0) return
+
+    // Look for a contact while there are no neighbours.
+    if (this.#silentTicks.size > 0) {
+      this.#ticksIsolated = 0
+    } else {
+      this.#ticksIsolated++
+      const isDialDue = this.#ticksIsolated < QUIET_TICKS || this.#ticksIsolated % SLOW_DIAL_TICKS === 0
+      if (isDialDue) this.#findContact()
+    }
+
+    this.#ticksToCycle -= ticks
+    if (this.#ticksToCycle > 0) return
     this.#ticksToCycle = CYCLE_TICKS
     this.step({ kind: 'cycle' })
   }
@@ -158,6 +191,7 @@ export class GossipDriver {
   /** Joins through the member at `address`, if it responds and `isWanted` accepts it. */
   async join(address: string, isWanted: (peer: string) => boolean = () => true): Promise<void> {
     if (this.#dialling.has(address) || this.#dialling.size >= DIALS_MAX) return
+
     this.#dialling.add(address)
     try {
       const peer = await this.#deps.links.connect(address)
@@ -165,6 +199,7 @@ export class GossipDriver {
       if (isWanted(peer)) this.step({ kind: 'contactFound', peer })
     } catch (error) {
       if (!(error instanceof Fault)) throw error
+
       const message = error.message.includes(address) ? error.message : `${address}: ${error.message}`
       if (error.code.startsWith('handshake/'))
         this.#deps.onRejected(new Fault(error.code, message, { address }))
@@ -176,10 +211,13 @@ export class GossipDriver {
 
   close(): void {
     this.#isClosed = true
-    this.#timer?.cancel()
+    this.#wakeTimer?.cancel()
   }
 
-  /** Allows for a keep-alive that TCP retransmits twice, or once if its sender is idle. */
+  /**
+   * Returns the ticks of silence after which a neighbour times out. The limit leaves time for TCP to
+   * retransmit a keep-alive twice, or once if the neighbour is idle and therefore sends them less often.
+   */
   #silentTicksMax(peer: string): number {
     const { min, max } = NEIGHBOUR_TIMEOUT_MS
     const timeoutMs = TICK_MS + 3 * (this.#deps.links.roundTripTo(peer)?.timeoutMs() ?? 0)
@@ -211,8 +249,8 @@ export class GossipDriver {
       case 'repair':
         return this.#deps.onMissed()
       case 'wake':
-        this.#timer?.cancel()
-        this.#timer = clock.after(effect.atMs - clock.nowMs(), () => this.step({ kind: 'woken' }))
+        this.#wakeTimer?.cancel()
+        this.#wakeTimer = clock.after(effect.atMs - clock.nowMs(), () => this.step({ kind: 'woken' }))
         return
       default:
         return links.send(effect.to, effect)

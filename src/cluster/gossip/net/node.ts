@@ -26,6 +26,7 @@ export function stepNode<P, T>(
   nowMs: number,
 ): NodeEffect<P, T>[] {
   const effects: NodeEffect<P, T>[] = []
+
   switch (event.kind) {
     case 'broadcast':
     case 'gossip':

@@ -3,12 +3,16 @@
  * event at its receiver.
  */
 
-/** The round counter saturates here, so a node can always forward a message that it has accepted. */
+/**
+ * The highest round. The counter saturates here, so a node can always forward a message that it has accepted.
+ */
 export const ROUND_MAX = 255
 
 /** The metadata of a broadcast, as one node forwards it. */
 export interface Notice {
-  /** Derived from the origin and a counter, never from the content: two equal payloads are two broadcasts. */
+  /**
+   * The broadcast's id. It derives from the origin and a counter, so two equal payloads are two broadcasts.
+   */
   readonly id: string
   readonly tree: string
   /** Hops from the origin to the receiver. */
@@ -34,7 +38,9 @@ export type TreeEffect<P, T> =
   | { readonly kind: 'deliver'; readonly payload: T; readonly round: number }
   /** Schedules a `woken` event, replacing any earlier timer. */
   | { readonly kind: 'wake'; readonly atMs: number }
-  /** An announced payload could not be fetched, so anti-entropy must deliver its content. */
+  /**
+   * Requests anti-entropy, which must deliver the content of an announced payload that could not be fetched.
+   */
   | { readonly kind: 'repair' }
 
 /**
@@ -45,7 +51,10 @@ export type TreeRule = (self: string, incoming: string | undefined) => string
 
 export interface TreeOptions {
   readonly rule: TreeRule
-  /** Beyond this limit the least recently used tree is evicted. Its next payload goes to all neighbours. */
+  /**
+   * Maximum number of trees. Beyond it the least recently used tree is evicted, so that tree's next payload
+   * is pushed to all neighbours.
+   */
   readonly treesMax: number
   /** How long notices to one neighbour are batched. */
   readonly batchMs: number
@@ -59,12 +68,16 @@ export interface TreeOptions {
   /** Payloads more recent than this are announced to a new neighbour. */
   readonly recentMs: number
   readonly payloadsMax: number
-  /** Larger than `payloadsMax`, because a late duplicate of a forgotten id would be broadcast again. */
+  /**
+   * Maximum number of ids that are kept to detect duplicates. It is larger than `payloadsMax`, because a late
+   * duplicate of a forgotten id would be broadcast again.
+   */
   readonly idsMax: number
+  /** Maximum number of announced payloads that a node waits for. */
   readonly missingMax: number
 }
 
-/** One tree for each origin (docs/decisions/0020). */
+/** The default options, with one tree for each origin (docs/decisions/0020). */
 export const TREE_OPTIONS: TreeOptions = {
   rule: (self, incoming) => incoming ?? self,
   treesMax: 2_048,

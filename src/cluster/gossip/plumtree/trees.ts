@@ -23,13 +23,15 @@ type Effects<P, T> = Pick<TreeEffect<P, T>[], 'push'>
 type Message<P, T, K> = TreeMessage<P, T> & { readonly kind: K }
 
 interface Tree<P> {
-  /** The neighbours that have pruned this node. The others are eager. */
+  /** The neighbours that have pruned this node, and so get only ids. All other neighbours are eager. */
   lazy: readonly P[]
   /** The neighbour that delivered the last new payload. */
   parent: P | undefined
 }
 
+/** A payload that has been announced but has not arrived. */
 interface Missing<P> {
+  /** When to graft the next announcer. */
   dueMs: number
   /** Neighbours that have announced the payload and have not been grafted yet. */
   readonly announcers: Map<P, Notice>
@@ -43,14 +45,20 @@ export class Trees<P, T> {
   readonly #self: P
   readonly #options: TreeOptions
   readonly #random: Pick<Prng, 'unit'>
+
   /** The queued notices for each neighbour. */
   readonly #neighbours = new Map<P, Notice[]>()
-  /** Ordered from least to most recently used. */
+  /** The trees by name, ordered from least to most recently used. */
   readonly #trees = new Map<string, Tree<P>>()
+  /** The ids of the payloads that have been delivered, oldest first. */
   readonly #ids = new Set<string>()
+  /** Recent payloads by id, which neighbours may request with a graft. */
   readonly #payloads = new Map<string, { notice: Notice; payload: T; atMs: number }>()
   readonly #missing = new Map<string, Missing<P>>()
+
+  /** The time of the next `woken` event. */
   #wakeMs = Number.POSITIVE_INFINITY
+  /** The time of the event that is being handled. */
   #nowMs = 0
 
   constructor(self: P, options: TreeOptions, random: Pick<Prng, 'unit'>) {
@@ -59,6 +67,7 @@ export class Trees<P, T> {
     this.#random = random
   }
 
+  /** Returns the neighbours that are lazy in a tree. */
   lazyIn(tree: string): readonly P[] {
     return this.#trees.get(tree)?.lazy ?? []
   }
@@ -102,11 +111,18 @@ export class Trees<P, T> {
 
   #onGossip({ from, notice, payload }: Message<P, T, 'gossip'>, effects: Effects<P, T>): void {
     const { id, tree, round } = notice
-    if (this.#ids.has(id))
-      return this.#trees.get(tree)?.parent === from ? undefined : this.#prune(tree, from, effects)
+
+    // Prune the link on which a duplicate arrived, unless it is the link to the parent.
+    if (this.#ids.has(id)) {
+      if (this.#trees.get(tree)?.parent !== from) this.#prune(tree, from, effects)
+      return
+    }
+
     const announcers = this.#missing.get(id)?.announcers ?? []
     this.#missing.delete(id)
     this.#mark(tree, from, 'eager')
+
+    // Make the sender the parent, and forward the payload.
     const next = {
       id,
       tree: this.#options.rule(String(this.#self), tree),
@@ -114,6 +130,8 @@ export class Trees<P, T> {
     }
     this.#use(next.tree).parent = from
     this.#spread({ notice: next, payload, from }, effects)
+
+    // Optimize the tree: if a lazy link announced the payload over a much shorter path, make it the parent.
     for (const [to, announced] of announcers) {
       if (to === from || round - announced.round < this.#options.shorterByRounds) continue
       this.#use(next.tree).parent = to
@@ -122,12 +140,13 @@ export class Trees<P, T> {
     }
   }
 
+  /** Stores and delivers a new payload, pushes it to the eager neighbours, and announces it to the lazy ones. */
   #spread({ notice, payload, from }: { notice: Notice; payload: T; from: P }, effects: Effects<P, T>): void {
-    dropOldest(this.#ids.add(notice.id), this.#options.idsMax)
-    dropOldest(
-      this.#payloads.set(notice.id, { notice, payload, atMs: this.#nowMs }),
-      this.#options.payloadsMax,
-    )
+    this.#ids.add(notice.id)
+    dropOldest(this.#ids, this.#options.idsMax)
+    this.#payloads.set(notice.id, { notice, payload, atMs: this.#nowMs })
+    dropOldest(this.#payloads, this.#options.payloadsMax)
+
     const { lazy } = this.#use(notice.tree)
     for (const to of this.#neighbours.keys()) {
       if (to === from) continue
@@ -137,16 +156,24 @@ export class Trees<P, T> {
     effects.push({ kind: 'deliver', payload, round: notice.round - 1 })
   }
 
+  /** Handles the announcement of a payload, and schedules a graft in case the payload does not arrive. */
   #onNotice(from: P, notice: Notice, effects: Effects<P, T>): void {
     if (this.#ids.has(notice.id) || !this.#neighbours.has(from)) return
+
     const known = this.#missing.get(notice.id)
-    if (known !== undefined) known.announcers.set(from, notice)
-    else if (this.#missing.size >= this.#options.missingMax) effects.push({ kind: 'repair' })
-    else {
-      const dueMs = this.#nowMs + this.#options.graftAfterMs
-      this.#missing.set(notice.id, { dueMs, announcers: new Map([[from, notice]]) })
-      this.#wakeAt(dueMs + Math.floor((this.#random.unit() * this.#options.graftAfterMs) / 2), effects)
+    if (known !== undefined) {
+      known.announcers.set(from, notice)
+      return
     }
+    if (this.#missing.size >= this.#options.missingMax) {
+      effects.push({ kind: 'repair' })
+      return
+    }
+
+    const dueMs = this.#nowMs + this.#options.graftAfterMs
+    const jitterMs = Math.floor((this.#random.unit() * this.#options.graftAfterMs) / 2)
+    this.#missing.set(notice.id, { dueMs, announcers: new Map([[from, notice]]) })
+    this.#wakeAt(dueMs + jitterMs, effects)
   }
 
   /** Sends each neighbour one graft for all ids that are due. */
@@ -154,12 +181,14 @@ export class Trees<P, T> {
     const wanted = new Map<P, Notice[]>()
     for (const [id, missing] of this.#missing) {
       if (missing.dueMs <= this.#nowMs) {
+        // Request the payload from its next announcer, or leave it to anti-entropy if all have been tried.
         const [first] = missing.announcers
         if (first === undefined) {
           this.#missing.delete(id)
           effects.push({ kind: 'repair' })
           continue
         }
+
         const [peer, notice] = first
         const notices = wanted.get(peer) ?? []
         wanted.set(peer, notices)
@@ -169,12 +198,14 @@ export class Trees<P, T> {
       }
       this.#wakeAt(missing.dueMs, effects)
     }
+
     for (const [to, notices] of wanted) {
       const trees = [...new Set(notices.map(({ tree }) => tree))]
       effects.push({ kind: 'graft', from: this.#self, to, trees, ids: notices.map(({ id }) => id) })
     }
   }
 
+  /** Makes the link to the sender eager in the given trees, and sends it the requested payloads that are still kept. */
   #onGraft({ from: to, trees, ids }: Message<P, T, 'graft'>, effects: Effects<P, T>): void {
     for (const tree of trees) this.#mark(tree, to, 'eager')
     for (const id of ids) {
@@ -185,8 +216,8 @@ export class Trees<P, T> {
   }
 
   /**
-   * Not in the paper: announces recent payloads, because the peer may have been disconnected while they were
-   * broadcast.
+   * Adds a neighbour. Unlike in the paper, the node also announces recent payloads to it, because the peer
+   * may have been disconnected while they were broadcast.
    */
   #onUp(peer: P, effects: Effects<P, T>): void {
     this.#neighbours.set(peer, [])
@@ -195,8 +226,9 @@ export class Trees<P, T> {
   }
 
   /**
-   * Not in the paper: a node that loses its parent grafts immediately. The next payload then causes
-   * duplicates instead of waiting for a timer.
+   * Removes a neighbour. Unlike in the paper, the node immediately grafts all other neighbours in the trees
+   * in which it has lost its parent. The next payload then arrives several times, instead of late after a
+   * graft timer.
    */
   #onDown(peer: P, effects: Effects<P, T>): void {
     const trees: string[] = []
@@ -206,13 +238,17 @@ export class Trees<P, T> {
     }
     for (const { announcers } of this.#missing.values()) announcers.delete(peer)
     this.#neighbours.delete(peer)
+
     if (trees.length === 0) return
     for (const to of this.#neighbours.keys())
       effects.push({ kind: 'graft', from: this.#self, to, trees, ids: [] })
   }
 
+  /** Queues a notice for a neighbour. The batch is sent when it is full, or after `batchMs`. */
   #announce(peer: P, notice: Notice, effects: Effects<P, T>): void {
-    if (this.#neighbours.get(peer)?.push(notice) === this.#options.batchMax) this.#flush(peer, effects)
+    const batch = this.#neighbours.get(peer)
+    batch?.push(notice)
+    if (batch?.length === this.#options.batchMax) this.#flush(peer, effects)
     else this.#wakeAt(this.#nowMs + this.#options.batchMs, effects)
   }
 
@@ -225,19 +261,25 @@ export class Trees<P, T> {
     effects.push({ kind: 'prune', from: this.#self, to, tree })
   }
 
+  /** Makes the link to a neighbour eager or lazy in one tree. */
   #mark(tree: string, peer: P, as: 'eager' | 'lazy'): void {
     const lazy = this.lazyIn(tree)
-    if (lazy.includes(peer) === (as === 'lazy') || !this.#neighbours.has(peer)) return
+    const current = lazy.includes(peer) ? 'lazy' : 'eager'
+    if (current === as || !this.#neighbours.has(peer)) return
+
     this.#use(tree).lazy = as === 'lazy' ? lazy.concat([peer]) : lazy.filter((other) => other !== peer)
   }
 
+  /** Returns a tree, which it creates if necessary, and marks it as the most recently used. */
   #use(name: string): Tree<P> {
     const tree = this.#trees.get(name) ?? { lazy: [], parent: undefined }
     this.#trees.delete(name)
-    dropOldest(this.#trees.set(name, tree), this.#options.treesMax)
+    this.#trees.set(name, tree)
+    dropOldest(this.#trees, this.#options.treesMax)
     return tree
   }
 
+  /** Requests a `woken` event at `atMs`, unless an earlier one is already scheduled. */
   #wakeAt(atMs: number, effects: Effects<P, T>): void {
     if (atMs >= this.#wakeMs) return
     this.#wakeMs = atMs

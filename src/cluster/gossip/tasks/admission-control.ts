@@ -9,9 +9,13 @@ import { Admission, type AdmissionOptions } from '#cluster/gossip/admission/admi
 import { type SendRequest, ignoreFault } from '#cluster/gossip/net/requests.ts'
 import type { Work } from '#cluster/gossip/codec/frames.ts'
 
-/** Replicas found through gossip that may sync state from this one at the same time. */
+/**
+ * Maximum number of replicas, among those found through gossip, that sync state from this one at the same
+ * time.
+ */
 const STATE_SYNC_CLIENTS_MAX = 4
 
+/** The options for work that takes only a few round trips. */
 const SHORT_WORK: AdmissionOptions = {
   syncs: { count: 8, holdMs: 1_000 },
   scans: { count: 80, holdMs: 1_000 },
@@ -29,6 +33,7 @@ const STATE_SYNC: AdmissionOptions = {
 
 export type AdmissionControl = ReturnType<typeof createAdmissionControl>
 
+/** Creates a member's admission control, which limits the work that it serves and paces the work that it requests. */
 export function createAdmissionControl({
   sendRequest,
   clock,
@@ -46,17 +51,21 @@ export function createAdmissionControl({
   }
   const peersToScan = (work: Work, known: readonly string[]): string[] =>
     machines[work].scan(known, clock.nowMs())
+
   return {
+    /** Returns the peers to scan now, or none if no scan is due. */
     toScan: peersToScan,
     release: (work: Work, peer: string): void => machines[work].release(peer),
+
     /** Admits a peer's scan or sync. @throws Fault member/busy */
     admit(work: Work, kind: 'scan' | 'sync', peer: string): void {
       if (!machines[work].admit(kind, peer, clock.nowMs()))
         throw new Fault('member/busy', `no free ${kind} slot for ${work}: retry, or use another member`)
     },
+
     /**
-     * Scans if a scan is due, then tries the responding peers in turn until a sync returns a result without a
-     * Fault.
+     * Scans if a scan is due, then calls `sync` for one responding peer after another, until it returns a result
+     * without a Fault. Resolves to undefined if no peer gave a result.
      */
     async syncFromAny<T>(
       work: Work,
@@ -69,9 +78,12 @@ export function createAdmissionControl({
           sendRequest(peer, { kind: 'scan', work }).then(() => machine.found(peer), ignoreFault),
         ),
       )
-      const startMs = clock.nowMs() // fixed, so that no cooldown expires during the loop
+
+      // Use one fixed time for the whole loop, so that no cooldown expires and each peer is tried only once.
+      const startMs = clock.nowMs()
       for (let peer = machine.next(startMs); peer !== undefined; peer = machine.next(startMs)) {
-        const result = known.includes(peer) ? await sync(peer).catch(ignoreFault) : undefined
+        if (!known.includes(peer)) continue
+        const result = await sync(peer).catch(ignoreFault)
         if (result !== undefined) return result
       }
       return undefined

@@ -14,16 +14,24 @@ import type { TaskDeps } from './deps.ts'
 
 /** Largest anti-entropy delta. A neighbour that is further behind does a full sync with one peer. */
 const DELTA_BYTES_MAX = 512 << 10
+/** Interval between routine exchanges. */
 const EXCHANGE_TICKS = 1_000 / TICK_MS
+/** Time without a completed exchange after which the table counts as stale, and a full sync is needed. */
 const STALE_AFTER_MS = gossipLimits.memberTimeoutMs.value
 
 export class AntiEntropy {
   readonly #deps: TaskDeps
+
+  /** When the last exchange or full sync completed. */
   #exchangedMs = Number.NEGATIVE_INFINITY
+  /** When the last full sync completed. */
   #fullSyncMs = 0
   #isSyncing = false
+
+  /** Ticks since the last routine exchange was due. */
   #ticks = 0
-  #turn = 0
+  /** The number of exchanges started so far, which selects the next neighbour in round-robin order. */
+  #exchanges = 0
   /** The number of upcoming ticks that each run an extra exchange. */
   #expeditedTicks = 0
 
@@ -45,38 +53,59 @@ export class AntiEntropy {
     return this.#expeditedTicks === 0 && this.isSynced()
   }
 
+  /** Starts a full sync if the table is stale, or else an exchange with the next neighbour if one is due. */
   tick(ticks: number): void {
     const { membership, gossip, send, clock } = this.#deps
     const { active } = gossip.node.peers
     if (active.length === 0) return
-    if (!this.isSynced()) return void this.#fullSync()
-    if ((this.#ticks += ticks) < EXCHANGE_TICKS && this.#expeditedTicks === 0) return
+    if (!this.isSynced()) {
+      void this.#fullSync()
+      return
+    }
+
+    this.#ticks += ticks
+    if (this.#ticks < EXCHANGE_TICKS && this.#expeditedTicks === 0) return
     this.#ticks %= EXCHANGE_TICKS
     this.#expeditedTicks = Math.max(0, this.#expeditedTicks - 1)
-    // Delay forgetting after a full sync, because its source may have been disconnected too.
+
+    // Do not forget silent members soon after a full sync, because its source may have been disconnected too.
     if (clock.nowMs() - this.#fullSyncMs > STALE_AFTER_MS) membership.forgetSilent()
-    send(active[this.#turn++ % active.length] as string, {
-      kind: 'vector',
-      vector: membership.table.vector(),
-    })
+
+    const neighbour = active[this.#exchanges % active.length] as string
+    this.#exchanges++
+    send(neighbour, { kind: 'vector', vector: membership.table.vector() })
   }
 
   onFrame(peer: string, frame: FrameOf<'vector' | 'delta' | 'behind'>): void {
-    const { membership, clock } = this.#deps
-    const { table } = membership
-    if (frame.kind === 'behind') this.#exchangedMs = Number.NEGATIVE_INFINITY
-    else if (frame.kind === 'vector')
-      this.#sendDelta(
-        peer,
-        table.missingFrom(frame.vector, 'all', clock.nowMs()),
-        this.isSynced() ? table.wantedFrom(frame.vector) : [],
-      )
-    else {
-      if (membership.merge(frame)) this.expedite()
-      if (this.isSynced()) this.#exchangedMs = clock.nowMs()
-      if (frame.wanted.length > 0)
-        this.#sendDelta(peer, table.missingFrom(frame.wanted, 'named', clock.nowMs()), [])
+    switch (frame.kind) {
+      case 'vector':
+        return this.#onVector(peer, frame.vector)
+      case 'delta':
+        return this.#onDelta(peer, frame)
+      case 'behind':
+        // Mark the table as stale, so that the next tick starts a full sync.
+        this.#exchangedMs = Number.NEGATIVE_INFINITY
+        return
     }
+  }
+
+  /** Sends the peer the facts that it lacks, and requests its newer ones unless a full sync will fetch them. */
+  #onVector(peer: string, vector: Vector): void {
+    const { membership, clock } = this.#deps
+    const entries = membership.table.missingFrom(vector, 'all', clock.nowMs())
+    const wanted = this.isSynced() ? membership.table.wantedFrom(vector) : []
+    this.#sendDelta(peer, entries, wanted)
+  }
+
+  /** Merges the peer's facts, and sends it the facts that it has requested. */
+  #onDelta(peer: string, delta: FrameOf<'delta'>): void {
+    const { membership, clock } = this.#deps
+    const isUrgent = membership.merge(delta)
+    if (isUrgent) this.expedite()
+    if (this.isSynced()) this.#exchangedMs = clock.nowMs()
+
+    if (delta.wanted.length > 0)
+      this.#sendDelta(peer, membership.table.missingFrom(delta.wanted, 'named', clock.nowMs()), [])
   }
 
   /** Returns all entries and settings for a peer's full sync. @throws Fault member/busy */
@@ -92,25 +121,25 @@ export class AntiEntropy {
   #sendDelta(peer: string, entries: readonly Entry[], wanted: Vector): void {
     const { membership, send } = this.#deps
     const isTooLarge = JSON.stringify(entries).length > DELTA_BYTES_MAX
-    send(
-      peer,
-      isTooLarge
-        ? { kind: 'behind' }
-        : { kind: 'delta', entries, settings: membership.settings.changes(), wanted },
-    )
+    if (isTooLarge) send(peer, { kind: 'behind' })
+    else send(peer, { kind: 'delta', entries, settings: membership.settings.changes(), wanted })
   }
 
+  /** Fetches and merges the whole table of one neighbour, unless a full sync is already running. */
   async #fullSync(): Promise<void> {
     const { membership, gossip, admission, sendRequest, clock, metrics } = this.#deps
     if (this.#isSyncing) return
+
     this.#isSyncing = true
     const copy = await admission.syncFromAny('fullSync', [...gossip.node.peers.active], (peer) =>
       sendRequest(peer, { kind: 'fullSync' }),
     )
     this.#isSyncing = false
     if (copy === undefined) return
+
     membership.merge(copy)
-    this.#exchangedMs = this.#fullSyncMs = clock.nowMs()
+    this.#fullSyncMs = clock.nowMs()
+    this.#exchangedMs = this.#fullSyncMs
     metrics.fullSyncs.add(1)
     this.expedite()
   }

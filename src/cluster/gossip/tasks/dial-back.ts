@@ -1,9 +1,11 @@
 /**
- * The dial-back check, by which a member finds out that its peers cannot reach it at the address that it advertises.
+ * The dial-back check, by which a member finds out that its peers cannot reach it at the address that it
+ * advertises.
  *
- * Gossip itself does not notice, because it also runs over the connections that the member dials. So the member asks
- * its neighbours, or its contacts while it has none, to dial that address and to report who responded. Each request has
- * its own connection, because the pooled ones are keyed by the very address that is in doubt.
+ * Gossip itself does not notice, because it also runs over the connections that the member dials. So the
+ * member asks its neighbours, or its contacts while it has none, to dial that address and to report who
+ * responded. Each request has its own connection, because the pooled ones are keyed by the very address that
+ * is being checked.
  */
 import * as v from 'valibot'
 import { isLocal } from '#base/io/net/transport.ts'
@@ -20,16 +22,19 @@ import { parseGossip, text } from '#cluster/gossip/codec/facts.ts'
 import type { MembershipView } from '#cluster/gossip/membership/membership-view.ts'
 import { ignoreFault } from '#cluster/gossip/net/requests.ts'
 
-/** Time until a peer is asked again. A first failure is confirmed soon, because it may be a lost packet or a pause. */
+/**
+ * Time until a peer is asked again, by the outcome of the last check. A first failure is checked again soon,
+ * because it may be due to a lost packet or a pause.
+ */
 const AGAIN_MS = { reached: 60_000, failedOnce: 1_000, failed: 5_000, noResponse: 10_000 }
-/** Longer than the peer's own dial can take. */
+/** Time limit for one connection of a check. It is longer than the peer's own dial can take. */
 const RESPONSE_TIMEOUT_MS = 15_000
-/** Dials for other members that run at once; further requests get no response. */
+/** Maximum number of concurrent dials on behalf of other members. Further requests get no response. */
 const DIALS_MAX = 16
 const TEXT_CHARACTERS_MAX = 600
 const INSTANCE_ID_BYTES = 8
 
-/** A response is `reached` or `failed`, a space, and the identity of the process that responded or the error. */
+/** The schema of a response: `reached <identity of the process that responded>`, or `failed <error>`. */
 const responseSchema = v.pipe(text(TEXT_CHARACTERS_MAX), v.regex(/^(reached|failed) /))
 
 export interface DialBackDeps extends Pick<DialDeps, 'transport' | 'clock' | 'random'> {
@@ -40,8 +45,11 @@ export interface DialBackDeps extends Pick<DialDeps, 'transport' | 'clock' | 'ra
   readonly candidates: () => readonly string[]
 }
 
+/** The state of the checks through one peer. */
 interface Check {
+  /** When to ask the peer again. */
   readonly dueMs: number
+  /** How many times in a row the peer has failed to reach this member. */
   readonly failures: number
   readonly failure?: { readonly from: string; readonly error: string }
 }
@@ -49,6 +57,7 @@ interface Check {
 export class DialBack {
   readonly #deps: DialBackDeps
   readonly #instanceId: string
+
   readonly #checks = new Map<string, Check>()
   readonly #closing = new AbortController()
   #isAsking = false
@@ -59,7 +68,7 @@ export class DialBack {
     this.#instanceId = toHex(deps.random.bytes(INSTANCE_ID_BYTES))
   }
 
-  /** Returns what this process says about itself in the handshake: a random ID, its role and its name. */
+  /** Returns the identity that this process presents in the handshake: a random ID, its role and its name. */
   identity(): string {
     const { role, name } = this.#deps.membership.own.record
     return `${this.#instanceId} ${role} ${name}`
@@ -70,21 +79,31 @@ export class DialBack {
     return [...this.#checks.values()].find(({ failures }) => failures > 1)?.failure
   }
 
-  /** Serves a connection that belongs to a check. Returns false for any other connection. */
+  /**
+   * Serves a connection that belongs to a check, and returns false for any other. A `dial-back` caller asks
+   * this member to dial it, and a `probe` caller is a peer that dials back, for which the handshake is
+   * enough.
+   */
   accept(connection: PeerConnection, { role, name }: Caller): boolean {
     if (role !== 'dial-back' && role !== 'probe') return false
+
     connection.onMessage(() => connection.close(), 'borrowed', TEXT_CHARACTERS_MAX)
     if (role === 'dial-back') void this.#respond(connection, name)
     return true
   }
 
+  /** Starts the most overdue check, unless one is already running. */
   tick(): void {
     if (this.#isAsking) return
     const { membership, clock, candidates } = this.#deps
-    // A process on the same machine reaches a Unix socket in any case.
+
+    // If this member listens on a Unix socket, skip the peers on this machine, because they can always reach it.
     const wanted = candidates().filter((peer) => !(membership.self.startsWith('unix:') && isLocal(peer)))
+
+    // Forget former candidates, except those with a failure, which are asked again until it clears.
     for (const [peer, { failures }] of this.#checks)
       if (failures === 0 && !wanted.includes(peer)) this.#checks.delete(peer)
+
     const dueMs = (peer: string): number => this.#checks.get(peer)?.dueMs ?? 0
     const [next] = [...wanted, ...this.#checks.keys()].sort((a, b) => dueMs(a) - dueMs(b))
     if (next !== undefined && dueMs(next) <= clock.nowMs()) void this.#check(next)
@@ -94,24 +113,32 @@ export class DialBack {
     this.#closing.abort()
   }
 
+  /** Runs one check through `peer`, records the outcome, and updates the `member/unreachable` condition. */
   async #check(peer: string): Promise<void> {
     const { membership, clock, conditions } = this.#deps
     this.#isAsking = true
     const outcome = await this.#ask(peer).catch(ignoreFault)
     this.#isAsking = false
     if (this.#closing.signal.aborted) return
-    if (outcome === undefined || outcome === 'reached')
+
+    if (outcome === undefined || outcome === 'reached') {
       this.#checks.set(peer, { dueMs: clock.nowMs() + AGAIN_MS[outcome ?? 'noResponse'], failures: 0 })
-    else {
+    } else {
       const failures = (this.#checks.get(peer)?.failures ?? 0) + 1
       const dueMs = clock.nowMs() + (failures === 1 ? AGAIN_MS.failedOnce : AGAIN_MS.failed)
       this.#checks.set(peer, { dueMs, failures, failure: outcome })
     }
+
     const failure = this.failure()
     conditions.set('member/unreachable', failure !== undefined, { address: membership.self, ...failure })
   }
 
-  /** @throws Fault if the peer does not respond */
+  /**
+   * Asks a peer to dial this member's advertised address, and returns `reached` or the reason for the
+   * failure.
+   *
+   * @throws Fault if the peer does not respond
+   */
   async #ask(peer: string): Promise<'reached' | NonNullable<Check['failure']>> {
     const { response, host } = await this.#call(peer, 'dial-back', async (connection, host) => ({
       host,
@@ -119,27 +146,37 @@ export class DialBack {
     }))
     const [, outcome, detail = ''] = /^(\w+) (.*)$/.exec(parseGossip(responseSchema, response)) ?? []
     const asked = identityOf(host)
-    // A contact may be this process under another address, which proves nothing.
-    if ([detail, asked].includes(this.identity())) return 'reached'
+
+    // The check passes if the peer reached this process. Also report no failure if the peer is this process itself,
+    // under another address, because such a check proves nothing.
+    const own = this.identity()
+    if (detail === own || asked === own) return 'reached'
+
     const error =
       outcome === 'failed' ? detail : `another process responds at this address: ${nameIn(detail)}`
     return { from: `${nameIn(asked)} (${peer})`, error }
   }
 
+  /** Dials `address` on behalf of the member that advertises it, and sends that member the outcome. */
   async #respond(connection: PeerConnection, address: string): Promise<void> {
     if (this.#dials >= DIALS_MAX) return connection.close()
+
     this.#dials++
-    const response = await this.#call(
-      address,
-      'probe',
-      async (_, host) => `reached ${identityOf(host)}`,
-    ).catch((error: unknown) => ignoreFault(error) ?? `failed ${(error as Fault).message}`)
+    const probe = this.#call(address, 'probe', async (_, host) => `reached ${identityOf(host)}`)
+    const response = await probe.catch((error: unknown) => {
+      if (!(error instanceof Fault)) throw error
+      return `failed ${error.message}`
+    })
     this.#dials--
+
     if (!this.#closing.signal.aborted) connection.send(utf8(response.slice(0, TEXT_CHARACTERS_MAX)))
     connection.close()
   }
 
-  /** Opens a connection for the duration of `use`. It is not listed in the table of peers. */
+  /**
+   * Opens a connection for the duration of `use`. The connection is not listed in the process's table of
+   * peers.
+   */
   async #call<T>(
     address: string,
     role: 'dial-back' | 'probe',
@@ -149,6 +186,7 @@ export class DialBack {
     const { self: name, cluster } = membership
     const done = new AbortController()
     const timer = clock.after(RESPONSE_TIMEOUT_MS, () => done.abort())
+
     try {
       return await dial(
         { address, role, name, cluster, secret, service: 'gossip', versions: GOSSIP_VERSIONS },
@@ -162,7 +200,7 @@ export class DialBack {
   }
 }
 
-/** @throws Fault net/lost */
+/** Resolves to the first message on a connection, as text. @throws Fault net/lost */
 function receiveOne(connection: PeerConnection): Promise<string> {
   const { promise, resolve, reject } = Promise.withResolvers<string>()
   connection.onMessage((bytes) => resolve(decodeUtf8Lossy(bytes)), 'borrowed', 4 * TEXT_CHARACTERS_MAX)
@@ -170,11 +208,12 @@ function receiveOne(connection: PeerConnection): Promise<string> {
   return promise
 }
 
-/** @throws Fault member/malformed */
+/** Returns the identity that a process presented in its handshake. @throws Fault member/malformed */
 function identityOf({ about }: ServerInfo): string {
   return parseGossip(text(TEXT_CHARACTERS_MAX), decodeUtf8Lossy(about))
 }
 
+/** Returns the role and name in an identity, without the random ID. */
 function nameIn(identity: string): string {
   return identity.slice(identity.indexOf(' ') + 1)
 }

@@ -14,6 +14,7 @@ import { ignoreFault } from '#cluster/gossip/net/requests.ts'
 import { VOTES_MAX } from '#cluster/gossip/codec/facts.ts'
 import type { TaskDeps } from './deps.ts'
 
+/** Maximum number of concurrent probes. */
 const PROBES_MAX = 8
 /** The expected number of members in the cluster that probe a suspect in one tick. */
 const PROBERS_PER_TICK = 2
@@ -21,9 +22,13 @@ const PROBERS_PER_TICK = 2
 export class FailureDetector {
   readonly #deps: TaskDeps
   readonly #contacts: Contacts
+
+  /** The addresses of the members that are being probed. */
   readonly #probing = new Set<string>()
+  /** True if this member has cast votes that it has not broadcast yet. */
   #hasNewVotes = false
-  #failing = 0
+  /** The number of failing members at the last tick. */
+  #failingCount = 0
 
   constructor(contacts: Contacts, deps: TaskDeps) {
     this.#contacts = contacts
@@ -36,39 +41,46 @@ export class FailureDetector {
   }
 
   tick(): void {
-    const { membership, gossip } = this.#deps
+    const { membership } = this.#deps
     const alive = membership.others('alive')
     const failing = membership.others('failing')
-    for (const { owner, reporters } of alive)
-      if (reporters.size > 0 && !reporters.has(membership.self) && this.#isSelected(PROBERS_PER_TICK, alive))
-        void this.probe(owner)
-    if (failing.length > this.#failing) {
-      const ring = alive.map(({ owner }) => owner).sort()
-      void this.probe(ring.find((owner) => owner > membership.self) ?? ring[0] ?? '')
+
+    // Probe the suspects: members that have some votes against them, but none from this member.
+    for (const { owner, reporters } of alive) {
+      const isSuspect = reporters.size > 0 && !reporters.has(membership.self)
+      if (isSuspect && this.#isSelected(PROBERS_PER_TICK, alive)) void this.probe(owner)
     }
-    this.#failing = failing.length
+
+    // After a new failure, probe this member's successor in the ring of addresses.
+    if (failing.length > this.#failingCount) {
+      const ring = alive.map(({ owner }) => owner).sort()
+      const successor = ring.find((owner) => owner > membership.self) ?? ring[0] ?? ''
+      void this.probe(successor)
+    }
+    this.#failingCount = failing.length
+
     if (alive.length > 0) this.#healPartitions(alive, failing)
-    if (!this.#hasNewVotes) return
-    this.#hasNewVotes = false
-    gossip.broadcast({
-      kind: 'entry',
-      entry: membership.setFact('votes', membership.own.facts.votes?.value ?? []),
-    })
+    if (this.#hasNewVotes) this.#broadcastVotes()
   }
 
+  #broadcastVotes(): void {
+    const { membership, gossip } = this.#deps
+    this.#hasNewVotes = false
+    const entry = membership.setFact('votes', membership.own.facts.votes?.value ?? [])
+    gossip.broadcast({ kind: 'entry', entry })
+  }
+
+  /** Probes a member up to twice, and votes against it if both probes fail and it has not restarted meanwhile. */
   async probe(peer: string): Promise<void> {
     const { rows } = this.#deps.membership.table
     const row = rows.get(peer)
-    if (
-      row === undefined ||
-      row.record.hasLeft ||
-      this.#probing.has(peer) ||
-      this.#probing.size >= PROBES_MAX
-    )
-      return
+    if (row === undefined || row.record.hasLeft) return
+    if (this.#probing.has(peer) || this.#probing.size >= PROBES_MAX) return
+
     this.#probing.add(peer)
     const isReachable = (await this.#isReachable(peer)) || (await this.#isReachable(peer))
     this.#probing.delete(peer)
+
     if (!isReachable && rows.get(peer)?.incarnation === row.incarnation) this.vote(peer)
   }
 
@@ -77,22 +89,22 @@ export class FailureDetector {
     const { membership, metrics, log } = this.#deps
     const target = membership.table.rows.get(against)
     if (target === undefined) return
+
+    // Replace any earlier vote against the same member, and drop the votes that have expired.
     const atMs = membership.upMs()
-    const others = membership.own.facts.votes?.value.filter(
-      (vote) => vote.against !== against && atMs - vote.atMs < VOTE_WINDOW_MS,
-    )
-    membership.setFact(
-      'votes',
-      [...(others ?? []), { against, incarnation: target.incarnation, atMs }].slice(-VOTES_MAX),
-    )
+    const earlier = membership.own.facts.votes?.value ?? []
+    const kept = earlier.filter((vote) => vote.against !== against && atMs - vote.atMs < VOTE_WINDOW_MS)
+    const votes = [...kept, { against, incarnation: target.incarnation, atMs }]
+    membership.setFact('votes', votes.slice(-VOTES_MAX))
     this.#hasNewVotes = true
+
     metrics.failureVotes.add(1)
     log.debug('member is unreachable; voting against it', { name: target.record.name, address: against })
   }
 
   /**
-   * Dials members that are not known to be alive. One that responds is on the other side of a healed
-   * partition.
+   * Dials members that are not known to be alive, and joins through any that responds, because such a member
+   * is on the other side of a partition that has healed.
    */
   #healPartitions(alive: readonly KnownMember[], failing: readonly KnownMember[]): void {
     const { gossip, admission, membership } = this.#deps
@@ -102,11 +114,14 @@ export class FailureDetector {
       ...failing.map(({ owner }) => owner),
       ...membership.lost(),
     ]
+
     for (const address of admission.toScan('probe', separated))
       if (this.#isSelected(PROBERS_PER_TICK * separated.length, alive)) void gossip.join(address, isSeparated)
   }
 
-  /** Selects this member at random, so that about `count` of these members are selected. */
+  /**
+   * Decides at random whether this member acts, so that about `count` of the members in `of` decide to do so.
+   */
   #isSelected(count: number, of: readonly KnownMember[]): boolean {
     return this.#deps.random.unit() * of.length < count
   }
@@ -115,7 +130,10 @@ export class FailureDetector {
   #isReachable(peer: string): Promise<boolean> {
     return this.#deps.sendRequest(peer, { kind: 'scan', work: 'probe' }).then(
       () => true,
-      (error: unknown) => ignoreFault(error) ?? faultCode(error) === 'member/rejected',
+      (error: unknown) => {
+        ignoreFault(error)
+        return faultCode(error) === 'member/rejected'
+      },
     )
   }
 }

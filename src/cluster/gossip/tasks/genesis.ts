@@ -28,7 +28,9 @@ export function fetchGenesis(
 ): Promise<string | undefined> {
   const servers = membership
     .others('alive')
-    .flatMap(({ owner, record }) => (record.genesis === hash ? owner : []))
+    .filter(({ record }) => record.genesis === hash)
+    .map(({ owner }) => owner)
+
   return admission.syncFromAny('genesis', servers, async (peer) => {
     let text = ''
     for (let pieces = 0; pieces < PIECES_MAX; pieces++) {
@@ -36,6 +38,7 @@ export function fetchGenesis(
       if (piece === '') break
       text += piece
     }
+
     if (genesisHashOf(text) === hash) return text
     log.warn('genesis file from member has the wrong hash or is too large: pass --genesis if this persists', {
       code: 'member/genesis' satisfies FaultCode,
@@ -53,7 +56,9 @@ export function serveGenesis(
 ): Result<'genesis'> {
   if (membership.own.record.genesis !== hash)
     throw new Fault('member/genesis', 'this member has no genesis file with that hash')
+
   admission.admit('genesis', 'sync', peer)
+
   const text = read()
   if (from >= text.length) admission.release('genesis', peer)
   return { piece: text.slice(from, from + PIECE_CHARACTERS_MAX) }

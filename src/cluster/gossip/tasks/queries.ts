@@ -13,32 +13,40 @@ import { MEMBERS_MAX, type HealthReport } from '#cluster/gossip/codec/facts.ts'
 import type { FrameOf, BroadcastPayload } from '#cluster/gossip/codec/frames.ts'
 import type { TaskDeps } from './deps.ts'
 
-/** Concurrent queries that a member sends, and as many that it serves. */
+/** Maximum number of concurrent queries that a member sends. It serves as many from other members. */
 const QUERIES_MAX = 8
-/** Responses are spread over time so that they do not overload the caller's listener. */
+/**
+ * The window over which responses are spread, per member, so that they do not overload the caller's listener.
+ */
 const SPREAD_MS_PER_MEMBER = 1
+/** Maximum number of missing members that the caller contacts individually. */
 const DIRECT_REQUESTS_MAX = 128
 
+/** Creates the part of a member that runs its own queries, and responds to those of other members. */
 export function createQueries(
   healthReport: () => HealthReport,
   { membership, gossip, sendRequest, send, clock, random, metrics }: TaskDeps,
 ) {
   const open = new Map<string, { collect(peer: string, response: HealthReport): void; end(): void }>()
   const responseTimers = new Set<Timer>()
+
   return {
     /** Runs a query. It resolves early once all members have responded. @throws Fault member/busy */
     async query(timeoutMs: number): Promise<QueryResponses> {
       if (open.size >= QUERIES_MAX)
         throw new Fault('member/busy', `${QUERIES_MAX} queries are already in progress: retry later`)
+
       const id = gossip.newId()
       const responses = new Map<string, HealthReport>()
       const outstanding = new Set(nonResponders(membership.members(), responses).map(({ owner }) => owner))
       const { promise, resolve: end } = Promise.withResolvers<void>()
+
       const collect = (peer: string, response: HealthReport): void => {
         if (open.has(id) && responses.size < MEMBERS_MAX) responses.set(peer, response)
         outstanding.delete(peer)
         if (outstanding.size === 0) end()
       }
+
       const requestMissing = (): void => {
         const members = nonResponders(
           [...membership.others('alive'), ...membership.others('failing')],
@@ -50,17 +58,22 @@ export function createQueries(
             ignoreFault,
           )
       }
+
       const timers = [clock.after(timeoutMs / 2, requestMissing), clock.after(timeoutMs, end)]
       open.set(id, { collect, end })
       collect(membership.self, healthReport())
       gossip.broadcast({ kind: 'query', caller: membership.self, id, timeoutMs })
       await promise
+
       for (const timer of timers) timer.cancel()
       open.delete(id)
       return responses
     },
+
+    /** Responds to another member's query after a random delay. */
     onQuery({ caller, id, timeoutMs }: BroadcastPayload & { readonly kind: 'query' }): void {
       if (caller === membership.self || responseTimers.size >= QUERIES_MAX) return
+
       const spreadMs = Math.min(timeoutMs / 3, SPREAD_MS_PER_MEMBER * membership.table.rows.size)
       const timer = clock.after(random.unit() * spreadMs, () => {
         responseTimers.delete(timer)
@@ -68,11 +81,13 @@ export function createQueries(
       })
       responseTimers.add(timer)
     },
+
     onResponse(peer: string, response: FrameOf<'queryResponse'>): void {
       const query = open.get(response.id)
       if (query === undefined) metrics.lateResponses.add(1)
       else query.collect(peer, response.report)
     },
+
     close(): void {
       for (const timer of responseTimers) timer.cancel()
       for (const query of open.values()) query.end()

@@ -1,23 +1,28 @@
 /**
- * Decides whether a replica with `--state sync` downloads the state from a node, or follows a replica that has it or is
- * downloading it. All replicas can therefore have the same options, the node serves its state once, and the download
- * resumes elsewhere if its replica is lost.
+ * Decides whether a replica with `--state sync` downloads the state from a node, or follows a replica that
+ * has it or is downloading it. All replicas can therefore have the same options, the node serves its state
+ * once, and the download resumes elsewhere if its replica is lost.
  *
- * A replica that is downloading keeps doing so, unless another has the full state, or is also downloading and has a lower
- * address. Two downloads at once only cost the node some work, so the replicas need not agree.
+ * A replica always follows one that has the full state. Otherwise, a replica that can read reth's database
+ * takes precedence over one that cannot, and the copy with more progress takes precedence over the others.
+ * Such a copy is shared only when it is complete, so switching to another replica would lose its progress.
  *
- * Before that rule, a replica that can read reth's database wins over one that cannot, and the one whose copy is further
- * over another. Such a copy is shared only when it is complete, so a change of the replica would lose it.
+ * Among equals, a replica that is downloading keeps doing so, unless another one is also downloading and has
+ * a lower address. Two downloads at once only cost the node some work, so the replicas need not agree.
  */
 import { stateServers } from '#cluster/gossip/membership/discovery.ts'
 import type { MembershipView } from '#cluster/gossip/membership/membership-view.ts'
 
-/** After this long without progress, a follower turns to the node itself. */
+/** Time without progress after which a following replica downloads from the node itself. */
 const STALL_MS = 90_000
-/** The same while the other replica copies reth's database, whose progress is known only in thousandths. */
+/**
+ * Replaces `STALL_MS` while the followed replica copies reth's database, whose progress is known only in
+ * thousandths.
+ */
 const RETH_STALL_MS = 3_600_000
-/** How long it then ignores the other replicas. */
+/** How long a replica ignores the other replicas after such a stall. */
 const ALONE_MS = 900_000
+/** The progress that is assumed for a replica that cannot read reth's database. */
 const NO_ACCESS = -1
 
 interface OwnProgress {
@@ -31,9 +36,13 @@ interface OwnProgress {
 export class StateElection {
   #isFollowing = false
   #isDownloading = false
+
+  /** This replica's progress, and the best copy progress among the replicas that it could follow, at the last update. */
   #progress: number | undefined
   #leaderPermille = NO_ACCESS
+  /** The start of the current wait for progress. */
   #movedMs = 0
+  /** The time until which this replica follows no other. */
   #aloneUntilMs = -Infinity
 
   get isFollowing(): boolean {
@@ -45,9 +54,11 @@ export class StateElection {
     { progress, rethPermille = NO_ACCESS }: OwnProgress,
     nowMs: number,
   ): void {
+    // Find the replicas that this one should follow, by the rules in the file header.
     const leaders = stateServers(membership).filter(({ health, owner, record }) => {
       if (health !== 'alive' || record.snapshots) return false
       if (record.state === 'full') return true
+
       const lead = (record.rethPermille ?? NO_ACCESS) - rethPermille
       return lead > 0 || (lead === 0 && (!this.#isDownloading || owner < membership.self))
     })
@@ -56,6 +67,7 @@ export class StateElection {
       ...leaders.map(({ record }) => record.rethPermille ?? NO_ACCESS),
     )
 
+    // Stop following for a while if neither this replica nor the best of those has made progress for too long.
     const hasMoved = progress !== this.#progress || leaderPermille !== this.#leaderPermille
     if (progress === undefined || hasMoved || !this.#isFollowing) this.#movedMs = nowMs
     this.#progress = progress

@@ -30,6 +30,7 @@ export async function holdStateSlot(
   { membership, admission, sendRequest, clock }: TaskDeps,
   signal: AbortSignal,
 ): Promise<never> {
+  /** Holds a slot on `peer` until the sync is complete or stalls, and resolves to `peer`. */
   const hold = async (peer: string, link: string): Promise<string> => {
     try {
       let progress = client.progress()
@@ -38,28 +39,42 @@ export async function holdStateSlot(
         await sendRequest(peer, { kind: 'stateSlot', action: 'hold' })
         client.setServers([link])
         await waitForTick(clock, RENEW_EVERY_MS, signal)
-        if (client.progress() !== progress) [progress, movedMs] = [client.progress(), clock.nowMs()]
+        if (client.progress() !== progress) {
+          progress = client.progress()
+          movedMs = clock.nowMs()
+        }
       }
     } finally {
       client.setServers([])
     }
+
     await sendRequest(peer, { kind: 'stateSlot', action: 'release' }).catch(ignoreFault)
     return peer
   }
+
   let last: string | undefined
   for (; ; await waitForTick(clock, RENEW_EVERY_MS, signal)) {
     if (client.progress() === undefined) continue
-    // A replica that is based on a snapshot serves that snapshot instead of state sync.
-    const servers = stateServers(membership).filter(
-      ({ health, record }) => health === 'alive' && !record.snapshots,
-    )
-    const links = linksOf(servers, membership)
-    const linkOf = new Map(
-      servers.flatMap(({ owner, record: { link = '' } }) =>
-        links.includes(link) ? [[owner, link] as const] : [],
-      ),
-    )
+
+    // Skip the server that was used last, because it may have stalled, unless it is the only one.
+    const linkOf = usableServers(membership)
     const peers = [...linkOf.keys()].filter((peer) => peer !== last || linkOf.size === 1)
     last = await admission.syncFromAny('state', peers, (peer) => hold(peer, linkOf.get(peer) as string))
   }
+}
+
+/** Maps the gossip address of each server that this replica can sync from to its link address, best first. */
+function usableServers(membership: TaskDeps['membership']): Map<string, string> {
+  // Leave out replicas that are based on a snapshot, because they serve that snapshot instead of state sync.
+  const servers = stateServers(membership).filter(
+    ({ health, record }) => health === 'alive' && !record.snapshots,
+  )
+  const usableLinks = linksOf(servers, membership)
+
+  const linkOf = new Map<string, string>()
+  for (const { owner, record } of servers) {
+    const { link = '' } = record
+    if (usableLinks.includes(link)) linkOf.set(owner, link)
+  }
+  return linkOf
 }

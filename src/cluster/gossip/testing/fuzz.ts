@@ -25,6 +25,7 @@ import {
 import { createTestCluster } from './test-cluster.ts'
 
 const FRAMES_PER_TICK = 20_000
+/** The size that each of the member's tables must not exceed. */
 const CAPS = {
   active: PEER_OPTIONS.activeMax,
   passive: PEER_OPTIONS.passiveMax,
@@ -33,7 +34,7 @@ const CAPS = {
   payloads: TREE_OPTIONS.payloadsMax,
   missing: TREE_OPTIONS.missingMax,
   members: gossipLimits.membersMax.value,
-  // The member's own facts are exempt from the limit.
+  // Allow some extra bytes, because the member's own facts are exempt from the limit.
   factBytes: FACTS_BYTES_MAX + 8_192,
   connections: CONNECTIONS_MAX,
 }
@@ -46,11 +47,13 @@ const CAPS = {
 export async function fuzzMember(frames: number, seed: number): Promise<Record<string, number>> {
   const { clock, random, start } = createTestCluster(seed)
   const { member, stop } = await start(0)
-  // Check a sample of outgoing frames too: real peers would disconnect a member that forwards a malformed
-  // one.
+
+  // Decode a sample of the outgoing frames too, because real peers would disconnect a member that forwards a
+  // malformed one.
   const send = member.links.send.bind(member.links)
   member.links.send = (peer, frame) =>
     send(peer, random.chance(0.1) ? decodeFrame(encodeFrame(frame)) : frame)
+
   const draw = createFrameGenerator(random)
   const peak: Record<string, number> = {}
   let decoded = 0
@@ -58,9 +61,12 @@ export async function fuzzMember(frames: number, seed: number): Promise<Record<s
     const frame = tryDecode(draw.bytes())
     if (frame !== undefined) {
       const { active } = member.taskDeps.gossip.node.peers
-      member.onFrame(active.length > 0 && random.chance(0.7) ? random.pick(active) : draw.peer(), frame)
+      const sender = active.length > 0 && random.chance(0.7) ? random.pick(active) : draw.peer()
+      member.onFrame(sender, frame)
       decoded++
     }
+
+    // After each batch of frames, check the size limits and let the member tick.
     if (sent % FRAMES_PER_TICK !== 0 && sent < frames) continue
     for (const [name, size] of Object.entries(sizesOf(member))) {
       assert.ok(size <= CAPS[name as keyof typeof CAPS], `${name} exceeds its limit with ${size}`)
@@ -68,6 +74,8 @@ export async function fuzzMember(frames: number, seed: number): Promise<Record<s
     }
     await clock.advance(200)
   }
+
+  // Check that the resulting table can still be read, and sent to a peer.
   const { membership } = member
   for (const read of [directoryOf, discoverChain]) read(membership)
   trending(membership.members())
@@ -75,6 +83,7 @@ export async function fuzzMember(frames: number, seed: number): Promise<Record<s
     entries: membership.table.missingFrom([], 'all', clock.nowMs()),
     settings: membership.settings.changes(),
   })
+
   await stop()
   return { decoded, ...peak }
 }
@@ -100,6 +109,7 @@ function sizesOf({ taskDeps, membership: { table }, links }: Member): Record<key
   }
 }
 
+/** Creates a generator of peer addresses and encoded frames. Values mostly come from small ranges, so they collide. */
 function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
   const number = (): number =>
     chance(0.03) ? pick([-1, 0.5, 2 ** 31, Number.MAX_SAFE_INTEGER, 1e300]) : between(0, pick([6, 6, 1e6]))
@@ -107,28 +117,28 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
     chance(0.02) ? pick(['', '__proto__', 'x'.repeat(128), '\ud800']) : `unix:m${between(0, pick([8, 1e4]))}`
   const some = <T>(make: () => T): T[] => Array.from({ length: between(0, 3) }, make)
   const id = (): string => `${between(0, pick([50, 1e9]))}`
+
   const fact = <T>(value: T) => ({ version: number(), value })
   const ranking = () => ({ top: some(() => [id(), number()] as const), rest: number() })
-  const entry = (): Entry => ({
-    owner: peer(),
-    incarnation: number(),
-    upMs: number(),
-    facts: {
+  const facts = (): Entry['facts'] => {
+    const drawn: Entry['facts'] = {
       record: fact({
         name: id(),
         role: pick(['replica', 'master']),
         link: peer(),
         cluster: pick([undefined, undefined, 'a', 'b']),
       }),
-      ...(chance(0.3) && {
-        votes: fact(some(() => ({ against: peer(), incarnation: number(), atMs: number() }))),
-      }),
-      ...(chance(0.1) && {
-        trend: fact({ methods: ranking(), contracts: ranking(), sketch: 'zz0' }),
-        report: fact({ load: number() }),
-      }),
-    },
-  })
+    }
+    if (chance(0.3))
+      drawn.votes = fact(some(() => ({ against: peer(), incarnation: number(), atMs: number() })))
+    if (chance(0.1)) {
+      drawn.trend = fact({ methods: ranking(), contracts: ranking(), sketch: 'zz0' })
+      drawn.report = fact({ load: number() })
+    }
+    return drawn
+  }
+  const entry = (): Entry => ({ owner: peer(), incarnation: number(), upMs: number(), facts: facts() })
+
   const setting = () => ({
     name: pick(['votes', 'avoid', 'forget-seconds', 'constructor']),
     value: `${number()}`,
@@ -137,6 +147,7 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
   const notice = () => ({ id: id(), tree: peer(), round: pick([1, 9, ROUND_MAX, number()]) })
   const sample = () => ({ peers: some(peer), ages: some(number) })
   const vector = () => some(() => [peer(), some(number)] as const)
+
   const payloads: (() => BroadcastPayload)[] = [
     () => ({ kind: 'entry', entry: entry() }),
     () => ({ kind: 'setting', setting: setting() }),
@@ -149,6 +160,7 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
     () => ({ kind: 'set', ...setting() }),
     () => ({ kind: 'report' }),
   ]
+
   const common: (() => Frame)[] = [
     () => ({ kind: pick(['reject', 'keepAlive', 'behind'] as const) }),
     () => ({ kind: 'shuffle', origin: peer(), ttl: number(), sample: sample() }),
@@ -176,10 +188,12 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
         { kind: 'request', id: 1, request: { kind: pick(['fullSync', 'query']), timeoutMs: number() } },
       ]),
   ]
+
   return {
     peer,
     bytes(): Uint8Array {
       if (chance(0.1)) return bytes(between(0, 16))
+
       const encoded = encodeFrame(pick(chance(0.001) ? expensive : common)())
       if (chance(0.3)) encoded[between(0, encoded.length - 1)] = between(0, 140)
       return encoded

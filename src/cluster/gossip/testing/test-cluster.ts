@@ -19,16 +19,19 @@ export interface TestMember {
   readonly errors: readonly string[]
   readonly warnings: readonly string[]
   readonly signal: AbortSignal
+  /** Returns the value of the metric `drover_gossip_<metric>`. */
   count(metric: string): number
   /** Advances the member's clocks, as after a long pause. */
   jump(ms: number): void
   stop(): Promise<void>
 }
 
+/** Creates an empty cluster, whose members are started with `start` or `startMany`. */
 export function createTestCluster(seed: number | string = 1) {
   const clock = inBatches(createVirtualClock())
   const network = createMemoryTransport(clock)
   const random = createPrng(seed)
+
   let isolated: readonly string[] = []
   const connections: { readonly from: string; readonly to: string; readonly connection: Connection }[] = []
   const isCut = (from: string, to: string): boolean => isolated.includes(from) !== isolated.includes(to)
@@ -41,6 +44,8 @@ export function createTestCluster(seed: number | string = 1) {
       return connection
     },
   })
+
+  /** Starts member `n`, whose clocks run `aheadMs` ahead of the cluster's. */
   const start = async (
     n: number,
     settings: Partial<MemberSettings> = {},
@@ -49,18 +54,24 @@ export function createTestCluster(seed: number | string = 1) {
     const address = `unix:m${n}`
     const scope = openScope('member')
     const meter = createMeterRegistry()
-    const errors = [] as string[]
     const own: Clock = {
       ...clock,
       nowMs: () => clock.nowMs() + aheadMs,
       wallMs: () => clock.wallMs() + aheadMs,
     }
+
+    const errors: string[] = []
     const warnings: string[] = []
     const log = {
       ...silent,
-      error: (_: string, fields?: Fields) => void errors.push(JSON.stringify(fields)),
-      warn: (message: string) => void warnings.push(message),
+      error(_: string, fields?: Fields): void {
+        errors.push(JSON.stringify(fields))
+      },
+      warn(message: string): void {
+        warnings.push(message)
+      },
     }
+
     const record = { name: `r${n}`, role: 'replica', link: `unix:link${n}` }
     network.delay(address, 1)
     const member = await startMember(
@@ -75,6 +86,7 @@ export function createTestCluster(seed: number | string = 1) {
       { transport: transportOf(address), clock: own, random, log, meter },
       scope,
     )
+
     return {
       member,
       address,
@@ -83,34 +95,37 @@ export function createTestCluster(seed: number | string = 1) {
       signal: scope.signal,
       stop: () => scope.close(),
       count: (metric) => Number(new RegExp(`^drover_gossip_${metric} (.*)`, 'm').exec(meter.render())?.[1]),
-      jump: (ms) => void (aheadMs += ms),
+      jump(ms) {
+        aheadMs += ms
+      },
     }
   }
+
   return {
     clock,
     network,
     random,
     start,
+
     /** Starts members 0 to `count` − 1 together, and runs the clock for two seconds. */
     async startMany(count: number): Promise<[TestMember, TestMember, TestMember, ...TestMember[]]> {
       const all = await Promise.all(Array.from({ length: count }, (_, n) => start(n)))
       await clock.advance(2_000)
       return all as never
     },
+
     /** Forwards the connections to one address to another, like a mapped port. */
     forward(from: string, to: string): Promise<Listener> {
       const relay = async (near: Connection): Promise<void> => {
         const far = await network.connect(to, { timeoutMs: 1 })
-        for (const [one, other] of [
-          [near, far],
-          [far, near],
-        ] as const) {
-          one.onMessage((message) => other.send(message))
-          one.onLost(() => other.close())
-        }
+        near.onMessage((message) => far.send(message))
+        near.onLost(() => far.close())
+        far.onMessage((message) => near.send(message))
+        far.onLost(() => near.close())
       }
       return network.listen(from, (near) => void relay(near).catch(() => near.close()))
     },
+
     /** Partitions these members from all others. An empty list heals the partition. */
     partition(members: readonly TestMember[]): void {
       isolated = members.map(({ address }) => address)
@@ -128,9 +143,14 @@ function inBatches(clock: VirtualClock): VirtualClock {
   const after: Clock['after'] = (delayMs, callback) => {
     const atMs = Math.ceil(clock.nowMs() + delayMs)
     const batch = batches.get(atMs) ?? new Set()
-    if (!batches.has(atMs))
-      clock.after(atMs - clock.nowMs(), () => batches.delete(atMs) && batch.forEach((one) => one()))
-    batches.set(atMs, batch.add(callback))
+    if (!batches.has(atMs)) {
+      clock.after(atMs - clock.nowMs(), () => {
+        if (batches.delete(atMs)) batch.forEach((due) => due())
+      })
+    }
+
+    batch.add(callback)
+    batches.set(atMs, batch)
     return { cancel: () => batch.delete(callback) }
   }
   return { ...clock, after }

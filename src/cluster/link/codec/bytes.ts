@@ -9,10 +9,14 @@ import { Fault } from '#base/lib/fault.ts'
 import { type ConditionCode, toConditionCode } from '#base/telemetry/condition-table.ts'
 
 const HASH_BYTES = 32
+/** A writer's initial capacity, unless it is given an estimate. */
 const FIRST_BYTES = 256
 const TWO_TO_32 = 4_294_967_296
 /** Exclusive limit for the upper half of a u64. With at most 21 bits there, the value is a safe integer. */
 const HIGH_HALF_END = 2_097_152
+
+/** A message whose optional fields are still being decoded. */
+export type Mutable<T> = { -readonly [K in keyof T]: T[K] }
 
 /**
  * Caches the last block reference of a connection and its encoding, because consecutive responses usually
@@ -28,12 +32,18 @@ export class BlockMemo {
   }
 }
 
-/** Short messages share a slab, because allocating a small array costs more than filling it. */
+/**
+ * The size of a slab, which short messages share, because allocating a small array costs more than filling
+ * it.
+ */
 const SLAB_BYTES = 16 * 1024
-/** A message that is expected to be longer is not put into it. */
+/** A message that is expected to be longer than this gets its own buffer instead of a part of the slab. */
 const IN_SLAB_BYTES_MAX = 1_024
-/** Up to this length a loop is faster than a text encoder. */
+/**
+ * Maximum length of a string that is copied in a loop, which is faster than a text encoder for short strings.
+ */
 const LOOPED_CHARACTERS_MAX = 128
+
 let slab = new Uint8Array(SLAB_BYTES)
 let slabUsed = 0
 
@@ -42,8 +52,9 @@ let slabUsed = 0
  */
 export class LinkWriter {
   #bytes: Uint8Array
+  /** The offsets in `#bytes` of the message's start, of the next byte to write, and of the end of its capacity. */
   #from = 0
-  #length = 0
+  #at = 0
   #end: number
 
   constructor(expectedBytes = FIRST_BYTES) {
@@ -52,12 +63,15 @@ export class LinkWriter {
       this.#end = expectedBytes
       return
     }
+
+    // Reserve the expected bytes in the shared slab, and start a new slab if they do not fit.
     if (slabUsed + expectedBytes > SLAB_BYTES) {
       slab = new Uint8Array(SLAB_BYTES)
       slabUsed = 0
     }
     this.#bytes = slab
-    this.#from = this.#length = slabUsed
+    this.#from = slabUsed
+    this.#at = slabUsed
     slabUsed += expectedBytes
     this.#end = slabUsed
   }
@@ -66,6 +80,11 @@ export class LinkWriter {
     const at = this.#grow(1)
     this.#bytes[at] = value
     return this
+  }
+
+  /** Writes a boolean as 0 or 1. */
+  flag(value: boolean): this {
+    return this.u8(value ? 1 : 0)
   }
 
   u32(value: number): this {
@@ -90,18 +109,28 @@ export class LinkWriter {
     return this.text(codes.join(' '))
   }
 
-  /** Writes length-prefixed UTF-8. ASCII is written in place. */
+  /** Writes length-prefixed UTF-8. */
   text(text: string): this {
     const { length } = text
-    const before = this.#length - this.#from
+    const lengthBefore = this.#at - this.#from
+
+    // Assume that the text is ASCII, and write it in place with one byte per character.
     const at = this.u32(length).#grow(length)
     const bytes = this.#bytes
     if (length <= LOOPED_CHARACTERS_MAX) {
-      let all = 0
-      for (let i = 0; i < length; i++) all |= bytes[at + i] = text.charCodeAt(i)
-      if (all < 128) return this
-    } else if (tryAsciiInto(text, bytes.subarray(at, at + length))) return this
-    this.#length = this.#from + before
+      let allBits = 0
+      for (let i = 0; i < length; i++) {
+        const code = text.charCodeAt(i)
+        bytes[at + i] = code
+        allBits |= code
+      }
+      if (allBits < 0x80) return this
+    } else if (tryAsciiInto(text, bytes.subarray(at, at + length))) {
+      return this
+    }
+
+    // It is not ASCII, so undo that and encode it properly.
+    this.#at = this.#from + lengthBefore
     return this.sized(utf8(text))
   }
 
@@ -122,11 +151,13 @@ export class LinkWriter {
     return this.raw(bytes)
   }
 
+  /** Writes a block's number and hash, from `memo` if that caches the same block. */
   block(block: BlockRef, memo?: BlockMemo): this {
     if (memo?.block === block) return this.raw(memo.bytes)
-    const before = this.#length - this.#from
+
+    const lengthBefore = this.#at - this.#from
     this.u64(block.number).hash(block.hash)
-    memo?.set(block, this.done().slice(before))
+    memo?.set(block, this.done().slice(lengthBefore))
     return this
   }
 
@@ -136,24 +167,26 @@ export class LinkWriter {
   }
 
   done(): Uint8Array {
-    return this.#bytes.subarray(this.#from, this.#length)
+    return this.#bytes.subarray(this.#from, this.#at)
   }
 
   /** Reserves `count` bytes and returns their offset. */
   #grow(count: number): number {
-    if (this.#length + count > this.#end) this.#reallocate(count)
-    const at = this.#length
-    this.#length += count
+    if (this.#at + count > this.#end) this.#reallocate(count)
+    const at = this.#at
+    this.#at += count
     return at
   }
 
+  /** Moves the message to a buffer of its own, which has at least twice the capacity and fits `count` more bytes. */
   #reallocate(count: number): void {
-    const written = this.#bytes.subarray(this.#from, this.#length)
+    const written = this.#bytes.subarray(this.#from, this.#at)
     const wider = new Uint8Array(Math.max(written.length + count, 2 * (this.#end - this.#from)))
     wider.set(written)
+
     this.#bytes = wider
     this.#from = 0
-    this.#length = written.length
+    this.#at = written.length
     this.#end = wider.length
   }
 }
@@ -223,8 +256,10 @@ export class LinkReader {
     return toHex(this.#bytes, at, at + HASH_BYTES) as BlockHash
   }
 
+  /** Reads a block's number and hash. If `memo` caches the same bytes, it returns the cached object. */
   block(memo?: BlockMemo): BlockRef {
     if (memo?.block !== undefined && this.skip(memo.bytes)) return memo.block
+
     const from = this.#at
     const block = { number: this.u64(), hash: this.hash() }
     memo?.set(block, this.#bytes.slice(from, this.#at))
@@ -273,10 +308,12 @@ export class LinkReader {
     return this.#bytes.length - this.#at
   }
 
+  /** Checks that the whole message has been read. */
   end(): void {
     if (this.remaining() !== 0) throw malformed('trailing bytes')
   }
 
+  /** Consumes `count` bytes and returns their offset. */
   #take(count: number): number {
     const at = this.#at
     if (count > this.#bytes.length - at) throw malformed('unexpected end of input')

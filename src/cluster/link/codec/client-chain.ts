@@ -6,22 +6,19 @@ export function writeClientChain(out: LinkWriter, chain: ClientChain): void {
   const [head, ...ancestors] = chain.blocks
   out.block(head).u8(ancestors.length)
   for (const { hash } of ancestors) out.hash(hash)
+
   out.text(chain.clientId).block(chain.safe).block(chain.finalized).u32(chain.blockTimeMs)
-  out
-    .u64(chain.provenNumber)
-    .u8(chain.isDisproved ? 1 : 0)
-    .u32(chain.callsMax)
+  out.u64(chain.provenNumber).flag(chain.isDisproved).u32(chain.callsMax)
 }
 
 export function readClientChain(reader: LinkReader): ClientChain {
   const head = reader.block()
   const length = reader.u8()
   if (length > head.number) throw malformed('a block is below the genesis block')
+  const ancestors = Array.from({ length }, (_, i) => ({ number: head.number - 1 - i, hash: reader.hash() }))
+
   return {
-    blocks: [
-      head,
-      ...Array.from({ length }, (_, i) => ({ number: head.number - 1 - i, hash: reader.hash() })),
-    ],
+    blocks: [head, ...ancestors],
     clientId: reader.text(),
     safe: reader.block(),
     finalized: reader.block(),

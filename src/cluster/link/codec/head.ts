@@ -36,6 +36,7 @@ export function writeHead(out: LinkWriter, head: LinkHead): void {
 
 export function writeCachedHead(out: LinkWriter, head: LinkHead, memo: HeadMemo | undefined): void {
   if (memo === undefined) return writeHead(out, head)
+
   if (memo.head !== head) {
     const fresh = new LinkWriter()
     writeHead(fresh, head)
@@ -47,6 +48,7 @@ export function writeCachedHead(out: LinkWriter, head: LinkHead, memo: HeadMemo 
 
 export function readCachedHead(reader: LinkReader, memo: HeadMemo | undefined): LinkHead {
   if (memo?.head !== undefined && reader.skip(memo.bytes)) return memo.head
+
   const from = reader.at()
   const head = readHead(reader)
   if (memo !== undefined) {
@@ -61,8 +63,10 @@ export function readHead(reader: LinkReader): LinkHead {
   const head = reader.block()
   const safe = reader.block()
   const finalized = reader.block()
-  // The safe block stays at 0 on a chain that has none.
-  if (finalized.number > (safe.number || head.number) || safe.number > head.number)
+
+  // The safe block stays at 0 on a chain that has none. In that case, compare the finalized block with the head.
+  const finalizedMax = safe.number === 0 ? head.number : safe.number
+  if (finalized.number > finalizedMax || safe.number > head.number)
     throw malformed('head is below its safe or finalized block')
   return { position, head, safe, finalized }
 }
@@ -83,9 +87,10 @@ export function readPassedHeads(reader: LinkReader): readonly LinkHead[] {
 
 /** Writes a head move. Block numbers follow from the common ancestor, so only hashes are written. */
 export function writeMove(out: LinkWriter, { position, change, isDirect }: HeadMove): void {
-  out.u64(position).u8(change === 'cut' ? 1 : 0)
+  out.u64(position).flag(change === 'cut')
   if (change === 'cut') return
-  out.u8(isDirect ? 1 : 0).block(change.join)
+
+  out.flag(isDirect === true).block(change.join)
   for (const blocks of [change.removed, change.added]) {
     out.u32(blocks.length)
     for (const { hash } of blocks) out.hash(hash)
@@ -95,11 +100,14 @@ export function writeMove(out: LinkWriter, { position, change, isDirect }: HeadM
 export function readMove(reader: LinkReader): HeadMove {
   const position = reader.u64()
   if (reader.flag()) return { position, change: 'cut' }
+
   const isDirect = reader.flag()
   const join = reader.block()
   const removed = readHashes(reader)
   const added = readHashes(reader)
   if (removed.length + added.length > MOVE_BLOCKS_MAX) throw malformed('head move has too many blocks')
+
+  // Number the blocks upwards from the common ancestor. The removed ones are listed newest first.
   const above = (hash: BlockHash, i: number): BlockRef => ({ number: join.number + 1 + i, hash })
   return {
     position,

@@ -5,7 +5,7 @@
 import { type JsonInteger, toJsonInteger } from '#base/lib/json-integer.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { type Part, PARTS } from '#ethereum/chain/part.ts'
-import { LinkReader, LinkWriter, malformed } from './bytes.ts'
+import { LinkReader, LinkWriter, malformed, type Mutable } from './bytes.ts'
 import { STREAMS_MAX } from './link.ts'
 
 export const MEMBER_ROLES = ['replica', 'master'] as const
@@ -27,7 +27,7 @@ export interface Member {
   readonly recordVersion: number
   /**
    * The part of the chain that a replica stores; undefined means `all`. This field and the following ones are
-   * encoded as named options, of which a reader skips those that it does not know.
+   * encoded as named options, so that a reader can skip the ones that it does not know.
    */
   readonly holds?: Part | undefined
   readonly keepsTrie?: boolean | undefined
@@ -46,6 +46,7 @@ const OPTIONS_MAX = 16
 /** A member without its name and cluster, which the handshake carries in its own fields. */
 export type MemberInfo = Omit<Member, 'name' | 'cluster'>
 
+/** Encodes the member description for a handshake. */
 export function encodeMember(member: MemberInfo): Uint8Array {
   const options: [string, string][] = []
   if (member.isDevNode) options.push(['client', 'development'])
@@ -54,10 +55,13 @@ export function encodeMember(member: MemberInfo): Uint8Array {
   if (member.isOnDemand) options.push(['state', 'on-demand'])
   if (member.feed !== undefined) options.push(['feed', member.feed])
   if (member.clientAgeMs !== undefined) options.push(['client-age', String(member.clientAgeMs)])
+
   const chainId = BigInt(member.chainId)
   const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role))
+  // Write the chain id in two halves, because it may exceed the 2^53 that `u64` accepts.
   out.u32(Number(BigInt.asUintN(32, chainId))).u32(Number(chainId >> 32n))
   out.hash(member.genesisHash).u32(member.generation).u32(member.streams).u32(member.recordVersion)
+
   out.u8(options.length)
   for (const [flag, value] of options) out.text(flag).text(value)
   return out.done()
@@ -79,24 +83,29 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
     recordVersion: reader.u32(),
     ...parseOptions(readOptions(reader)),
   }
+
   reader.end()
   if (member.streams === 0 || member.streams > STREAMS_MAX)
     throw malformed(`invalid number of streams (${member.streams})`)
   return member
 }
 
-function parseOptions(options: Readonly<Record<string, string>>) {
+type MemberOptions = Pick<Member, 'holds' | 'keepsTrie' | 'isOnDemand' | 'feed' | 'isDevNode' | 'clientAgeMs'>
+
+/** Converts the named options to a member's fields. A field whose option is absent is left out. */
+function parseOptions(options: Readonly<Record<string, string>>): MemberOptions {
   const { holds: value, trie, state, feed, client, 'client-age': age = '' } = options
   const holds = PARTS.find((part) => part === value)
   if (holds !== value) throw malformed('member stores an unknown part of the chain')
-  return {
-    ...(client === 'development' && { isDevNode: true }),
-    ...(/^\d+$/.test(age) && { clientAgeMs: Number(age) }),
-    ...(holds && { holds }),
-    ...(feed !== undefined && { feed }),
-    ...(state === 'on-demand' && { isOnDemand: true }),
-    ...(trie !== undefined && { keepsTrie: true }),
-  }
+
+  const parsed: Mutable<MemberOptions> = {}
+  if (client === 'development') parsed.isDevNode = true
+  if (/^\d+$/.test(age)) parsed.clientAgeMs = Number(age)
+  if (holds !== undefined) parsed.holds = holds
+  if (feed !== undefined) parsed.feed = feed
+  if (state === 'on-demand') parsed.isOnDemand = true
+  if (trie !== undefined) parsed.keepsTrie = true
+  return parsed
 }
 
 function readOptions(reader: LinkReader): Readonly<Record<string, string>> {

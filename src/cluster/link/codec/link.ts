@@ -10,7 +10,7 @@ import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { concatBytes } from '#base/lib/bytes.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { Piece, OutgoingPiece } from './response.ts'
-import { LinkReader, LinkWriter, malformed } from './bytes.ts'
+import { LinkReader, LinkWriter, malformed, type Mutable } from './bytes.ts'
 import {
   type HeadMemo,
   type LinkHead,
@@ -50,12 +50,15 @@ export type ToServer =
   | { readonly kind: 'requestFeedEnd'; readonly nonce: number }
   /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
   | { readonly kind: 'wantMoves' }
-  /** Unless `form` is `none`, a master sends its node's pending transactions, starting with the recent ones. */
+  /**
+   * Subscribes to the pending transactions of a master's node, starting with the recent ones. `none`
+   * unsubscribes.
+   */
   | { readonly kind: 'wantPending'; readonly form: PendingForm | 'none' }
   /** Opens a subscription at a master's node (cluster/link/shared-subscriptions.ts). `params` is JSON. */
   | { readonly kind: 'subscribe'; readonly id: number; readonly params: string }
   | { readonly kind: 'unsubscribe'; readonly id: number }
-  /** The server responds to `fast` with a status. */
+  /** Sets the pace of the server's statuses. The server responds to `fast` with an immediate status. */
   | { readonly kind: 'setPace'; readonly pace: Pace }
 
 export interface LinkRequest {
@@ -82,18 +85,32 @@ export type ToCaller =
    * state history.
    */
   | { readonly kind: 'notHeld'; readonly id: number }
-  /** The cost of a state fetch. It precedes the response, so that a user who hangs up has paid. */
+  /**
+   * Reports the cost of a state fetch. It precedes the response, so that a user who disconnects is still
+   * charged.
+   */
   | { readonly kind: 'fetching'; readonly id: number; readonly units: number }
   | { readonly kind: 'rejected'; readonly id: number; readonly reason: RejectReason }
-  /** One past the last feed position, read after the request arrived. */
+  /**
+   * The response to `requestFeedEnd`. `next` is one past the last feed position, as read after the request
+   * arrived.
+   */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
-  /** Sent before the first status that reports this head or a later one. */
+  /**
+   * A move of the cluster's head. It is sent before the first status that reports this head or a later one.
+   */
   | ({ readonly kind: 'headMoved' } & HeadMove)
-  /** The first message may be empty; it confirms that the master is listening to its node. */
+  /**
+   * Pending transactions. The first batch may be empty, and confirms that the master is listening to its
+   * node.
+   */
   | ({ readonly kind: 'pending' } & PendingBatch)
   | SubscriptionEvent
 
-/** `json` is empty if the subscription has `started`, the result if it is `notified`, and the error if it has `ended`. */
+/**
+ * An event of a subscription. `json` is empty for `started`, the result for `notified`, and the error for
+ * `ended`.
+ */
 export interface SubscriptionEvent {
   readonly kind: 'subscription'
   readonly id: number
@@ -108,8 +125,8 @@ export interface ReplicaStatus {
   readonly kind: 'status'
   readonly phase: LinkPhase
   /**
-   * Every head decided before this feed position is applied. It is one past the last applied position, but
-   * never past a head that is held back.
+   * The feed position before which every decided head is applied. It is one past the last applied position,
+   * but never past a head that is held back.
    */
   readonly applied: number
   readonly head: LinkHead
@@ -118,8 +135,9 @@ export interface ReplicaStatus {
   readonly verifiedNumber: number | undefined
   /** Requests running now. */
   readonly inFlight: number
-  /** Oldest block whose state is readable. `chainFrom` is the oldest whose header, body and receipts are. */
+  /** The oldest block whose state is readable. */
   readonly historyFrom: number
+  /** The oldest block whose header, body and receipts are readable. */
   readonly chainFrom: number
   /**
    * The feed's first position, and for how many seconds the feed would keep the needed records if the replica
@@ -145,8 +163,8 @@ export interface ReplicaStatus {
    */
   readonly headAgeMs?: number | undefined
   /**
-   * How often the thread has stalled for long enough to miss heartbeats. After a silence, it tells a stall from
-   * statuses that the network delayed.
+   * How often the thread has stalled for long enough to miss heartbeats. After a silence, a gateway uses it
+   * to distinguish a stall from statuses that the network delayed.
    */
   readonly stalls?: number | undefined
   /** True if the store has partial state, because it started empty next to a running node. */
@@ -159,11 +177,13 @@ export interface ReplicaStatus {
   readonly syncProgress?: readonly SyncProgress[] | undefined
   /** Feed position of the join point that the replica offers to new replicas. */
   readonly joinFrom?: number | undefined
-  /** Sent only together with `settings`. */
+  /**
+   * When and how far the feed has lowered its head and safe block. It is sent only together with `settings`.
+   */
   readonly rollbacks?: Rollbacks | undefined
   /**
-   * The JSON-RPC settings in effect and the suggested priority fee, as `name=value` pairs between spaces. Another
-   * release may define other names.
+   * The JSON-RPC settings in effect and the suggested priority fee, as space-separated `name=value` pairs.
+   * Another release may define other names.
    */
   readonly settings?: string | undefined
 }
@@ -172,14 +192,15 @@ export interface ReplicaStatus {
 export interface SyncProgress {
   /** `state`, `trie`, `backfill` or `index`. Another release may define others. */
   readonly what: string
-  /** Reaches 1,000 only on completion. */
+  /** The progress in thousandths. It reaches 1,000 only on completion. */
   readonly permille: number
-  /** 0 if there is no estimate. */
+  /** The estimated time to completion, or 0 if there is no estimate. */
   readonly secondsLeft: number
 }
 
 export const LINK_PHASES = ['ready', 'catchingUp', 'draining'] as const
 export type LinkPhase = (typeof LINK_PHASES)[number]
+
 export const REJECT_REASONS = ['overloaded', 'draining', 'failed'] as const
 /**
  * Why a server rejected a request. `failed` means a bug or disk failure on this member, so another one may
@@ -194,7 +215,10 @@ const HAS_CALLER = 4
 
 /** Capacity for all fields except the body. A request contains three block references. */
 const ENVELOPE_BYTES = 160
+/** Size of a piece's envelope: its kind, the request id, the `last` flag and the length. */
+const PIECE_ENVELOPE_BYTES = 10
 
+// The index in each of the following lists is the value on the wire.
 const PENDING_FORMS = ['none', 'hash', 'full'] as const
 const SUBSCRIPTION_EVENTS = ['started', 'notified', 'ended'] as const
 const TO_SERVER = [
@@ -223,15 +247,13 @@ const TO_CALLER = [
 
 /** Encodes a request without its body, which must follow in the same message. This spares a copy of the body. */
 export function encodeRequestEnvelope(message: ToServer & { kind: 'request' }, memo?: HeadMemo): Uint8Array {
+  let flags = 0
+  if (message.head !== undefined) flags |= HAS_HEAD
+  if (message.traceparent !== undefined) flags |= IS_TRACED
+  if (message.callerKey !== undefined) flags |= HAS_CALLER
+
   const out = new LinkWriter(ENVELOPE_BYTES)
-    .u8(TO_SERVER.indexOf('request'))
-    .u32(message.id)
-    .u32(message.deadlineMs)
-    .u8(
-      (message.head === undefined ? 0 : HAS_HEAD) +
-        (message.traceparent === undefined ? 0 : IS_TRACED) +
-        (message.callerKey === undefined ? 0 : HAS_CALLER),
-    )
+  out.u8(TO_SERVER.indexOf('request')).u32(message.id).u32(message.deadlineMs).u8(flags)
   if (message.head !== undefined) writeCachedHead(out, message.head, memo)
   if (message.traceparent !== undefined) out.text(message.traceparent)
   if (message.callerKey !== undefined) out.u32(message.callerKey)
@@ -240,6 +262,7 @@ export function encodeRequestEnvelope(message: ToServer & { kind: 'request' }, m
 
 export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
   if (message.kind === 'request') return concatBytes(encodeRequestEnvelope(message, memo), message.body)
+
   const out = new LinkWriter(ENVELOPE_BYTES).u8(TO_SERVER.indexOf(message.kind))
   switch (message.kind) {
     case 'cancel':
@@ -280,6 +303,7 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
       const deadlineMs = reader.u32()
       const flags = reader.u8()
       if (flags > HAS_HEAD + IS_TRACED + HAS_CALLER) throw malformed(`unknown request flags ${flags}`)
+
       const head = (flags & HAS_HEAD) === 0 ? undefined : readCachedHead(reader, memo)
       const traced = (flags & IS_TRACED) === 0 ? undefined : { traceparent: reader.text() }
       const callerKey = (flags & HAS_CALLER) === 0 ? undefined : reader.u32()
@@ -333,16 +357,9 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
 export function encodePiece(id: number, { last, parts }: OutgoingPiece): Uint8Array[] {
   const length = parts.reduce((sum, part) => sum + part.length, 0)
   const out = new LinkWriter(PIECE_ENVELOPE_BYTES).u8(TO_CALLER.indexOf('piece'))
-  return [
-    out
-      .u32(id)
-      .u8(last ? 1 : 0)
-      .u32(length)
-      .done(),
-    ...parts,
-  ]
+  const envelope = out.u32(id).flag(last).u32(length).done()
+  return [envelope, ...parts]
 }
-const PIECE_ENVELOPE_BYTES = 10
 
 /**
  * Decodes a message from a server. The bytes of a piece are a view into `bytes`.
@@ -390,13 +407,14 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   out.optionalU64(status.feedFirst).optionalU64(status.feedCoverSeconds)
   out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
   writePassedHeads(out, status.passed)
-  out
-    .optionalU64(status.headAgeMs)
-    .optionalU64(status.stalls)
-    .u8(status.hasPartialState === true ? 1 : 0)
+  out.optionalU64(status.headAgeMs).optionalU64(status.stalls)
+  out.flag(status.hasPartialState === true)
+
   const { syncProgress = [], joinFrom } = status
   out.optionalU64(joinFrom).optionalU64(status.backfilledFrom).u8(syncProgress.length)
   for (const { what, permille, secondsLeft } of syncProgress) out.text(what).u32(permille).u32(secondsLeft)
+
+  // The last two fields have no presence flag: the message simply ends if they are absent.
   if (status.settings === undefined) return out.done()
   out.text(status.settings)
   const { rollbacks } = status
@@ -405,7 +423,7 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
 }
 
 function readStatus(reader: LinkReader): ReplicaStatus {
-  return {
+  const status: Mutable<ReplicaStatus> = {
     kind: 'status',
     phase: reader.oneOf(LINK_PHASES),
     applied: reader.u64(),
@@ -430,9 +448,15 @@ function readStatus(reader: LinkReader): ReplicaStatus {
       permille: reader.u32(),
       secondsLeft: reader.u32(),
     })),
-    ...(reader.remaining() > 0 && { settings: reader.text() }),
-    ...(reader.remaining() > 0 && {
-      rollbacks: { head: reader.u64(), safe: reader.u64(), headFrom: reader.u64(), safeFrom: reader.u64() },
-    }),
   }
+
+  if (reader.remaining() > 0) status.settings = reader.text()
+  if (reader.remaining() > 0)
+    status.rollbacks = {
+      head: reader.u64(),
+      safe: reader.u64(),
+      headFrom: reader.u64(),
+      safeFrom: reader.u64(),
+    }
+  return status
 }

@@ -5,13 +5,16 @@
 import { fromHex, type Hex } from '#base/lib/bytes.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { ErrorKind } from '#ethereum/rpc/dialect/error-table.ts'
-import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
+import { type LinkReader, type LinkWriter, malformed, type Mutable } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
 import type { ClientChain } from '#ethereum/chain/block/client-chain.ts'
 import { readClientChain, writeClientChain } from './client-chain.ts'
 import { TRACE_FORMATS, type TraceFormat } from '#ethereum/chain/trace-format.ts'
 
-/** Asks a master for its node's current head, which becomes the block of the response. */
+/**
+ * The method that requests the current head of a master's node. The head is returned as the block of the
+ * response.
+ */
 export const CLIENT_HEAD = 'drover_clientHead'
 
 export interface MasterStatus {
@@ -19,7 +22,10 @@ export interface MasterStatus {
   readonly phase: 'ready' | 'draining'
   /** One past the last feed position that the master has read. */
   readonly applied: number
-  /** Undefined from startup until the next head is decided, because the head's position is not persisted. */
+  /**
+   * The head on the feed. It is undefined from startup until the next head is decided, because the head's
+   * position is not persisted.
+   */
   readonly head: LinkHead | undefined
   /** The most recent heads that were decided before `head`. */
   readonly passed: readonly LinkHead[]
@@ -33,20 +39,23 @@ export interface MasterStatus {
   readonly leader?: string | undefined
   /** Codes of the active conditions, as in a replica's status. */
   readonly conditions?: readonly ConditionCode[] | undefined
-  /** A sentence that names two masters, their levels, and the first key at which their changes for a block differ. */
+  /**
+   * For operators, a sentence about two masters that have published different state changes for one block. It
+   * names both masters, their proof levels, and the first key that differs.
+   */
   readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: UntrustedRules | undefined
-  /** Present together with `rules`. */
+  /** The master's part in portable calls. It is present together with `rules`. */
   readonly portable?: PortableSummary | undefined
-  /** The feed's format of trace_*, for a gateway that has not heard from a replica. */
+  /** The format of the feed's `trace_*` results, for a gateway that has not received a replica's status. */
   readonly traceFormat?: TraceFormat | undefined
 }
 
 /** Describes, for operators, a block that a master can neither execute nor prove in another way. */
 export interface StopReport {
   readonly block: number
-  /** The reason and the remedy for each source. */
+  /** For each source of state that the master has tried, why it failed and what the operator can do. */
   readonly text: string
   /** Set if the block is invalid under trusted rules. Gateways learn of it as `ClientChain.isDisproved`. */
   readonly isDisproved?: true
@@ -57,17 +66,23 @@ export interface UntrustedRules {
   readonly reason: string
   /** The number of blocks in a row that the nearest rules have matched, if the operator can trust them. */
   readonly matched?: number | undefined
-  /** Empty if the chain is meant to run without rules, which is then no problem. */
+  /**
+   * What the operator should do. It is empty if the chain is meant to run without rules, so that nothing is
+   * wrong.
+   */
   readonly remedy: string
 }
 
-/** `suspended`: several samples have differed, so nodes serve all calls until the fingerprint changes. */
+/**
+ * The states of portable calls. `suspended` means that several samples have differed from the node's results,
+ * so nodes serve all calls until the fingerprint of the rules changes (docs/internals/portable-calls.md).
+ */
 const PORTABLE_STATES = ['on', 'off', 'suspended'] as const
 
 /** Describes, for operators, a master's part in portable calls. */
 export interface PortableSummary {
   readonly state: (typeof PORTABLE_STATES)[number]
-  /** The served calls that were repeated at the node since the master started. */
+  /** How many served calls have been repeated at the node for comparison since the master started. */
   readonly samples: number
   /** Why the last probe has failed. */
   readonly problem?: string | undefined
@@ -75,6 +90,7 @@ export interface PortableSummary {
   readonly difference?: string | undefined
 }
 
+/** The state of a master's node. */
 export interface ClientStatus {
   readonly state: ClientState
   /** The node's head number, as last seen by the master. */
@@ -82,7 +98,10 @@ export interface ClientStatus {
   /** Number of blocks by which the node lags the highest head decided on the feed. */
   readonly behind: number
   readonly profile?: ClientSummary | undefined
-  /** Undefined if it must not be followed: it has left the feed's finalized chain, or is a dev node, which may do so. */
+  /**
+   * The node's recent blocks, with which gateways can follow it. It is undefined if they must not, because
+   * the node has left the feed's finalized chain, or is a dev node, which may do so.
+   */
   readonly chain?: ClientChain | undefined
 }
 
@@ -94,24 +113,27 @@ export type Resource = (typeof RESOURCES)[number]
 export const SIDE_CHAINS = ['unknown', 'kept', 'dropped'] as const
 export type SideChains = (typeof SIDE_CHAINS)[number]
 
-/** What gateways and operators learn of a node's profile. */
+/** The part of a node's profile that gateways and operators receive. */
 export interface ClientSummary {
   /** `web3_clientVersion`, or an empty string. */
   readonly version: string
   /** The source of the state on which the master executes blocks, such as `witness`, or `none`. */
   readonly source: string
   readonly sideChains: SideChains
-  /** Set if it is neither geth nor a fork of it, so that some of its results are known to differ. */
+  /** Set if the node is neither geth nor a fork of it, so that some of its results are known to differ. */
   readonly isOtherClient?: boolean
   /** The oldest block for which the node has each resource. A resource that it does not serve is absent. */
   readonly oldest: Readonly<Partial<Record<Resource, number>>>
-  /** The oldest block whose receipts and logs the node stores. `oldest` may only say where its indexes end. */
+  /**
+   * The oldest block whose receipts and logs the node stores. The entries in `oldest` can be later, because
+   * they also depend on the node's indexes.
+   */
   readonly oldestReceipts?: number | undefined
 }
 
 /**
- * States of a node. `maintenance`: under a maintenance lease, so it may stall. `silent`: connected
- * but unresponsive.
+ * States of a node. In `maintenance` it is under a maintenance lease, so it may stall. A `silent` node is
+ * connected but unresponsive.
  */
 export const CLIENT_STATES = ['connected', 'maintenance', 'silent', 'unreachable'] as const
 export type ClientState = (typeof CLIENT_STATES)[number]
@@ -120,58 +142,75 @@ const PHASES = ['ready', 'draining'] as const
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8Array {
   const { head, client, mismatch, stopped, rules, portable, traceFormat } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
-  out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
-  out.u8(client.profile === undefined ? 0 : 1)
-  if (client.profile !== undefined) writeClientSummary(out, client.profile)
-  out.u8(client.chain === undefined ? 0 : 1)
-  if (client.chain !== undefined) writeClientChain(out, client.chain)
-  out.u8(head === undefined ? 0 : 1)
+  writeClientStatus(out, client)
+
+  out.flag(head !== undefined)
   if (head !== undefined) writeHead(out, head)
   writePassedHeads(out, status.passed)
   out.text(status.leader ?? '').codes(status.conditions)
-  out.u8(mismatch === undefined ? 0 : 1)
+
+  // Each of the remaining fields follows a flag that shows whether it is present.
+  out.flag(mismatch !== undefined)
   if (mismatch !== undefined) out.text(mismatch)
-  out.u8(stopped === undefined ? 0 : 1)
+  out.flag(stopped !== undefined)
   if (stopped !== undefined) out.u64(stopped.block).text(stopped.text)
-  out.u8(rules === undefined ? 0 : 1)
+  out.flag(rules !== undefined)
   if (rules !== undefined) out.text(rules.reason).text(rules.remedy).optionalU64(rules.matched)
-  out.u8(portable === undefined ? 0 : 1)
-  if (portable !== undefined) {
-    const { state, samples, problem = '', difference = '' } = portable
-    out.u8(PORTABLE_STATES.indexOf(state)).u64(samples).text(problem).text(difference)
-  }
-  out.u8(traceFormat === undefined ? 0 : 1)
+  out.flag(portable !== undefined)
+  if (portable !== undefined) writePortableSummary(out, portable)
+  out.flag(traceFormat !== undefined)
   if (traceFormat !== undefined) out.u8(TRACE_FORMATS.indexOf(traceFormat))
   return out.done()
 }
 
 export function readMasterStatus(reader: LinkReader): MasterStatus {
-  return {
+  const status: Mutable<MasterStatus> = {
     kind: 'masterStatus',
     phase: reader.oneOf(PHASES),
     applied: reader.u64(),
     inFlight: reader.u32(),
-    client: {
-      state: reader.oneOf(CLIENT_STATES),
-      number: reader.u64(),
-      behind: reader.u64(),
-      ...(reader.flag() && { profile: readClientSummary(reader) }),
-      ...(reader.flag() && { chain: readClientChain(reader) }),
-    },
+    client: readClientStatus(reader),
     head: reader.flag() ? readHead(reader) : undefined,
     passed: readPassedHeads(reader),
     leader: reader.text() || undefined,
     conditions: reader.codes(),
-    ...(reader.flag() && { mismatch: reader.text() }),
-    ...(reader.flag() && { stopped: { block: reader.u64(), text: reader.text() } }),
-    ...(reader.flag() && { rules: readUntrustedRules(reader) }),
-    ...(reader.flag() && { portable: readPortableSummary(reader) }),
-    ...(reader.flag() && { traceFormat: reader.oneOf(TRACE_FORMATS) }),
   }
+
+  if (reader.flag()) status.mismatch = reader.text()
+  if (reader.flag()) status.stopped = { block: reader.u64(), text: reader.text() }
+  if (reader.flag()) status.rules = readUntrustedRules(reader)
+  if (reader.flag()) status.portable = readPortableSummary(reader)
+  if (reader.flag()) status.traceFormat = reader.oneOf(TRACE_FORMATS)
+  return status
+}
+
+function writeClientStatus(out: LinkWriter, client: ClientStatus): void {
+  out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
+  out.flag(client.profile !== undefined)
+  if (client.profile !== undefined) writeClientSummary(out, client.profile)
+  out.flag(client.chain !== undefined)
+  if (client.chain !== undefined) writeClientChain(out, client.chain)
+}
+
+function readClientStatus(reader: LinkReader): ClientStatus {
+  const client: Mutable<ClientStatus> = {
+    state: reader.oneOf(CLIENT_STATES),
+    number: reader.u64(),
+    behind: reader.u64(),
+  }
+
+  if (reader.flag()) client.profile = readClientSummary(reader)
+  if (reader.flag()) client.chain = readClientChain(reader)
+  return client
 }
 
 function readUntrustedRules(reader: LinkReader): UntrustedRules {
   return { reason: reader.text(), remedy: reader.text(), ...(reader.flag() && { matched: reader.u64() }) }
+}
+
+function writePortableSummary(out: LinkWriter, summary: PortableSummary): void {
+  const { state, samples, problem = '', difference = '' } = summary
+  out.u8(PORTABLE_STATES.indexOf(state)).u64(samples).text(problem).text(difference)
 }
 
 function readPortableSummary(reader: LinkReader): PortableSummary {
@@ -183,7 +222,7 @@ function readPortableSummary(reader: LinkReader): PortableSummary {
 function writeClientSummary(out: LinkWriter, summary: ClientSummary): void {
   const { version, source, sideChains, oldest } = summary
   out.text(version).text(source).u8(SIDE_CHAINS.indexOf(sideChains))
-  out.u8(summary.isOtherClient ? 1 : 0)
+  out.flag(summary.isOtherClient === true)
   for (const resource of RESOURCES) out.optionalU64(oldest[resource])
   out.optionalU64(summary.oldestReceipts)
 }
@@ -192,22 +231,20 @@ function readClientSummary(reader: LinkReader): ClientSummary {
   const version = reader.text()
   const source = reader.text()
   const sideChains = reader.oneOf(SIDE_CHAINS)
-  const other = reader.flag() && { isOtherClient: true }
+  const isOtherClient = reader.flag()
   const oldest: Partial<Record<Resource, number>> = {}
   for (const resource of RESOURCES) if (reader.flag()) oldest[resource] = reader.u64()
-  return {
-    version,
-    source,
-    sideChains,
-    ...other,
-    oldest,
-    ...(reader.flag() && { oldestReceipts: reader.u64() }),
-  }
+
+  const summary: Mutable<ClientSummary> = isOtherClient
+    ? { version, source, sideChains, isOtherClient, oldest }
+    : { version, source, sideChains, oldest }
+  if (reader.flag()) summary.oldestReceipts = reader.u64()
+  return summary
 }
 
 /** Maximum number of pending transactions per message. */
 export const PENDING_BATCH_MAX = 1_024
-/** Hash and age. */
+/** The encoded size of a pending transaction without its text: its hash and its age. */
 const ENTRY_BYTES = 32 + 4
 /** Added to the count of pending transactions if their texts follow. */
 const HAS_TEXTS = 0x1_0000
@@ -225,14 +262,17 @@ export interface PendingTransaction {
 
 /** Consecutive transactions of a master's stream, which has the same order at every gateway. */
 export interface PendingBatch {
-  /** A random id, which is new after each start of the master. */
+  /** The random id of the stream, which is new after each start of the master. */
   readonly stream: number
   /** The offset of the first transaction in that stream, or of the next one if there is none. */
   readonly offset: number
   readonly transactions: readonly PendingTransaction[]
 }
 
-/** Writes the hashes and ages. If any transaction is full, a text for each follows, which may be empty. */
+/**
+ * Writes the hashes and ages of a batch. If any transaction has its JSON, a text for each one follows, which
+ * is empty for those without.
+ */
 export function writePending(out: LinkWriter, { stream, offset, transactions }: PendingBatch): Uint8Array {
   out.u32(stream).u64(offset)
   const hasTexts = transactions.some(({ json }) => json)
@@ -248,26 +288,29 @@ export function readPending(reader: LinkReader): PendingBatch {
 
 function readTransactions(reader: LinkReader): readonly PendingTransaction[] {
   const field = reader.u32()
-  const count = field < HAS_TEXTS ? field : field - HAS_TEXTS
+  const hasTexts = field >= HAS_TEXTS
+  const count = hasTexts ? field - HAS_TEXTS : field
   if (count > PENDING_BATCH_MAX || count * ENTRY_BYTES > reader.remaining())
     throw malformed(`invalid number of pending transactions (${count})`)
-  const hashes = Array.from({ length: count }, () => ({ hash: reader.hash(), ageMs: reader.u32() }))
-  if (field < HAS_TEXTS) return hashes
-  const texts = hashes.map(() => reader.text())
+
+  const entries = Array.from({ length: count }, () => ({ hash: reader.hash(), ageMs: reader.u32() }))
+  if (!hasTexts) return entries
+
+  const texts = entries.map(() => reader.text())
   if (texts.every((json) => json === '')) throw malformed('pending transactions have only empty objects')
-  return hashes.map((one, i) => (texts[i] ? { ...one, json: texts[i] } : one))
+  return entries.map((entry, i) => (texts[i] ? { ...entry, json: texts[i] } : entry))
 }
 
 /**
- * The member `history` of a master's response to a read of old blocks.
+ * The `history` field of a master's response to a read of old blocks.
  *
  * - `fetched`: the blocks are finalized, and the node has responded without a check of its head.
- * - `cached`: the same, but the call did not reach the node.
+ * - `cached`: the blocks are finalized, and the master has responded from its cache.
  * - `incomplete`: the node may have pruned the data, which its result does not show.
  */
 export type HistoryMark = 'fetched' | 'cached' | 'incomplete'
 
-/** The JSON text of a result or of an error object. */
+/** A master's response to one call. `json` is the text of the result or of the error object. */
 export interface MasterResponse {
   readonly kind: 'result' | 'error'
   readonly json: string
@@ -279,10 +322,14 @@ export interface MasterResponse {
   readonly bytes?: number | undefined
 }
 
+/** Matches the text of a master's response up to the value of `result` or `error`. */
 const RESPONSE_PREFIX =
   /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?("isDuplicate":true,)?(?:"bytes":(\d+),)?"(result|error)":/
 
-/** Writes a master's JSON-RPC response. Its members have a fixed order, so that a gateway need not parse it. */
+/**
+ * Writes a master's JSON-RPC response. Its fields have a fixed order, so that a gateway need not parse the
+ * JSON.
+ */
 export function writeMasterResponse({
   kind,
   json,
@@ -291,19 +338,22 @@ export function writeMasterResponse({
   isDuplicate,
   bytes,
 }: MasterResponse): string {
-  return `${JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind, isDuplicate, bytes }).slice(0, -1)},"${kind}":${json}}`
+  const envelope = JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind, isDuplicate, bytes })
+  return `${envelope.slice(0, -1)},"${kind}":${json}}`
 }
 
 /** Reads what `writeMasterResponse` has written. Returns undefined for any other text. */
 export function readMasterResponse(text: string): MasterResponse | undefined {
   const [prefix, history, errorKind, duplicate, bytes, kind] = RESPONSE_PREFIX.exec(text) ?? []
   if (prefix === undefined) return undefined
-  return {
+
+  const response = {
     kind,
     json: text.slice(prefix.length, -1),
     history,
     errorKind,
-    ...(duplicate && { isDuplicate: true }),
-    ...(bytes && { bytes: Number(bytes) }),
-  } as MasterResponse
+  } as Mutable<MasterResponse>
+  if (duplicate) response.isDuplicate = true
+  if (bytes) response.bytes = Number(bytes)
+  return response
 }

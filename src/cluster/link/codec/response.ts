@@ -16,18 +16,21 @@ import {
   type RpcResponse,
 } from '#ethereum/rpc/server/response.ts'
 import { toForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
-import { BlockMemo, LinkReader, LinkWriter, malformed } from './bytes.ts'
+import { BlockMemo, LinkReader, LinkWriter, malformed, type Mutable } from './bytes.ts'
 
 /** Maximum payload of a piece, which is at most 64 KiB with its envelope. */
 export const PIECE_BYTES_MAX = 64 * 1024 - 16
-/** Longer items stay bytes. The HTTP server writes shorter ones, such as most receipts, as strings anyway. */
+/**
+ * Maximum length of an item that is decoded to a string. Longer items stay bytes. The HTTP server writes
+ * shorter ones, such as most receipts, as strings anyway.
+ */
 const TEXT_BYTES_MAX = 8_192
 /**
  * Limit on the bytes that a receiver buffers for all incomplete responses of one link. A replica's long
  * single response is streamed instead.
  */
 export const COLLECTED_BYTES_MAX = 64 * 1024 * 1024
-/** Parts up to this length are copied onto the end of the preceding bytes. */
+/** Maximum length of a part that the encoder copies. A longer part is sent as an array of its own. */
 const COPIED_BYTES_MAX = 4_096
 
 /**
@@ -42,8 +45,9 @@ export function responseText({ items: [item], free }: RpcResponse): string | und
   return text
 }
 
+/** The kinds of items on the wire. An item starts with a tag byte, which is the index of its kind plus flag bits. */
 const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
-/** The bits of an item's kind that stand for `usedClient` and `isPortable`. */
+/** The bits of an item's tag for `usedClient` and `isPortable`. */
 const USED_CLIENT = 0x80
 const IS_PORTABLE = 0x40
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
@@ -56,47 +60,81 @@ export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 export function encodeResponse(response: RpcResponse, memo?: BlockMemo): Uint8Array[] {
   const done: Uint8Array[] = []
   let out = new LinkWriter(expectedBytes(response))
-  out.u8(response.batch ? 1 : 0)
-  out.u8(response.block === undefined ? 0 : 1)
+  out.flag(response.batch)
+  out.flag(response.block !== undefined)
   if (response.block !== undefined) out.block(response.block, memo)
   out.optionalU64(response.verifiedNumber)
   out.u32(response.items.length)
+
   for (const item of response.items) {
-    // Encoded and text items have the same wire format.
-    const flag = (item.usedClient ? USED_CLIENT : 0) | (item.isPortable ? IS_PORTABLE : 0)
-    out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind) | flag)
-    if (item.kind === 'forward') writeForward(out, item)
-    else if (item.kind === 'retry')
-      out.text(item.json).u8(RETRY_CAUSES.indexOf(item.cause)).optionalU64(item.block)
-    else if (item.kind === 'encoded') {
-      const parts = item.parts.map((part) => (typeof part === 'string' ? shortLivedUtf8(part) : part))
-      out.u32(parts.reduce((sum, { length }) => sum + length, 0))
-      for (const part of parts) {
-        if (part.length <= COPIED_BYTES_MAX) {
-          out.raw(part)
-          continue
-        }
-        done.push(out.done(), part)
-        out = new LinkWriter()
-      }
-    } else if (item.kind === 'responded') out.text(item.json)
+    out.u8(tagOf(item))
+    switch (item.kind) {
+      case 'responded':
+        out.text(item.json)
+        break
+      case 'encoded':
+        out = writeEncoded(out, item.parts, done)
+        break
+      case 'forward':
+        writeForward(out, item)
+        break
+      case 'retry':
+        out.text(item.json).u8(RETRY_CAUSES.indexOf(item.cause)).optionalU64(item.block)
+        break
+      case 'silent':
+      case 'streamed':
+        break
+    }
   }
+
   done.push(out.done())
   return done
 }
 
+/** Returns an item's tag byte. An `encoded` item is tagged as `responded`, because both have the same wire format. */
+function tagOf(item: ResponseItem): number {
+  const flags = (item.usedClient ? USED_CLIENT : 0) | (item.isPortable ? IS_PORTABLE : 0)
+  return KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind) | flags
+}
+
+/**
+ * Writes the length and the parts of an encoded item, and returns the writer to continue with. A long part is not
+ * copied: it is appended to `done` after the bytes written so far, and a new writer takes over.
+ */
+function writeEncoded(writer: LinkWriter, itemParts: ByteParts, done: Uint8Array[]): LinkWriter {
+  const parts = itemParts.map((part) => (typeof part === 'string' ? shortLivedUtf8(part) : part))
+  let out = writer
+  out.u32(parts.reduce((sum, { length }) => sum + length, 0))
+
+  for (const part of parts) {
+    if (part.length <= COPIED_BYTES_MAX) {
+      out.raw(part)
+    } else {
+      done.push(out.done(), part)
+      out = new LinkWriter()
+    }
+  }
+  return out
+}
+
 function writeForward(out: LinkWriter, { reason, otherwise, blocks, prunedBelow }: ForwardItem): void {
   out.text(reason).text(otherwise).optionalU64(prunedBelow).u8(blocks.length)
-  for (const block of blocks)
-    if (block === undefined) out.u8(0)
-    else out.u8(1).block(block)
+  for (const block of blocks) {
+    out.flag(block !== undefined)
+    if (block !== undefined) out.block(block)
+  }
 }
 
 /** Estimates the size up to the first part that is not copied, assuming ASCII text. */
 function expectedBytes({ items }: RpcResponse): number {
-  let bytes = 64
+  // Allow a round number of bytes for the fields before the items, and for each item that is not text.
+  const fieldBytes = 64
+  // A text item starts with its tag and its length.
+  const textPrefixBytes = 1 + 4
+
+  let bytes = fieldBytes
   for (const item of items) {
-    bytes += item.kind === 'responded' ? 5 + item.json.length : 64
+    bytes += item.kind === 'responded' ? textPrefixBytes + item.json.length : fieldBytes
     if (item.kind !== 'encoded') continue
     for (const { length } of item.parts) {
       if (length > COPIED_BYTES_MAX) return bytes
@@ -121,24 +159,27 @@ function decodeResponse(
   const head = readHead(reader, memo)
   const count = reader.u32()
   if (count > reader.remaining()) throw malformed('item count exceeds message length')
+
   const items: ResponseItem[] = []
   for (let i = 0; i < count; i++) items.push(decodeItem(reader, keep))
   reader.end()
+
+  // Use an object literal for a replica's response, which has both fields, because a spread costs much more.
   const { batch, block, verifiedNumber } = head
-  // A replica's response has both fields, and an object literal is much cheaper than a spread.
   return block && verifiedNumber !== undefined ? { batch, block, verifiedNumber, items } : { ...head, items }
 }
 
+/** Reads the fields of a response that precede its items. */
 function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<RpcResponse, 'items'> {
   const batch = reader.flag()
   const block = reader.flag() ? reader.block(memo) : undefined
   const verifiedNumber = reader.optionalU64()
   if (block && verifiedNumber !== undefined) return { batch, block, verifiedNumber }
-  return {
-    batch,
-    ...(block !== undefined && { block }),
-    ...(verifiedNumber !== undefined && { verifiedNumber }),
-  }
+
+  const head: Mutable<Omit<RpcResponse, 'items'>> = { batch }
+  if (block !== undefined) head.block = block
+  if (verifiedNumber !== undefined) head.verifiedNumber = verifiedNumber
+  return head
 }
 
 function decodeItem(reader: LinkReader, keep = withoutCopy): ResponseItem {
@@ -154,11 +195,13 @@ function kindOf(tag: number): (typeof KINDS)[number] {
   return kind
 }
 
+/** Sets the flags of a tag on `item`, and returns the same object. */
 function withFlag<T extends object>(tag: number, item: T): T & ItemFlags {
   if (tag & USED_CLIENT) Object.assign(item, { usedClient: true })
   return tag & IS_PORTABLE ? Object.assign(item, { isPortable: true as const }) : item
 }
 
+/** Decodes what follows an item's tag. `keep` retains the bytes of a long item. */
 function decodeContent(
   kind: (typeof KINDS)[number],
   reader: LinkReader,
@@ -166,6 +209,7 @@ function decodeContent(
 ): ResponseItem {
   if (kind === 'silent') return { kind }
   if (kind === 'streamed') throw malformed('streamed item in a buffered response')
+
   if (kind === 'forward') {
     const reason = toForwardReason(reader.text())
     const otherwise = reader.text()
@@ -173,15 +217,18 @@ function decodeContent(
     const blocks = Array.from({ length: reader.u8() }, () => (reader.flag() ? reader.block() : undefined))
     return { kind, reason, otherwise, blocks, ...(prunedBelow !== undefined && { prunedBelow }) }
   }
+
   if (kind === 'retry') {
     const json = reader.text()
     const cause = reader.oneOf(RETRY_CAUSES)
     const block = reader.optionalU64()
     return { kind, json, cause, ...(block !== undefined && { block }) }
   }
+
   if (reader.peekLength() > TEXT_BYTES_MAX) return { kind: 'encoded', parts: keep(reader.sized()) }
   return { kind, json: reader.text() }
 }
+
 const withoutCopy = (bytes: Uint8Array): ByteParts => [bytes]
 
 /** The start of a response that is too long to buffer. */
@@ -205,8 +252,10 @@ export function readStreamStart(
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
+
   const tag = reader.u8()
   const kind = kindOf(tag)
+  // A `responded` item continues with its length.
   const isLong = kind === 'streamed' || (kind === 'responded' && reader.u32() > bufferedBytesMax)
   return isLong ? withFlag(tag, { head, bytes: bytes.subarray(reader.at()) }) : undefined
 }
@@ -228,18 +277,21 @@ export interface OutgoingPiece {
 export function* piecesOf(response: readonly Uint8Array[]): Generator<OutgoingPiece> {
   let parts: Uint8Array[] = []
   let remaining = PIECE_BYTES_MAX
-  for (const whole of response)
-    for (let at = 0; at < whole.length; ) {
+  for (const whole of response) {
+    let at = 0
+    while (at < whole.length) {
       if (remaining === 0) {
         yield { last: false, parts }
         parts = []
         remaining = PIECE_BYTES_MAX
       }
+
       const to = Math.min(whole.length, at + remaining)
       parts.push(whole.subarray(at, to))
       remaining -= to - at
       at = to
     }
+  }
   yield { last: true, parts }
 }
 
@@ -268,48 +320,68 @@ export function createResponseCollector(chunks: BufferPool): ResponseCollector {
   const memo = new BlockMemo()
   const unfinished = new TransientMap<number, ChunkBuffer>()
   let collectedBytes = 0
+
+  const forget = (id: number, buffer: ChunkBuffer): void => {
+    collectedBytes -= buffer.length
+    unfinished.delete(id)
+  }
+
   const drop = (id: number): void => {
     const buffer = unfinished.get(id)
     if (buffer === undefined) return
     forget(id, buffer)
     buffer.free()
   }
+
   /** Holds the long items of a single-piece response while it is decoded. */
-  let short: ChunkBuffer | undefined
-  const keep = (item: Uint8Array): ByteParts => [(short ??= new ChunkBuffer(chunks)).add(item)]
-  const decodeShort = (bytes: Uint8Array): RpcResponse => {
+  let keptItems: ChunkBuffer | undefined
+  const keep = (item: Uint8Array): ByteParts => {
+    keptItems ??= new ChunkBuffer(chunks)
+    return [keptItems.add(item)]
+  }
+
+  /** Decodes a response that fits one piece. Its long items are copied, because the piece is borrowed. */
+  const decodeOnePiece = (bytes: Uint8Array): RpcResponse => {
     const response = decodeResponse(bytes, memo, keep)
-    if (short === undefined) return response
-    const buffer = short
-    short = undefined
+    if (keptItems === undefined) return response
+
+    const buffer = keptItems
+    keptItems = undefined
     return withFree(response, buffer)
   }
-  const forget = (id: number, buffer: ChunkBuffer): void => {
-    collectedBytes -= buffer.length
-    unfinished.delete(id)
-  }
+
   return {
     drop,
     has: (id) => unfinished.has(id),
     bytesOf: (id) => unfinished.get(id)?.length ?? 0,
     add({ id, last, bytes }) {
       const before = unfinished.get(id)
-      if (last && before === undefined) return decodeShort(bytes)
+      if (last && before === undefined) return decodeOnePiece(bytes)
+
       const buffer = before ?? new ChunkBuffer(chunks)
       if (collectedBytes + bytes.length > COLLECTED_BYTES_MAX)
         throw malformed('incomplete responses exceed the buffer limit')
       if (before === undefined) unfinished.set(id, buffer)
-      if (bytes.length > 0) buffer.add(bytes) // an empty piece would take a chunk, and not count
+
+      // Skip an empty piece, which would take a chunk without counting towards the limit.
+      if (bytes.length > 0) buffer.add(bytes)
       collectedBytes += bytes.length
       if (!last) return undefined
+
       forget(id, buffer)
-      const single = decodeSingle(buffer.parts, buffer.length, memo)
-      if (single !== undefined) return withFree(single, buffer)
-      const whole = concatBytes(...buffer.parts)
-      buffer.free()
-      return decodeResponse(whole, memo)
+      return decodeCollected(buffer, memo)
     },
   }
+}
+
+/** Decodes a response from all of its pieces. `buffer` is freed at once, or else with the response. */
+function decodeCollected(buffer: ChunkBuffer, memo: BlockMemo): RpcResponse {
+  const single = decodeSingle(buffer.parts, buffer.length, memo)
+  if (single !== undefined) return withFree(single, buffer)
+
+  const whole = concatBytes(...buffer.parts)
+  buffer.free()
+  return decodeResponse(whole, memo)
 }
 
 function withFree(response: RpcResponse, buffer: ChunkBuffer): RpcResponse {
@@ -320,6 +392,7 @@ function withFree(response: RpcResponse, buffer: ChunkBuffer): RpcResponse {
 export class ChunkBuffer {
   readonly parts: Uint8Array[] = []
   length = 0
+
   readonly #chunks: BufferPool
   #released = 0
 
@@ -353,15 +426,18 @@ function decodeSingle(
   memo: BlockMemo,
 ): RpcResponse | undefined {
   if (first === undefined) return undefined
+
   const reader = new LinkReader(first)
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
+
   const tag = reader.u8()
   if (kindOf(tag) !== 'responded') return undefined
+
   const itemBytes = reader.u32()
   const at = reader.at()
   if (itemBytes !== length - at) return undefined
-  return Object.assign(head, {
-    items: [withFlag(tag, { kind: 'encoded', parts: [first.subarray(at), ...others] } as const)],
-  })
+
+  const item = withFlag(tag, { kind: 'encoded', parts: [first.subarray(at), ...others] } as const)
+  return Object.assign(head, { items: [item] })
 }

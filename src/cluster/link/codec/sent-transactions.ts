@@ -1,6 +1,6 @@
 /**
- * The calls with which gateways use the masters' record of sent transactions (docs/develop/consistency.md#receipt-polls).
- * A master answers them itself.
+ * The calls with which gateways use the masters' record of sent transactions
+ * (docs/develop/consistency.md#receipt-polls). A master serves them itself, without its node.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -11,26 +11,43 @@ export interface SenderNonce {
   readonly nonce: number
 }
 
-/** Any call to a master may carry this in its `transaction` field, and the master then records it. */
+/**
+ * Identifies a sent transaction. Any call to a master may carry it in its `transaction` field, to have it
+ * recorded.
+ */
 export interface SentTransaction {
   readonly hash: string
   /** Undefined for a transaction type that this release cannot decode. */
   readonly senderNonce: SenderNonce | undefined
-  /** Set if no caller has sent it this time. A node that has had it since it connected does not get it again. */
+  /**
+   * Set if the gateway sends the transaction again on its own. The master then does not pass it to a node
+   * that has already received it over the current connection.
+   */
   readonly isRebroadcast?: true
-  /** Set if this master's node has accepted it since the link opened. The master may have evicted its record of that. */
+  /**
+   * Set if this master's node has accepted the transaction since the link opened. The gateway reports that
+   * because the master may have evicted its own record.
+   */
   readonly wasDelivered?: boolean
 }
 
-/** Records a transaction that a relay gets instead of the node. It has no parameters, and returns true. */
+/**
+ * The method that records a transaction which is sent to a private relay instead of the node. It has no
+ * parameters, and returns true.
+ */
 export const RECORD_TRANSACTION = 'drover_recordTransaction'
 
-/** Takes an `AbsenceQuery`. Returns true if the absence is proven, and false if only the node can tell. */
+/**
+ * The method that takes an `AbsenceQuery`. It returns true if the absence is proven, and false if the node
+ * must be queried.
+ */
 export const PROVE_ABSENCE = 'drover_proveAbsence'
 
-/** Asks whether a transaction is in no block below `chainFrom`, on the chain that ends in `head`. */
+/**
+ * Asks whether a transaction is absent from all blocks below `chainFrom`, on the chain that ends in `head`.
+ */
 export interface AbsenceQuery {
-  /** In lower case. */
+  /** The transaction's hash, in lower case. */
   readonly hash: string
   readonly chainFrom: number
   readonly head: BlockRef

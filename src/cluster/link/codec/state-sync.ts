@@ -20,6 +20,7 @@ import {
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 
+/** The RLP codec of one field. `what` names the field in errors. */
 interface Field<T> {
   write(value: T): RlpItem
   read(item: RlpItem | undefined, what: string): T
@@ -39,19 +40,19 @@ const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Arra
   read: rlpPairs,
 }
 
+/** A replica's part in the election of the replica that backfills from the node. */
 const CLAIMS = ['none', 'candidate', 'fetching'] as const
 const claim: Field<(typeof CLAIMS)[number]> = {
   write: (value) => rlpOf(CLAIMS.indexOf(value)),
   read: (item, what) => CLAIMS[rlpNumber(item, what)] ?? 'none',
 }
 
-const listed: Field<
-  readonly { readonly file: string; readonly bytes: number; readonly writtenAtMs: number }[]
-> = {
-  write: (all) => all.map((one) => write(LISTED, one)),
-  read: (item, what) => rlpList(item, what).map((one) => read(LISTED, one) as Values<typeof LISTED>),
-}
 const LISTED = { file: text, bytes: number, writtenAtMs: number }
+/** A listing of snapshot objects. */
+const listed: Field<readonly Values<typeof LISTED>[]> = {
+  write: (objects) => objects.map((object) => write(LISTED, object)),
+  read: (item, what) => rlpList(item, what).map((object) => read(LISTED, object) as Values<typeof LISTED>),
+}
 
 const MESSAGES = {
   /**
@@ -67,9 +68,10 @@ const MESSAGES = {
   /** Served by a replica: the requested contract codes that it has. */
   codes: { request: { hashes: list }, response: { codes: list } },
   /**
-   * Served by a complete replica: the values of the first keys after `block`, and the code that they name. A key is an
-   * address, an address and a slot, or a code hash. A value is empty if it is absent or stands for code. There are no
-   * values if the replica lacks that block, and `head` then shows whether it is behind.
+   * Served by a complete replica: the values of `keys` in the state after `block`, and the code that they
+   * refer to. The response may cover only the first keys. A key is an address, an address and a slot, or a
+   * code hash. A value is empty if the key is absent or is a code hash. There are no values if the replica
+   * lacks that block, and `head` then shows whether it is behind.
    */
   values: {
     request: { feed: text, block, keys: list },
@@ -83,9 +85,10 @@ const MESSAGES = {
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
   /**
-   * Served by a replica: up to `count` blocks from number `newest` down, with their receipts, as frames with an empty
-   * delta. `frames` is empty if the replica is busy, or if it lacks that block: it has those in `from`..`to`. `rank`
-   * and `claim` elect the replica that backfills from the node (replica/backfill/peer-blocks.ts).
+   * Served by a replica: up to `count` blocks from number `newest` down, with their receipts, as frames with
+   * an empty delta. `frames` is empty if the replica is busy or lacks that block. `from` and `to` are the
+   * range of blocks that it has. `rank` and `claim` elect the replica that backfills from the node
+   * (replica/backfill/peer-blocks.ts).
    */
   blocks: {
     request: { newest: number, count: number },
@@ -106,14 +109,14 @@ const MESSAGES = {
   /** Served by a replica: see base/io/storage/object-store.ts. A missing object is returned as empty. */
   listObjects: { request: { folder: text }, response: { listed } },
   /**
-   * A caller that sets `callerName` needs a slot to download a long chunk. If none is free, it receives only
-   * `isBusy`.
+   * Served by a replica: a piece of a snapshot object, from `offset` on. A caller that sets `callerName`
+   * needs a slot to download a long chunk. If none is free, it receives only `isBusy`.
    */
   getObject: {
     request: { name: text, offset: number, callerName: text },
     response: { piece: bytes, isLast: flag, isBusy: flag },
   },
-  /** Served by a master: the enode of its node, or an empty text if the node does not tell it. */
+  /** Served by a master: the enode of its node, or an empty text if the node does not report it. */
   enode: { request: {}, response: { enode: text } },
   /** Served by a master: makes its node accept the peer with this public key even at its peer limit. */
   admit: { request: { id: bytes }, response: {} },
@@ -136,6 +139,7 @@ type Exchange = (request: Uint8Array) => Promise<Uint8Array>
  * @throws Fault chain/rlp, chain/malformed, and the faults of the exchange
  */
 export type StateRequester = <N extends Name>(name: N, request: StateRequest<N>) => Promise<StateResponse<N>>
+
 /**
  * Handlers by request name. A synchronous response is copied immediately, so its handler may reuse the
  * arrays.
@@ -161,6 +165,7 @@ export function createStateResponder(handlers: StateHandlers, otherwise?: Exchan
   return async (message) => {
     const [first, values] = rlpList(decodeRlp(message), 'a request')
     const name = text.read(first, 'the name of a request') as Name
+
     const handler = Object.hasOwn(handlers, name) ? handlers[name] : undefined
     if (handler === undefined && otherwise !== undefined) return otherwise(message)
     if (handler === undefined)
@@ -168,6 +173,7 @@ export function createStateResponder(handlers: StateHandlers, otherwise?: Exchan
         'handshake/protocol',
         `unsupported state request: this member serves only ${Object.keys(handlers).join(', ')}; check its address`,
       )
+
     const { request, response } = MESSAGES[name]
     const result: Values<Fields> | Promise<Values<Fields>> = handler(read(request, values) as never)
     return encodeRlp(write(response, result instanceof Promise ? await result : result))
@@ -197,6 +203,9 @@ export interface BlockSource {
   ): Promise<{ readonly frames: readonly Uint8Array[]; readonly isPending: boolean } | undefined>
   /** Reports that the frame of this block failed verification. Its origin is avoided for a while. */
   reject(number: number): void
-  /** Leaves the node to another replica. Call it once all blocks from the node are stored, and no more will be fetched. */
+  /**
+   * Lets another replica take over the backfill from the node. Call it once all blocks from the node are
+   * stored, and no more will be fetched.
+   */
   release(): void
 }

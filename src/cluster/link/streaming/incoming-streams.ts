@@ -7,8 +7,8 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Connection } from '#base/io/net/transport.ts'
 import { encodeToServer, type ToCaller } from '#cluster/link/codec/link.ts'
 import { type Piece, readStreamStart } from '#cluster/link/codec/response.ts'
-import { BlockMemo } from '#cluster/link/codec/bytes.ts'
-import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
+import { BlockMemo, type Mutable } from '#cluster/link/codec/bytes.ts'
+import type { ResponseItem, RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { createIncomingStream, type IncomingStream } from './incoming-stream.ts'
 
 type RequestMessage = Extract<ToCaller, { readonly id: number }>
@@ -29,10 +29,12 @@ export function createIncomingStreams(
 ): IncomingStreams {
   const open = new Map<number, IncomingStream>()
   const memo = new BlockMemo()
+
   return {
     tryOpen({ id, last, bytes }, bufferedBytesMax) {
       const start = last ? undefined : readStreamStart(bytes, memo, bufferedBytesMax)
       if (start === undefined) return undefined
+
       const stream = createIncomingStream(deps, {
         onConsumed: (taken) => connection.send(encodeToServer({ kind: 'consumed', id, bytes: taken })),
         onCancel() {
@@ -42,21 +44,16 @@ export function createIncomingStreams(
       })
       open.set(id, stream)
       stream.push(start.bytes, false)
-      return {
-        ...start.head,
-        items: [
-          {
-            kind: 'streamed',
-            stream,
-            ...(start.usedClient && { usedClient: true }),
-            ...(start.isPortable && { isPortable: true }),
-          },
-        ],
-      }
+
+      const item: Mutable<ResponseItem> = { kind: 'streamed', stream }
+      if (start.usedClient) item.usedClient = true
+      if (start.isPortable) item.isPortable = true
+      return { ...start.head, items: [item] }
     },
     deliver(message) {
       const stream = open.get(message.id)
       if (stream === undefined) return false
+
       const hasMore = message.kind === 'piece' && !message.last
       if (!hasMore) open.delete(message.id)
       if (message.kind === 'piece') stream.push(message.bytes, message.last)

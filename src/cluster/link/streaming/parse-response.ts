@@ -6,18 +6,23 @@ import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { parseInPieces, type SizeLimits, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 
-/** Returns the response object, which has an error if a stream exceeds the limits, or undefined if there is none. */
+/**
+ * Returns the parsed JSON-RPC response. If a streamed response exceeds `limits`, it returns an error response
+ * instead. It returns undefined if the master has sent neither a result nor an error, or if the stream fails.
+ */
 export async function parseResponse(
   response: RpcResponse,
   limits: SizeLimits,
 ): Promise<ReturnType<typeof JSON.parse>> {
   const [item] = response.items
   if (item?.kind !== 'streamed') return JSON.parse(responseText(response) ?? 'null') ?? undefined
+
   let value: unknown
-  const sink = withinLimits(
-    limits,
-    parseInPieces((parsed) => (value = parsed)),
-  )
+  const parser = parseInPieces((parsed) => {
+    value = parsed
+  })
+  const sink = withinLimits(limits, parser)
+
   try {
     for (let parts = await item.stream.next(); parts; parts = await item.stream.next())
       sink.write(joinParts(parts))

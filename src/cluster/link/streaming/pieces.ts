@@ -13,6 +13,7 @@ export interface Pieces {
   cancel(): void
 }
 
+/** Splits a complete, encoded response into pieces. */
 export function bufferedPieces(parts: readonly Uint8Array[]): Pieces {
   const pieces = piecesOf(parts)
   return { next: () => pieces.next().value as OutgoingPiece | undefined, cancel: () => {} }
@@ -35,8 +36,9 @@ export function streamedPieces(
     readonly onError: (error: unknown) => void
   },
 ): Pieces {
-  /** Undefined while the stream is being read. */
+  /** The remaining pieces of the last read, or undefined while the stream is being read. */
   let pieces: Iterator<OutgoingPiece, void> | undefined = piecesOf(head)
+  /** True once the stream has ended, failed or been cancelled. */
   let isDone = false
 
   const readMore = async (): Promise<void> => {
@@ -50,14 +52,19 @@ export function streamedPieces(
       return events.onError(error)
     }
     if (isDone) return
+
+    // At the end of the stream there are no parts, which yields one empty piece that is sent as the last.
     isDone = parts === undefined
     pieces = piecesOf((parts ?? []).map((part) => (typeof part === 'string' ? utf8(part) : part)))
     events.onReady()
   }
+
   return {
     next() {
       const piece = pieces?.next().value
       if (piece !== undefined) return { last: isDone, parts: piece.parts }
+
+      // The pieces are used up, so read the stream again unless a read is already under way.
       if (pieces !== undefined) void readMore()
       pieces = undefined
       return undefined
