@@ -6,14 +6,14 @@ import { Fault } from '#base/lib/fault.ts'
 import { matchesGenesis } from '#master/client/identify.ts'
 import type { Generation } from '#cluster/feed/records/records.ts'
 
-/** What `--chain` says about the chain. */
+/** The chain that the option `--chain` names. */
 export interface ExpectedChain {
   /** The option's value. */
   readonly name: string
   readonly chainId: bigint
   /** The hash of a public network's block 0, or the header from a genesis file. */
   readonly genesis?: string | Header
-  /** The config from a file. */
+  /** The chain's config, if the option names a file. */
   readonly config?: ChainConfig
 }
 
@@ -27,12 +27,14 @@ export function checkExpectedChain(
   client: { readonly chainId: bigint; readonly genesis: Header },
 ): void {
   if (expected === undefined) return
+
   const { name, chainId, genesis = client.genesis } = expected
   const hash = typeof genesis === 'string' ? genesis : genesis.hash
-  // This runs before the node is probed, so it allows for anvil's block 0 with any node.
+  // Accept anvil's nonstandard block 0 from any node, because the node has not been probed yet and may be a dev node.
   const isSameGenesis =
     typeof genesis === 'string' ? hash === client.genesis.hash : matchesGenesis(client.genesis, genesis, true)
   if (chainId === client.chainId && isSameGenesis) return
+
   const actual = `${presetNameOf(client.genesis.hash) ?? 'another chain'} (chain ID ${client.chainId}, genesis ${client.genesis.hash})`
   throw new Fault(
     'master/foreign-client',
@@ -41,14 +43,15 @@ export function checkExpectedChain(
   )
 }
 
-type Own = Pick<Generation, 'chainId' | 'genesisHash'> & Partial<Pick<Generation, 'baseStateRoot'>>
+/** The fields that identify the master's own chain. A missing state root is not compared. */
+type OwnChain = Pick<Generation, 'chainId' | 'genesisHash'> & Partial<Pick<Generation, 'baseStateRoot'>>
 
 /**
  * Compares the feed's chain ID, genesis hash and base state root with the master's own.
  *
  * @throws Fault master/foreign-generation on a mismatch
  */
-export function checkSameChain(feed: Generation, own: Own): void {
+export function checkSameChain(feed: Generation, own: OwnChain): void {
   for (const field of ['chainId', 'genesisHash', 'baseStateRoot'] as const) {
     if (own[field] === undefined || feed[field] === own[field]) continue
     throw foreignFeedFault(
@@ -58,6 +61,7 @@ export function checkSameChain(feed: Generation, own: Own): void {
   }
 }
 
+/** Creates the fault for a feed that this master cannot continue with its node and options. */
 export function foreignFeedFault(message: string, detail: Record<string, unknown>): Fault {
   return new Fault('master/foreign-generation', message, detail)
 }

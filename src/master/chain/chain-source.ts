@@ -37,19 +37,25 @@ import type { ReadReplicaTrie } from '#master/prove/proofs/replica-state.ts'
 
 /** A node whose head has jumped this far from block 0 has synced an existing chain. */
 const INITIAL_SYNC_BLOCKS_MIN = 100_000
-/** Some archive nodes build the witness of an old block by reverting every newer one. */
+/**
+ * A block that is more than this far below the node's head is proven only on the local store. Its witness
+ * could overload the node, because some archive nodes build it by reverting every newer block.
+ */
 const OLD_BLOCK_DEPTH = 1_024
 
+/** The chain of a master's node, with all that the master needs to create, join and continue a feed for it. */
 export interface ChainSource extends ProvingChain {
   readonly chainId: bigint
   /** The connection to the node's P2P port. */
   readonly peer: Pick<ClientPeer, 'request'>
+  /** Reads the state trie of a replica, to heal a gap. */
   readonly readReplicaTrie: ReadReplicaTrie | undefined
   /**
-   * Builds the generation record of a new feed. A rebase after a gap uses the same start block.
+   * Builds the generation record of a new feed. A rebase after a gap also takes its start block from this
+   * record.
    *
-   * @param options.executor proves the start block's child on trial
-   * @param options.occasion `gap` if it is for a rebase
+   * @param options.executor used to check that the start block's child can be proven
+   * @param options.occasion `gap` if the record is needed for a rebase
    * @throws the errors of ExecutionClient.call
    */
   newFeed(options?: { readonly executor: ExecutorClient; readonly occasion?: 'gap' }): Promise<Generation>
@@ -60,7 +66,8 @@ export interface ChainSource extends ProvingChain {
    */
   accept(feed: Generation): Promise<void>
   /**
-   * Opens or reopens the executor at the newest block of the cluster's chain, at most at `upTo`, and returns it.
+   * Opens or reopens the executor at the newest block of the cluster's chain whose number is at most `upTo`,
+   * and returns that block.
    *
    * @throws the errors of ExecutionClient.request
    */
@@ -68,12 +75,19 @@ export interface ChainSource extends ProvingChain {
 }
 
 export interface ChainDeps extends Omit<ProverDeps, 'profile' | 'retention' | 'store' | 'isFarBehind'> {
-  /** `waitMs` is how long a gap waits for the store. */
+  /**
+   * The host of the local store, and how long a gap waits for that store. Undefined if the master has none.
+   */
   readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
   readonly readReplicaTrie?: ReadReplicaTrie | undefined
+  /** The chain that `--chain` names. */
   readonly expected?: ExpectedChain | undefined
+  /** The value of `--trust-rules-at`. */
   readonly trustRulesAt?: number | undefined
-  /** Set if this master has joined a feed before. It then starts without a source of state too, and forwards calls. */
+  /**
+   * Set if this master has joined a feed before. It then starts even if it has no source of state, so that it can
+   * forward calls.
+   */
   readonly isMember?: boolean
 }
 
@@ -93,14 +107,20 @@ export async function identifyChain(
   const { chain, deps } = await examine(client, given)
   const { profile, retention, store } = deps
   const fromGenesis = genesis && genesisFeed(genesis, chain.genesis, chain.isDev)
+
+  // These two are set by the first call of `open`.
   let feed: ReadBack | undefined
   let tracker: RulesTracker | undefined
+
   const feedHead = (): number => feed?.heads()?.head.number ?? 0
   const lag = async (): Promise<number> => ((await fetchRef(client, 'latest'))?.number ?? 0) - feedHead()
   const startsOnStore = genesis !== undefined && store !== undefined && !chain.isDev
   const isFarBehind = (): boolean => startsOnStore && profile.now().head - feedHead() > OLD_BLOCK_DEPTH
+
   const sharedPeer = new ClientPeer(client, deps, signal)
   const provers = await createProvers(client, { ...deps, isFarBehind, sharedPeer }, signal)
+
+  // Only an attached feed can skip blocks, and a dev node never prunes the state of any.
   const maySkip = genesis === undefined && !chain.isDev
   return {
     chainId: chain.chainId,
@@ -113,32 +133,47 @@ export async function identifyChain(
     storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,
     retention: maySkip ? retention : undefined,
     provers: () => provers.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]],
+
     async newFeed(options) {
       if (fromGenesis !== undefined) return withNetworkId(fromGenesis, client)
-      // No store has the state of a new start block.
+
+      // Require a node that can prove blocks without a local store, because no store has the state of a new start
+      // block. A node that is not ready yet is reported by `newAttachedFeed`.
       if (!profile.servesState() && !profile.servesChanges() && !profile.now().notReadyReason)
         throw noStateFault(profile.now())
 
-      const { rules, ...config } = await firstRules(client, chain, tracker)
-      const first = { ...chain, ...config }
-      const trial = options && { ...deps, sharedPeer, chain, feed: rules, executor: options.executor, signal }
-      const start = { profile, retention, log, tryBlock: trial && createTrials(client, trial) }
-      return withNetworkId(await newAttachedFeed(client, first, start, options?.occasion), client)
+      const { rules, chainConfig, rulesSince } = await firstRules(client, chain, tracker)
+      const attached = { ...chain, chainConfig, rulesSince }
+      const trialDeps = options && {
+        ...deps,
+        sharedPeer,
+        chain,
+        feed: rules,
+        executor: options.executor,
+        signal,
+      }
+      const startDeps = { profile, retention, log, tryBlock: trialDeps && createTrials(client, trialDeps) }
+      return withNetworkId(await newAttachedFeed(client, attached, startDeps, options?.occasion), client)
     },
+
     accept: (found) => (fromGenesis ? acceptGenesisFeed(found, fromGenesis) : accept(found, chain, client)),
+
     async open(readBack, executor, upTo = Number.POSITIVE_INFINITY) {
       feed = readBack
       const records = () => readBack.rulesRecords()
       tracker ??= trackRules(client, { chain, feed: feedRules(readBack, chain), trustRulesAt, records }, log)
-      // The node's current config, because the one on the feed is as old as the feed and may lack a later fork.
+
+      // Use the node's current config, because the one on the feed is as old as the feed and may lack a later fork.
       const { text: chainConfig } = await tracker.refresh()
       const blocks = readBack.canonical().filter(({ number }) => number <= upTo)
       return executor.request('open', { chainConfig, chain: blocks })
     },
+
     rules() {
       assert(tracker !== undefined, 'the feed is opened before the rules are tracked')
       return tracker
     },
+
     wasCreatedTooEarly: async () => maySkip && feedHead() === 0 && (await lag()) >= INITIAL_SYNC_BLOCKS_MIN,
   }
 }
@@ -147,28 +182,37 @@ export async function identifyChain(
 async function examine(client: ExecutionClient, given: ChainDeps) {
   const { clock, local, expected, genesis: file } = given
   const heavy = retryingClient(given.heavy, clock)
+
   const chainId = await fetchChainId(client)
   const reported = await fetchGenesisHeader(client)
   checkExpectedChain(expected, { chainId, genesis: reported })
+
+  // Create the local store and the node's profile. Each refers to the other, so they are linked through functions.
   const nodeServesState = (): boolean => profile.servesState()
   const store =
     local && new LocalStore(local.host, { ...given, nodeServesState, isFromGenesis: file !== undefined })
   const hasProvenStore = (): boolean => store?.isExpected() === true
   const profile = await ProfileTracker.open(client, { ...given, heavy, hasProvenStore })
+
   const { isDev } = profile.now()
   const genesis = file ? await identify(client, file, { isDev }) : reported
   const retention = new StateRetention(client, profile, clock)
-  // Nothing but a genesis file can fill a store with a dev node's state.
+  // Do without a store for a dev node, unless there is a genesis file. Nothing else can fill it with that node's state.
   const deps = { ...given, heavy, profile, retention, store: isDev && !file ? undefined : store }
+
+  // If there is no state to execute blocks on, check whether the node can supply their state changes instead.
   if (lacksOnlyExecutionState(profile.now()) && !hasProvenStore()) {
     const found = await probeChangeSources(client, deps)
     if (found !== undefined && found.proving.length > 0) profile.observeChanges()
   }
   if (!mayStart(profile, given)) throw noStateFault(profile.now())
+
   const config = (file ?? expected)?.config
   const candidate = config && ({ source: file ? '--genesis' : '--chain', config } as const)
   const chain = { chainId, genesis, genesisHash: genesis.hash, isDev, given: candidate }
-  if (isDev) await fetchRules(client, chain) // fails before a feed is opened if there is no config at all
+
+  // Fail now, before a feed is opened, if no chain config can be found for a dev node.
+  if (isDev) await fetchRules(client, chain)
   return { chain, deps }
 }
 
@@ -176,23 +220,26 @@ async function examine(client: ExecutionClient, given: ChainDeps) {
 function mayStart(tracker: ProfileTracker, { genesis, local, isMember = false }: ChainDeps): boolean {
   const profile = tracker.now()
   if (profile.isDev || canStart(profile) || tracker.servesChanges() || (genesis && local)) return true
+
   const mayHaveStore = local?.host.mayBeFilled === true && !lacksRecentBlocks(profile)
   return profile.notReadyReason === undefined && (isMember || mayHaveStore)
 }
 
 /**
- * Returns the rules for the first record of a feed, or for a rebase if the master has a tracker.
+ * Returns the rules for the generation record of a new feed, or for a rebase. In the latter case the feed has
+ * been opened, and the rules come from its `tracker`.
  *
  * @throws Fault master/rules-mismatch
  */
 async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: RulesTracker | undefined) {
-  const verdict = await (tracker?.refresh() ?? fetchRules(client, chain))
+  const rules = await (tracker?.refresh() ?? fetchRules(client, chain))
   const head = await fetchHead(client)
   if (head === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
-  if (tracker === undefined) requireAgreement(verdict)
-  const { config } = verdict
+  if (tracker === undefined) requireAgreement(rules)
+
+  const { config } = rules
   return {
-    rules: { ...verdict, base: head },
+    rules: { ...rules, base: head },
     chainConfig: configText(configUpTo(config.json, head)),
     rulesSince: reportedSince(config),
   }
@@ -203,6 +250,7 @@ function feedRules(readBack: ReadBack, { genesis, given }: ClientChain): FeedRul
   const { baseHeader, startBlock } = readBack.generation()?.body ?? readBack.base()
   const base = headerFromRlp(baseHeader)
   if (startBlock === undefined) return { ...(given as Candidate), base }
+
   const config = initialConfig({ genesisHash: genesis.hash, chainConfig: startBlock.chainConfig })
   return { source: 'feed', config, base }
 }
@@ -218,12 +266,14 @@ async function accept(
   client: ExecutionClient,
 ): Promise<void> {
   checkSameChain(feed, chain)
+
   const { base, startBlock } = feed
   if (startBlock === undefined)
     throw foreignFeedFault(
       "the feed starts at genesis: pass the chain's genesis file to this master (--genesis FILE)",
       {},
     )
+
   const own = await fetchRef(client, base.number)
   if (own === undefined || own.hash === base.hash) return
   throw foreignFeedFault(

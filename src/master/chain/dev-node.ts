@@ -7,7 +7,10 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { jsonNumber, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 
-/** How far tests may revert to their snapshots. A new feed starts at this depth. */
+/**
+ * The number of blocks that a user's tests are assumed to revert at most (`evm_revert`). A new feed starts at
+ * this depth.
+ */
 const REVERT_DEPTH_BLOCKS = 256
 
 /** Returns whether the node's finalized block is so deep that the user will not revert below it. */

@@ -1,4 +1,7 @@
-/** A feed that starts at genesis. It does not carry the chain's first state, so every member needs the genesis file. */
+/**
+ * Creates and checks a feed that starts at genesis. Such a feed does not carry the chain's first state, so
+ * every member needs the genesis file.
+ */
 import type { GenesisBlock } from '#ethereum/chain/fork/genesis.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -30,9 +33,12 @@ export function genesisFeed(genesis: GenesisBlock, baseHeader: Header, isDev = f
  * @throws Fault master/foreign-generation
  */
 export async function acceptGenesisFeed(feed: Generation, own: Generation): Promise<void> {
+  if (feed.startBlock === undefined) {
+    checkSameChain(feed, own)
+    if (feed.base.hash === own.base.hash) return
+  }
+
   const base = feed.base.number
-  if (feed.startBlock === undefined) checkSameChain(feed, own)
-  if (feed.startBlock === undefined && feed.base.hash === own.base.hash) return
   const message = `the feed starts at block ${base}, not at genesis: start this master without --genesis`
   throw foreignFeedFault(message, { base })
 }

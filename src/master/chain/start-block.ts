@@ -1,7 +1,8 @@
 /**
  * Chooses the start block: the block of a running node at which a new feed starts, or continues after a gap.
- * Masters must be able to prove its child, and then catch up. So it is the finalized block only if that is near the
- * head, and a child that cannot be proven on trial moves it nearer.
+ * Masters must be able to prove its child, and then catch up with the node. The finalized block is therefore
+ * chosen only if it is near the head. If a trial (prove/trial.ts) cannot prove the child, a newer block is
+ * chosen.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -19,21 +20,26 @@ import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StateRetention } from '#master/prove/state-retention.ts'
 import type { TrialOutcome } from '#master/prove/trial.ts'
 
-/** BLOCKHASH reads this far back. */
+/** The number of ancestor hashes that the BLOCKHASH opcode can read. */
 const HASHES_BELOW = 256
 /** Depth of the start block if no recent block is finalized. Ordinary reorgs are not deeper. */
 const REORG_DEPTH_BLOCKS = 64
-/** The deepest finalized block at which a feed starts. On a rollup it is hundreds deep, where reth proves blocks slowly. */
+/**
+ * The greatest depth at which the finalized block is used as the start block. On a rollup, the finalized
+ * block is hundreds of blocks deep, and reth proves blocks that old slowly.
+ */
 const FINALIZED_DEPTH_MAX = 128
 /**
  * Margin for blocks that the node may import before the start block's state is read. It is smaller if the
  * node retains few states.
  */
 const SPARE_BLOCKS = 16
+/** The largest share of the node's retained states that the margin may take. */
 const SPARE_SHARE = 1 / 8
 /** geth serves the tries of this many blocks over snap/1, even if it keeps older values. */
 export const TRIE_DEPTH_BLOCKS = 128
 
+/** What the generation record of an attached feed needs to know about its chain. */
 export interface AttachedChain {
   readonly chainId: bigint
   readonly genesisHash: BlockHash
@@ -47,7 +53,10 @@ export interface AttachedChain {
 export interface StartDeps {
   readonly profile: ProfileTracker
   readonly retention: StateRetention
-  /** Proves a block on trial. Without it, the node's profile alone decides. */
+  /**
+   * Tries to prove a block, and discards the frame. Without it, the start block is chosen from the node's
+   * profile alone.
+   */
   readonly tryBlock?: ((block: BlockRef) => Promise<TrialOutcome>) | undefined
 }
 
@@ -73,32 +82,33 @@ export async function newAttachedFeed(
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
   if (head === undefined) throw changed('it has no latest block')
-  // A sync may take days, and a probe costs a witness, so the node is probed again only afterwards.
+
+  // Refuse a node that is syncing or not ready. Probe it again only once its sync has ended, because a sync
+  // may take days and each probe costs a witness.
   const notReadyReason =
     (await describeSync(client, head.number)) ??
     (profile.now().notReadyReason && (await profile.refresh()).notReadyReason)
   if (notReadyReason !== undefined)
     throw new Fault('master/client-error', `the node is not ready: ${notReadyReason}`)
+
   const { number, reason } = isDev
     ? { number: await devStartBlock(client, head.number), reason: 'this is a dev node' }
-    : await chooseProvenStart(client, deps, {
-        head: head.number,
-        finalized: finalized?.number,
-      })
+    : await chooseProvenStart(client, deps, { head: head.number, finalized: finalized?.number })
   const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
-  // A node refuses the blocks that it has pruned. The oldest one that it keeps has the hash of one more.
-  const known = base.number + 1 - oldestAt(profile.now().blocks, head.number + SPARE_BLOCKS)
-  const hashesBelow = await fetchHashesBelow(
-    client,
-    base,
-    isDev ? 1 : Math.max(1, Math.min(known, HASHES_BELOW)),
-  )
-  // At a gap this is only a candidate, and crossGaps logs the outcome.
+
+  // Fetch the hashes for BLOCKHASH, but request no block that the node has pruned. The oldest block that it still has
+  // supplies one more hash, that of its parent.
+  const hashesAvailable = base.number + 1 - oldestAt(profile.now().blocks, head.number + SPARE_BLOCKS)
+  const hashesMax = isDev ? 1 : Math.max(1, Math.min(hashesAvailable, HASHES_BELOW))
+  const hashesBelow = await fetchHashesBelow(client, base, hashesMax)
+
+  // For a rebase, log at debug level only, because `crossGaps` may still reject this block and logs the outcome itself.
   log[occasion === 'gap' ? 'debug' : 'info']('chose start block for the feed', {
     block: base.number,
     hash: base.hash,
     reason: base.number === number ? reason : 'the rules of earlier blocks are not known',
   })
+
   return {
     kind: 'generation',
     chainId,
@@ -113,8 +123,8 @@ export async function newAttachedFeed(
 }
 
 /**
- * Picks a start block whose next state change has been proven on trial, unless it is the head. No node reports how far
- * back each source reaches, so every failure halves the depth.
+ * Picks a start block such that a trial can prove the first state change after it. The head itself needs no
+ * trial. No node reports how far back each source reaches, so the depth is halved after every failed trial.
  *
  * @throws Fault master/client-error if not even the head can be proven, and the errors of ExecutionClient.request
  */
@@ -123,7 +133,8 @@ export async function chooseProvenStart(
   deps: StartDeps,
   { head, finalized }: { readonly head: number; readonly finalized: number | undefined },
 ): Promise<Start> {
-  for (let oldest = Math.min(await oldestStart(deps, head), head); ; ) {
+  let oldest = Math.min(await oldestStart(deps, head), head)
+  for (;;) {
     const chosen = chooseStartBlock({ head, finalized, oldest })
     if (chosen.number === head || deps.tryBlock === undefined) return chosen
 
@@ -138,7 +149,10 @@ export async function chooseProvenStart(
   }
 }
 
-/** Returns the first block that changes the state, or else the head. Any source proves a block that changes nothing. */
+/**
+ * Returns the first block after `above` that changes the state, or else the head. A block that changes
+ * nothing is useless for a trial, because any source can prove it.
+ */
 async function firstStateChange(
   client: ExecutionClient,
   { above, head }: { readonly above: number; readonly head: number },
@@ -162,7 +176,8 @@ async function oldestStart({ profile, retention }: StartDeps, head: number): Pro
   const { withValues, withProofs } = await retention.oldest()
   const oldestBlock = oldestAt(blocks, head)
 
-  // Without witnesses and proofs, only a change source proves blocks.
+  // Stay within the tries that snap/1 serves if the node has neither witnesses nor proofs, because only a
+  // change source can then prove blocks.
   if (!profile.servesState() && profile.servesChanges())
     return Math.max(oldestBlock, withValues, head - TRIE_DEPTH_BLOCKS)
   return Math.max(oldestBlock, witness.kind === 'refused' ? withProofs : withValues)
@@ -176,6 +191,8 @@ async function firstHeaderSince(
 ): Promise<Header> {
   const first = await requireHeader(client, from)
   if (first.timestamp >= since) return first
+
+  // Search by bisection. Block `before` is always too old.
   let before = from
   let found = await requireHeader(client, to)
   while (found.number - before > 1) {
@@ -197,8 +214,12 @@ function chooseStartBlock(numbers: {
   readonly oldest: number
 }): Start {
   const { head, finalized, oldest } = numbers
+
+  // Keep a margin above the oldest state, because the node goes on pruning. The margin stops at the head's parent.
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : Math.min(oldest + spare, Math.max(oldest, head - 1))
+
+  // Use this block unless the finalized one is suitable.
   const number = Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0)
 
   if (finalized === undefined) return { number, reason: 'nothing is finalized' }
@@ -216,16 +237,21 @@ async function fetchHashesBelow(client: ExecutionClient, base: Header, max: numb
   const count = Math.min(base.number, max)
   const numbers = Array.from({ length: Math.max(0, count - 1) }, (_, i) => base.number - 1 - i)
   const older = await Promise.all(numbers.map((number) => fetchHeaderAt(client, number)))
+
   const hashes: BlockHash[] = count === 0 ? [] : [base.parentHash]
   for (const header of older) {
     if (header === undefined) break // the node may have pruned old blocks
     if (header.hash !== hashes.at(-1)) throw changed(`block ${header.number} is not the parent of the next`)
     hashes.push(header.parentHash)
   }
+
   return concatBytes(...hashes.reverse().map(fromHex))
 }
 
-/** Creates a fault that makes the caller retry. */
+/**
+ * Creates the fault for a node whose chain has changed between two calls. It is transient, so the master
+ * retries.
+ */
 function changed(what: string): Fault {
   return new Fault('master/client-error', `the node's chain is temporarily inconsistent: ${what}`)
 }

@@ -18,11 +18,15 @@ export function noPayloadReason({ header }: Block): string | undefined {
 
 /** The payload fields that a frame does not carry. */
 export interface PayloadExtras {
-  /** Each is type ‖ data, including those with empty data. Since Prague (EIP-7685). */
+  /**
+   * The execution requests since Prague (EIP-7685), each as type ‖ data. Those with empty data are included.
+   */
   readonly requests?: readonly Uint8Array[] | undefined
-  /** RLP-encoded. Since Amsterdam (EIP-7928). */
+  /** The RLP-encoded block access list, since Amsterdam (EIP-7928). */
   readonly accessList?: Uint8Array
-  /** Set on chains where the root does not follow from the withdrawals. */
+  /**
+   * The header's withdrawals root. It is set only on chains where it cannot be computed from the withdrawals.
+   */
   readonly withdrawalsRoot?: Uint8Array | undefined
 }
 
@@ -33,18 +37,25 @@ export function newPayload(
 ): EngineCall {
   const { header } = block
   const payload = { ...payloadOf(block), ...(withdrawalsRoot && { withdrawalsRoot: toHex(withdrawalsRoot) }) }
+
   const { parentBeaconBlockRoot } = header
   if (parentBeaconBlockRoot === undefined) return { method: 'engine_newPayloadV2', params: [payload] }
+
+  // Cancun adds the blob hashes and the beacon root.
   const params = [payload, versionedHashes(block), toHex(parentBeaconBlockRoot)]
   if (requests === undefined) return { method: 'engine_newPayloadV3', params }
+
+  // Prague adds the requests, without those that have only a type byte.
   const withData = requests.filter(({ length }) => length > 1).map((request) => toHex(request))
   if (accessList === undefined) return { method: 'engine_newPayloadV4', params: [...params, withData] }
-  const listed = {
+
+  // Amsterdam adds two fields to the payload.
+  const payloadV5 = {
     ...payload,
     blockAccessList: toHex(accessList),
     slotNumber: quantity(header.slotNumber ?? 0n),
   }
-  return { method: 'engine_newPayloadV5', params: [listed, ...params.slice(1), withData] }
+  return { method: 'engine_newPayloadV5', params: [payloadV5, ...params.slice(1), withData] }
 }
 
 function payloadOf({ header, transactions, withdrawals }: Block): Record<string, unknown> {
@@ -81,9 +92,9 @@ function withdrawalJson({ index, validatorIndex, address, amount }: Withdrawal):
 
 /** Returns the versioned hashes of all blob transactions, in order (EIP-4844). */
 function versionedHashes({ transactions }: Block): Hex[] {
-  return transactions.flatMap((one) =>
-    one.type === 3 ? one.blobVersionedHashes.map((hash) => toHex(hash)) : [],
-  )
+  return transactions
+    .filter((transaction) => transaction.type === 3)
+    .flatMap(({ blobVersionedHashes }) => blobVersionedHashes.map((hash) => toHex(hash)))
 }
 
 function quantity(value: number | bigint): Hex {

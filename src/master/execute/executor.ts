@@ -1,7 +1,8 @@
 /**
  * A master's executor: turns blocks into verified frames without writing anything. Each block
  * comes with the state that it reads, such as its witness, or is proven on the local store (`local-prover.ts`).
- * A restart or a long outage therefore costs nothing: the follower supplies the chain to continue from.
+ * The executor keeps nothing on disk, so it has nothing to recover after a restart or a long outage. The
+ * follower (the master's main thread) supplies the chain to continue from.
  */
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
@@ -56,22 +57,32 @@ const WRONG_FLAT_STATE =
  */
 export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): void {
   const { clock, compress, metrics } = deps
-  let opened: { readonly config: ChainConfig; readonly chain: RecentChain } | undefined
   const configOf = createConfigParser()
+
+  /** The chain and its config, from the first `open` request on. */
+  let opened: { readonly config: ChainConfig; readonly chain: RecentChain } | undefined
+  /** The prover on the local store, while that store is open. */
+  let local: (Omit<OpenStore, 'store'> & { readonly prover: LocalProver }) | undefined
+
   const current = (): { readonly config: ChainConfig; readonly chain: RecentChain } => {
     assert(opened !== undefined, 'the executor is opened before any other request')
     return opened
   }
-  let local: (Omit<OpenStore, 'store'> & { readonly prover: LocalProver }) | undefined
+
   const assertChild = ({ block }: Pick<ExecutionInput, 'block'>): void =>
     assert(block.header.parentHash === current().chain.head.hash, 'a block is proven on its parent')
-  /** Returns the config for a child of the head. */
+
+  /**
+   * Returns the config for a child of the head. A config that comes with the block replaces the current one.
+   */
   const configFor = ({ block, chainConfig }: Pick<ExecutionInput, 'block' | 'chainConfig'>): ChainConfig => {
     const { chain } = current()
     assertChild({ block })
     if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
     return current().config
   }
+
+  /** Encodes a verified frame, and makes its block the head. */
   const extend = (verified: Frame) => {
     const frame = toEncodedFrame(verified, compress)
     current().chain.add(frame.block)
@@ -79,12 +90,15 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
     metrics.head.set(frame.block.number)
     return { frame }
   }
+
+  /** Works like `extend`, and also records the execution in the metrics. */
   const extendExecuted = (verified: Frame, startedMs: number) => {
     const result = extend(verified)
     metrics.blocksExecuted.add(1)
     metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
     return result
   }
+
   new Channel<ExecutorMethods>(mailbox).serve({
     open(start) {
       const chain = new RecentChain(start.chain)
@@ -92,6 +106,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       metrics.head.set(chain.head.number)
       return chain.head
     },
+
     execute(requested) {
       const startedMs = clock.nowMs()
       const { isTrial, chainConfig } = requested
@@ -108,9 +123,11 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       local?.prover.remember(outcome.frame)
       return extendExecuted(outcome.frame, startedMs)
     },
+
     prove(requested) {
       const startedMs = clock.nowMs()
       if (local === undefined) return STORE_CLOSED
+
       const { prover } = local
       const outcome = executeOrReject<StoreObstacle>(
         requested,
@@ -123,9 +140,11 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
         },
       )
       if (!('frame' in outcome)) return outcome
+
       metrics.blocksProvenLocally.add(1)
       return extendExecuted(outcome.frame, startedMs)
     },
+
     accept(proven) {
       const frame = provenFrame(proven)
       if (proven.isTrial) return { frame: toEncodedFrame(frame, compress) }
@@ -134,6 +153,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       local?.prover.remember(frame)
       return extend(frame)
     },
+
     proveClaims({ claims, ...contents }) {
       assertChild(contents)
       if (local === undefined) return STORE_CLOSED
@@ -146,8 +166,10 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       metrics.blocksProvenLocally.add(1)
       return extend(provenFrame({ ...contents, ...proof }))
     },
+
     encode: (frame) => toEncodedFrame({ ...provenFrame(frame), level: frame.level }, compress),
     trieNodes: (request) => local?.prover.trieNodes(request) ?? STORE_CLOSED,
+
     checkStore() {
       if (local === undefined) {
         assert(deps.openStore !== undefined, 'a master with a local store can open it')
@@ -156,26 +178,32 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       }
       return local.prover.check(current().chain.head)
     },
+
     closeStore() {
       local?.close()
       local = undefined
       return undefined
     },
+
     payload: (feedFrame) =>
       buildPayload(feedFrame, {
         config: current().config,
         compress,
         execute: (block, rules) => local?.prover.reexecute(block, rules) ?? NO_STORE,
       }),
+
     compare: (frames) => compareFrames(frames, deps.compress),
+
     undoTo({ number }) {
       const { chain } = current()
       const from = chain.head.number
       chain.undoTo(number)
+
       metrics.blocksReverted.add(from - chain.head.number)
       metrics.head.set(chain.head.number)
       return chain.head
     },
+
     hashAt: ({ number }) => current().chain.hashAt(number),
   } satisfies ExecutorMethods)
 }
@@ -184,8 +212,10 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
 function derive({ block, witness, unprovenState, source }: DecodedInput, rules: Rules) {
   if (unprovenState !== undefined) {
     const outcome = deriveUnproven(block, rules, unprovenState)
+    // Keep the source `execute` for a block that was executed on a replica's state.
     return 'frame' in outcome && source === 'execute' ? { frame: { ...outcome.frame, source } } : outcome
   }
+
   assert(witness !== undefined, 'the executor receives each block with the state that it reads')
   return source === 'bal' || source === 'proofs'
     ? deriveByProofs(block, rules, { ...witness, source })

@@ -47,25 +47,33 @@ import { wordKey } from '#ethereum/chain/codec/map-key.ts'
 import { cellsOf } from '#store/rows/delta-columns.ts'
 import { readTrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
 
-/** The blocks by which a master may be ahead of its store. */
+/** The most blocks by which a master may be ahead of its store. */
 const LAYERS_MAX = 160
-/** Changed accounts and slots in all layers: about 50 mainnet blocks, whose trie rows take a few hundred MB. */
+/**
+ * The most changed accounts and slots in all layers together. That is about 50 mainnet blocks, whose trie
+ * rows take a few hundred MB.
+ */
 const LAYER_CHANGES_MAX = 150_000
 
-/** The old slots of a contract that a block destroys and creates again are listed in memory, and in its frame. */
+/**
+ * The most slots that a contract may have had if a block destroys it and creates it again. They are all
+ * listed in memory, and in the block's frame.
+ */
 const RECREATED_SLOTS_MAX = 1_000_000
 
-/** A block that is not canonical in the store. */
+/** The changes of a block of the master's chain that is not canonical in the store. */
 interface Layer {
   readonly block: { readonly header: Header }
   readonly delta: Delta
-  /** The trie rows that it changes. Those of a block that was not proven here are computed on first use. */
+  /** The trie rows that the block changes. If it was not proven here, they are computed on first use. */
   rows?: StagedTries
 }
 
 /** The path from a block of the store to the master's head. */
 interface Branch {
+  /** The number of the newest block that the master's chain shares with the store. */
   readonly ancestor: number
+  /** The blocks after it, oldest first. */
   readonly layers: readonly Layer[]
 }
 
@@ -73,16 +81,18 @@ type Failure = { readonly difference: Difference } | StoreObstacle
 type ProvenClaims = { readonly delta: Delta; readonly before: ValuesBefore }
 type Proof = { readonly frame: Frame; readonly isFlatStateWrong: boolean } | Failure
 
+/** The difference that is reported if a block has read values from the flat state that the trie contradicts. */
 const WRONG_BEFORE = { field: 'before', expected: 'the leaves of the trie', computed: 'other values' }
 const UNLISTED_SLOTS: StoreObstacle = {
   obstacle: 'block',
   reason: 'the block destroys a large contract and creates it again',
 }
 
+/** Proves blocks on the local store, and keeps those that the store does not have yet as layers in memory. */
 export class LocalProver {
   readonly #store: Pick<Store, 'view'>
   readonly #compress: Compressor
-  /** In the order of their last use. */
+  /** The layers by block hash, least recently used first. */
   readonly #layers = new Map<BlockHash, Layer>()
 
   constructor(store: Pick<Store, 'view'>, compress: Compressor) {
@@ -104,26 +114,32 @@ export class LocalProver {
       const found = this.#trieAt(parent, storeView)
       if ('obstacle' in found) return found
 
+      // Build the parent's flat state from the store and the layers above it.
       const { branch, trie } = found
       const { pageCache } = storeView
       const stored = storeView.stateAt(branch.ancestor)
       const layered = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
       const view = withVerifiedCode(layered, trie)
       prefetchBlock(block, rules, { view, pageCache })
+
+      // Execute the block on the flat state. The old slots of a recreated contract are read by their hashes, because
+      // their plain keys may be unknown.
       const leaves = leafState(trie, view)
       const slotKeys = (address: Address) => listSlots(address, { leaves, stored, layers: branch.layers })
-      // The trie may know the old slots of a recreated contract only by their hashes.
       const flat = proveOn(block, rules, { parent, trie, view: { ...view, slotKeys, byHash: leaves.byHash } })
+
+      // If that fails, execute it again on the leaves of the trie, because the flat state may be wrong.
       const proof =
         'frame' in flat ? flat : proveOn(block, rules, { parent, trie, view: { ...leaves, slotKeys } })
       if (!('frame' in proof)) return proof
+
       const { frame, rows } = proof
       this.#keep({ block: { header: block.header }, delta: frame.delta, rows })
       return { frame, isFlatStateWrong: proof !== flat }
     })
   }
 
-  /** Proves what a node claims that a block has written, on the trie of `parent`. It needs no rules. */
+  /** Proves the changes that a node claims for a block, on the trie of `parent`. This needs no rules. */
   proveClaims(claims: readonly AccountClaim[], header: Header, parent: BlockRef): ProvenClaims | Failure {
     return this.#read((storeView): ProvenClaims | Failure => {
       const found = this.#trieAt(parent, storeView)
@@ -154,10 +170,12 @@ export class LocalProver {
         return { reason: `the store has no state as old as block ${parent.number}` }
       if (storeView.catchingUpTo !== undefined || storeView.hashAt(parent.number) !== parent.hash)
         return { reason: 'the store is catching up with the feed' }
+
       const view = withVerifiedCode(storeView.stateAt(parent.number), storeView.trieRows(parent.number))
       prefetchBlock(block, rules, { view, pageCache: storeView.pageCache })
       const checked = checkBlock(block, rules, { parent, view })
       if (checked.kind !== 'different') return checked
+
       const { missing, difference } = checked
       return { reason: missing ? 'the store is not filled yet' : `the result differs in ${difference.field}` }
     })
@@ -177,10 +195,14 @@ export class LocalProver {
     try {
       return withView(this.#store, read)
     } catch (error) {
-      if (faultCode(error) === 'wasm/trap') throw error // the EVM has failed, not the store
-      // Damaged rows throw a Fault. A bug costs only this block, because restarting the store would not help.
+      // Pass on a trap, because it is a failure of the EVM and not of the store.
+      if (faultCode(error) === 'wasm/trap') throw error
+
+      // A failed assertion is a bug, since damaged rows throw a Fault. Give up only this block, because restarting the
+      // store would not help.
       if (error instanceof AssertionFailed)
         return { obstacle: 'block', reason: `internal error, please report it: ${error.message}` }
+
       return { obstacle: 'error', reason: `cannot read the store: ${messageOf(error)}` }
     }
   }
@@ -198,7 +220,7 @@ export class LocalProver {
     if (below === undefined)
       return { obstacle: 'block', reason: `the store has no trie as old as block ${branch.ancestor}` }
 
-    // anvil's block 0 has the wrong root.
+    // Check the stored trie against its header, except at block 0, for which anvil reports a wrong root.
     const { number, stateRoot } = storeView.header(branch.ancestor) as Header
     if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
       return { obstacle: 'damaged', reason: `its trie does not match the state root of block ${number}` }
@@ -207,18 +229,17 @@ export class LocalProver {
     return 'obstacle' in trie ? trie : { branch, trie }
   }
 
+  /** Returns the layers that lead from the store's chain to `head`, or why the store cannot reach that block. */
   #branchTo(head: BlockRef, storeView: StoreView): Branch | StoreObstacle {
+    // Drop the layers that the store has applied by now, and those that are older than its history.
     for (const [hash, { block }] of this.#layers)
       if (block.header.number < storeView.historyFrom || storeView.hashAt(block.header.number) === hash)
         this.#layers.delete(hash)
-    if (storeView.proofsFrom() === undefined)
-      return { obstacle: 'unproven', reason: "the store's state is not proven yet" }
-    if (storeView.catchingUpTo !== undefined)
-      return { obstacle: 'distant', reason: 'the store is catching up with the feed' }
-    // A reorg below the block at which the state was copied invalidates the copy, but not the trie.
-    const hasBase = !storeView.hasPartialState || storeView.baseMarker() !== undefined
-    if (!hasBase && !isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY))
-      return { obstacle: 'unproven', reason: "the store's state is being copied again" }
+
+    const obstacle = obstacleOf(storeView)
+    if (obstacle !== undefined) return obstacle
+
+    // Walk down from the head to a block that is canonical in the store.
     const layers: Layer[] = []
     let { number, hash } = head
     for (let changes = 0; storeView.hashAt(number) !== hash; number--) {
@@ -226,15 +247,19 @@ export class LocalProver {
       if (layer === undefined || layers.length === LAYERS_MAX || changes > LAYER_CHANGES_MAX) {
         const at = storeView.heads.head.number
         const reason = `the store is at block ${at}, and lacks block ${number} of this branch`
-        // A store that is further along another branch will not get to this one.
+        // Do not wait for a store that is further along on another branch, because it will not switch to this
+        // one.
         return { obstacle: at > head.number ? 'block' : 'distant', reason }
       }
+
       layers.push(layer)
       changes += layer.delta.accounts.count + layer.delta.slots.count
       hash = layer.block.header.parentHash
     }
+
     if (number < storeView.historyFrom)
       return { obstacle: 'block', reason: `the store has no state as old as block ${number}` }
+
     for (const layer of layers.reverse()) this.#keep(layer)
     return { ancestor: number, layers }
   }
@@ -246,15 +271,33 @@ export class LocalProver {
     return frame && { block: { header: frame.block.header }, delta: frame.delta }
   }
 
+  /** Adds a layer or marks it as the most recently used, and evicts the least recently used ones above the limit. */
   #keep(layer: Layer): void {
     const { hash } = layer.block.header
     this.#layers.delete(hash)
     this.#layers.set(hash, layer)
+
     for (const oldest of this.#layers.keys()) {
       if (this.#layers.size <= LAYERS_MAX) break
       this.#layers.delete(oldest)
     }
   }
+}
+
+/** Returns why no block at all can be proven on the store now, or undefined if the store is usable. */
+function obstacleOf(storeView: StoreView): StoreObstacle | undefined {
+  if (storeView.proofsFrom() === undefined)
+    return { obstacle: 'unproven', reason: "the store's state is not proven yet" }
+  if (storeView.catchingUpTo !== undefined)
+    return { obstacle: 'distant', reason: 'the store is catching up with the feed' }
+
+  // Check the flat state separately, because a reorg below the block at which it was copied invalidates the copy
+  // while the trie remains valid.
+  const hasBase = !storeView.hasPartialState || storeView.baseMarker() !== undefined
+  if (!hasBase && !isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY))
+    return { obstacle: 'unproven', reason: "the store's state is being copied again" }
+
+  return undefined
 }
 
 /** Executes a block on `view`, and checks the result against its header and the parent's trie. */
@@ -263,6 +306,7 @@ function proveOn(
   rules: Rules,
   state: { readonly parent: BlockRef; readonly view: StateView; readonly trie: TrieReader },
 ): { readonly frame: Frame; readonly rows: StagedTries } | Failure {
+  // Execute the block, and notice if it needs the slots of a contract that has too many to list.
   let lacksSlots = false
   const slotKeys: StateView['slotKeys'] = (address) => {
     const keys = state.view.slotKeys?.(address)
@@ -275,6 +319,8 @@ function proveOn(
     if (checked.missing === undefined) return { difference: checked.difference }
     return { obstacle: 'block', reason: 'the store lacks state that the block reads' }
   }
+
+  // Apply the delta to a staged copy of the trie, and compare the resulting roots with the header.
   const frame = frameOf(block, checked, { view: state.view, source: 'execute' })
   const rows = stagedRows(state.trie)
   const { root, isBeforeRight } = replaceLeaves(rows, frame.delta, frame.before as ValuesBefore)
@@ -285,6 +331,7 @@ function proveOn(
       storageRoot: (address) => trieRootOf(rows, storageOwner(keccak256(address))),
     })?.difference
   if (difference !== undefined) return { difference }
+
   return { frame, rows: rows.tries }
 }
 
@@ -294,8 +341,12 @@ function listSlots(
   { leaves, stored, layers }: Record<'leaves' | 'stored', StateView> & Pick<Branch, 'layers'>,
 ) {
   const slots = []
-  for (const slot of leaves.slotKeys?.(address) ?? [])
-    if (slots.push(slot) > RECREATED_SLOTS_MAX) return undefined
+  for (const slot of leaves.slotKeys?.(address) ?? []) {
+    slots.push(slot)
+    if (slots.length > RECREATED_SLOTS_MAX) return undefined
+  }
+
+  // Add the plain keys that the store or a layer knows, because the trie has only their hashes.
   const written = layers.flatMap(({ delta: { preimages } }) =>
     preimages ? cellsOf(preimages.slotKeys, 32) : [],
   )
@@ -308,8 +359,8 @@ function listSlots(
 }
 
 /**
- * Treats code that does not match its hash as missing. The EVM caches code by hash, so the block would otherwise
- * fail with its witness too, and so would every later one that runs this code.
+ * Wraps a view so that code which does not match its hash counts as missing. The EVM caches code by hash, so
+ * corrupt code would also fail the block on its witness, and every later block that runs this code.
  */
 function withVerifiedCode(view: StateView, trie: TrieReader | undefined): StateView {
   return {

@@ -1,6 +1,7 @@
 /**
- * The protocol between the follower and the executor thread. Messages are plain values that survive a
- * structured clone. Each request has exactly one reply, and the executor replies in order.
+ * The protocol between the follower (the master's main thread) and the executor thread. Messages are plain
+ * values that survive a structured clone. Each request has exactly one reply, and the executor replies in
+ * order.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { RawBlock } from '#ethereum/chain/block/block-rlp.ts'
@@ -46,8 +47,10 @@ export interface BlockRejection {
   readonly deltaHash?: Hex
 }
 
+/** A block to execute, with the state that it reads unless it is executed on the local store. */
 export interface ExecutionInput {
   readonly block: Block | RawBlock
+  /** Where the state comes from, which the frame records. Undefined for a witness and for the local store. */
   readonly source?: 'bal' | 'proofs' | 'trace' | 'execute'
   /** The parent state. It may be incomplete if `source` is `bal` or `proofs`. */
   readonly witness?: Proofs
@@ -67,7 +70,10 @@ export type ClaimedBlock = Omit<ProvenBlock, 'delta' | 'before'> & {
   readonly claims: readonly AccountClaim[]
 }
 
-/** Set on a block that is proven only to see whether it can be. It need not be a child of the head, which stays. */
+/**
+ * Marks a request as a trial, which only tests whether a block can be proven. The block need not be a child
+ * of the head, and the head does not move.
+ */
 export interface Trial {
   readonly isTrial?: true
 }
@@ -80,7 +86,7 @@ export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly reje
  * Why the local store cannot be used:
  * - `unproven`: it is not open, or has no verified trie.
  * - `distant`: it has not reached the state of the master's head yet.
- * - `block`: it cannot help with this block.
+ * - `block`: it cannot prove this particular block, but may prove others.
  * - `error`: reading it has failed.
  * - `damaged`: its state is known to be wrong.
  */
@@ -103,20 +109,23 @@ export type PayloadResult = EngineCall | { readonly reason: string }
 export interface ExecutorMethods {
   /** Sets the chain to continue from, and returns its head. */
   open(start: ExecutorStart): BlockRef
+
   /** Executes a block on the local store. */
   prove(input: ExecutionInput): ExecutionResult | StoreObstacle
   /** Opens the store if it is not open, and returns why the head's child could not be proven on it. */
   checkStore(): StoreObstacle | undefined
   closeStore(): void
+
   /**
-   * Executes a block. `missing` means: send it again with this state added. Only sources `bal`, `proofs` and
-   * `trace` cause it.
+   * Executes a block on the state that comes with it. If the result is `missing`, the follower must send the
+   * block again with that state added. This happens only with the sources `bal`, `proofs` and `trace`.
    */
   execute(input: ExecutionInput & Trial): ExecutionResult | { missing: MissingState }
   /** Makes a proven child of the head the new head. */
   accept(block: ProvenBlock & Trial): ExecutionResult
   /** Proves the claimed changes of a child of the head on the local trie, and makes it the new head. */
   proveClaims(block: ClaimedBlock): ExecutionResult | StoreObstacle
+
   /** Encodes a frame that heals a gap. The head stays where it is. */
   encode(frame: Omit<Frame, 'deltaHash'>): EncodedFrame
   /** Reads nodes of the local store's trie, or returns why it cannot. */
@@ -125,6 +134,7 @@ export interface ExecutorMethods {
   payload(frame: FeedFrame): PayloadResult
   /** Finds the first key in which two frames of one block differ. Undefined if either cannot be decoded. */
   compare(frames: readonly [FeedFrame, FeedFrame]): DeltaDifference | undefined
+
   /** Undoes blocks down to `number`, which becomes the head. */
   undoTo(block: { number: number }): BlockRef
   /** Returns the hash of the local block at `number`. */
@@ -133,7 +143,8 @@ export interface ExecutorMethods {
 
 /**
  * The follower's handle to the executor. If the executor throws a Fault, the request rejects with the same
- * Fault. The follower closes it, because the executor may exit before it replies.
+ * Fault. The follower must close the handle to end pending requests, because the executor may exit before it
+ * replies.
  */
 export type ExecutorClient = Pick<Channel<NoMethods, ExecutorMethods>, 'request' | 'close'>
 

@@ -4,11 +4,14 @@ import { assert } from '#base/lib/assert.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 
-/** As deep as the chain walker goes back. A node may lose even finalized blocks. */
+/**
+ * The number of blocks that are kept, which is the deepest reorg that the chain walker follows. Finality does
+ * not lower it, because a node may lose even finalized blocks.
+ */
 const BLOCKS_MAX = masterLimits.reorgDepthMax.value
 
 export class RecentChain {
-  /** In ascending order, at least one. */
+  /** The blocks in ascending order. There is always at least one. */
   readonly #blocks: BlockRef[]
 
   /** @param blocks in ascending order, without gaps. The last is the head. */
@@ -48,6 +51,7 @@ export class RecentChain {
         `cannot undo to block ${number}: only ${BLOCKS_MAX} blocks up to the local head ${describeBlock(this.head)} are retained`,
         { number, head: this.head.number },
       )
+
     this.#blocks.length = Math.min(this.#blocks.length, index + 1)
   }
 

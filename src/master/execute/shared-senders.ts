@@ -23,6 +23,7 @@ const HEAD_BYTES = 4
 const ADDRESS_BYTES = 20
 const ENTRY_BYTES = 1 + ADDRESS_BYTES
 
+/** Asks the second thread to recover the senders of a raw block into `buffer`. */
 export interface SendersRequest {
   readonly rlp: Uint8Array
   readonly fork: Fork
@@ -31,7 +32,12 @@ export interface SendersRequest {
   readonly buffer: SharedArrayBuffer
 }
 
-/** Decodes a raw block, whose senders are recovered on first use at the latest. @throws Fault master/client-bad-response */
+/**
+ * Decodes a raw block. Each sender is recovered when it is first read, unless `recoverAhead` has had another
+ * thread do that already.
+ *
+ * @throws Fault master/client-bad-response
+ */
 export function decodeWithSenders(
   { header: { hash }, rlp }: RawBlock,
   fork: Fork,
@@ -41,6 +47,7 @@ export function decodeWithSenders(
   const count = decodeResponse(hash, () => transactionItemsOf(item)).length
   const buffer = new SharedArrayBuffer(HEAD_BYTES + count * ENTRY_BYTES)
   recoverAhead?.({ rlp, fork, count, buffer })
+
   const block = decodeResponse(hash, () => blockFromRlp(item))
   const senders = new SharedSenders(buffer, fork, (i) => block.transactions[i] as Transaction)
   return { ...block, senders: senders.toLazyArray() }
@@ -52,7 +59,9 @@ export function recoverShared({ rlp, fork, buffer }: SendersRequest): void {
   new SharedSenders(buffer, fork, (i) => transactionFromItem(items[i] as RlpItem)).recoverUnclaimed()
 }
 
+/** One thread's view of the shared buffer. */
 class SharedSenders {
+  /** Holds the index of the next transaction that no thread has claimed. */
   readonly #next: Int32Array
   readonly #entries: Uint8Array
   readonly #fork: Fork
@@ -69,13 +78,20 @@ class SharedSenders {
     return this.#entries.length / ENTRY_BYTES
   }
 
-  /** Returns a sender. An invalid signature gives the zero address, on which the block then fails. */
+  /**
+   * Returns the sender of a transaction. An invalid signature gives the zero address, which then makes the
+   * block fail.
+   */
   at(index: number): Address {
     const at = index * ENTRY_BYTES
     if (Atomics.load(this.#entries, at) === 1) return copyOf(this.#entries, at + 1, ADDRESS_BYTES)
+
+    // Claim the transaction if it is the next one, so that the other thread skips it.
     Atomics.compareExchange(this.#next, 0, index, index + 1)
     const sender = recoverSender(this.#transactionAt(index), this.#fork) ?? new Uint8Array(ADDRESS_BYTES)
-    this.#entries.set(sender, at + 1) // a thread that does the same writes the same bytes
+
+    // Store the sender and then its flag. A race is harmless, because both threads would write the same bytes.
+    this.#entries.set(sender, at + 1)
     Atomics.store(this.#entries, at, 1)
     return sender
   }

@@ -61,25 +61,29 @@ export function executeOrReject<T extends object>(
   const reject = (details: Omit<BlockRejection, 'block'>) => ({
     rejection: { block: refOf(header), ...details },
   })
+
   try {
     const rules = deps.config.rulesAt(header.number, header.timestamp)
-    const outcome = execute(
-      'rlp' in block ? decodeWithSenders(block, rules.fork, deps.recoverAhead) : block,
-      rules,
-    )
+    const decoded = 'rlp' in block ? decodeWithSenders(block, rules.fork, deps.recoverAhead) : block
+    const outcome = execute(decoded, rules)
+
     if (isMismatch(outcome)) {
+      const isInconclusive = unprovenState !== undefined || lacksInput(outcome, rules)
       return reject({
         ...outcome.difference,
         ...(outcome.deltaHash && { deltaHash: toHex(outcome.deltaHash) }),
-        ...((unprovenState !== undefined || lacksInput(outcome, rules)) && { isInconclusive: true }),
+        ...(isInconclusive && { isInconclusive }),
       })
     }
     if (withoutRules === undefined || !isExecuted(outcome)) return outcome
+
+    // Mark the frame, because the rules under which it was executed are not trusted.
     const { frame } = outcome
     assert(frame.level === 'root', 'only a state root proves a block without trusted rules')
     const { clientJson } = withoutRules
     return { ...outcome, frame: { ...frame, withoutRules: true, ...(clientJson && { clientJson }) } }
   } catch (error) {
+    // Pass on faults of the node's response and of the store, because the block is not their cause.
     if (/^(master|store)\//.test(faultCode(error) ?? '')) throw error
     return reject({ field: 'execution', expected: 'a result', computed: messageOf(error) })
   }
@@ -97,18 +101,20 @@ function isMismatch(outcome: object): outcome is Mismatch {
   return 'difference' in outcome
 }
 
-/**
- * Returns whether a mismatch may be due to input that the master does not have. `before` means a corrupt local store.
- * Before Cancun a block may need all slots of a contract that it creates again, and some chains change state by
- * transactions that no block contains.
- */
+/** Returns whether a mismatch may be caused by input that the master lacks, and not by the block or the rules. */
 function lacksInput({ difference: { field }, ...executed }: Mismatch, rules: Rules): boolean {
-  if ((field === 'witness' && executed.deltaHash === undefined) || field === 'before') return true
-  return (
-    (field === 'transactions' && !isActive(rules, 'cancun')) || rules.set.hasUnprovenTransactions === true
-  )
+  // The witness lacked state that execution needed.
+  if (field === 'witness' && executed.deltaHash === undefined) return true
+  // The previous values came from a corrupt local store.
+  if (field === 'before') return true
+  // Before Cancun, a transaction may need all slots of a contract that it destroys and creates again.
+  if (field === 'transactions' && !isActive(rules, 'cancun')) return true
+
+  // Some chains change the state with transactions that no block contains.
+  return rules.set.hasUnprovenTransactions === true
 }
 
+/** Returns the first key in which the deltas of two frames differ, or undefined if there is none or a frame is bad. */
 export function compareFrames(
   frames: readonly FeedFrame[],
   compress: Compressor,
@@ -131,15 +137,17 @@ export function buildPayload(
     readonly execute: (block: Block, rules: Rules) => PayloadExtras | { readonly reason: string }
   },
 ): PayloadResult {
-  const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', parts.compress)
-  if (verdict.kind === 'bad') return { reason: verdict.reason }
-  const { block, receipts } = verdict.frame
+  const checked = checkFrame(feedFrame.bytes, feedFrame, 'strict', parts.compress)
+  if (checked.kind === 'bad') return { reason: checked.reason }
+
+  const { block, receipts } = checked.frame
   const isUnknown =
-    hasUnknownParts(verdict.frame) ||
+    hasUnknownParts(checked.frame) ||
     parts.config.noRules !== undefined ||
     parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
   const reason = isUnknown ? 'this release does not support its fork' : noPayloadReason(block)
   if (reason !== undefined) return { reason }
+
   const { number, timestamp, withdrawalsRoot } = block.header
   const rules = parts.config.rulesAt(number, timestamp)
   const extras = withoutExecution(block, receipts, rules) ?? parts.execute(block, rules)
@@ -159,6 +167,7 @@ function withoutExecution(
 ): PayloadExtras | undefined {
   if (header.requestsHash === undefined) return {}
   if (header.blockAccessListHash !== undefined) return undefined
+
   const deposits = depositsIn(
     receipts.flatMap(({ logs }) => logs),
     rules,

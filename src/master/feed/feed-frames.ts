@@ -8,7 +8,7 @@ import type { FramePart } from '#cluster/feed/records/records.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { FeedFrame } from '#master/execute/messages.ts'
 
-/** Size of one read from the feed, plus at most one record. */
+/** The size limit of one read from the feed. A read may exceed it by one record. */
 const READ_BYTES_MAX = 4 * 1024 * 1024
 
 export interface FrameReader {
@@ -31,32 +31,40 @@ export function createFrameReader(
 ): FrameReader {
   /** The records of the last read, cached because frames are usually read in sequence. */
   let cached: readonly LogRecord[] = []
+
   const recordAt = async (position: number): Promise<LogRecord | undefined> => {
     const first = cached[0]?.position ?? 0
     const found = cached[position - first]
     if (found?.position === position) return found
+
     cached = await read(position, { maxBytes: READ_BYTES_MAX })
     return cached[0]?.position === position ? cached[0] : undefined
   }
+
   return {
     async at(position) {
       let producer: string | undefined
       let first: FramePart | undefined
       const parts: Uint8Array[] = []
+
       for (let at = position; ; at++) {
         const stored = await recordAt(at)
         if (stored === undefined) return undefined
+
         const record = decodeRecord(stored.bytes)
         const { body } = record
         producer ??= record.producer
         if (record.producer !== producer || body.kind !== 'framePart') {
           if (first === undefined) return undefined
-          continue // other masters' records and the producer's heartbeats may be interleaved with the parts
+          // Skip other masters' records and the producer's heartbeats, which may be interleaved with the parts.
+          continue
         }
+
         if (body.index !== parts.length || body.frameDigest !== (first ?? body).frameDigest) return undefined
         first ??= body
         parts.push(body.bytes)
         if (parts.length < first.count) continue
+
         const { block, parent, frameDigest, deltaHash, level } = first
         return { block, parent, frameDigest, deltaHash, level, bytes: concatBytes(...parts) }
       }

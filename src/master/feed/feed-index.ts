@@ -10,7 +10,7 @@ import type { FeedRecord } from '#cluster/feed/records/records.ts'
 
 /** Finalized blocks are compacted in batches, because each compaction walks all unfinalized blocks. */
 const COMPACT_BATCH_BLOCKS = 512
-/** Finalized blocks whose feed position is indexed. Older ones need a search (older-frames.ts). */
+/** The most finalized blocks whose feed position is indexed. Older ones need a search (older-frames.ts). */
 const INDEXED_BLOCKS_MAX = 1_048_576
 
 interface RecentBlock {
@@ -27,28 +27,38 @@ export interface Heads {
 
 /** The index as plain data, with only the newest finalized blocks. */
 export interface FeedIndexState {
+  /** For each producer, the position at which its latest frame begins. */
   readonly begins: readonly (readonly [string, number])[]
+  /** The blocks that are indexed by hash. */
   readonly near: readonly RecentBlock[]
   readonly base: BlockRef | undefined
   readonly head: BlockRef | undefined
+  /** The positions of the finalized blocks up to `settledTo`, oldest first. */
   readonly settled: readonly number[]
   readonly settledTo: number
+  /** See {@link FeedIndex.mismatched}. */
   readonly mismatched?: readonly number[]
 }
 
 export class FeedIndex {
+  /** For each producer, the position at which its latest frame begins. */
   readonly #frameStarts = new Map<string, number>()
+  /** The blocks above `#settledTo` that have a complete frame, on any branch. */
   readonly #recent = new Map<BlockHash, RecentBlock>()
+
   #base: BlockRef | undefined
   #head: BlockRef | undefined
-  /** Entry `i` is the position of block `base + 1 + i`. Only the newest `INDEXED_BLOCKS_MAX` are kept. */
+
+  /** The positions of the blocks up to `#settledTo`, oldest first. Only the newest `INDEXED_BLOCKS_MAX` are kept. */
   #settled: number[] = []
   #settledTo = 0
+
   #mismatched: readonly number[] = []
 
   /** @param state a saved index, or undefined at the start of a feed */
   constructor(state?: FeedIndexState) {
     if (state === undefined) return
+
     for (const [producer, position] of state.begins) this.#frameStarts.set(producer, position)
     for (const near of state.near) this.#recent.set(near.block.hash, near)
     this.#base = state.base
@@ -85,32 +95,22 @@ export class FeedIndex {
   ): void {
     const { body, producer } = record
     if (body.kind === 'framePart' && body.index === 0) this.#frameStarts.set(producer, position)
-    for (const effect of effects) {
-      if (effect.kind === 'adopted') {
-        this.#base = effect.generation.base
-        this.#settledTo = this.#base.number
-      }
-      if (effect.kind === 'rebased') this.#restart(effect.rebase.base)
-      if (effect.kind === 'alarm' && effect.alarm.code === 'mismatch') {
-        const both = [this.#recent.get(effect.alarm.block.hash)?.position, this.#frameStarts.get(producer)]
-        this.#mismatched = both.flatMap((begins) => begins ?? [])
-      }
-      if (effect.kind !== 'frameComplete') continue
-      const { block, parent } = effect.frame
-      const begins = this.#frameStarts.get(effect.frame.producer)
-      assert(begins !== undefined, 'a complete frame has a first part')
-      this.#recent.set(block.hash, { block, parent, position: begins })
-    }
+
+    for (const effect of effects) this.#applyEffect(effect, producer)
+
     this.#head = heads.head
     if (settledNumber - this.#settledTo >= COMPACT_BATCH_BLOCKS) this.#compact(settledNumber)
   }
 
-  /** Forgets where the latest frames of all other producers began. */
+  /** Forgets the producers for which `isKept` returns false. */
   keepProducers(isKept: (producer: string) => boolean): void {
     for (const producer of this.#frameStarts.keys()) if (!isKept(producer)) this.#frameStarts.delete(producer)
   }
 
-  /** Returns the positions of the two frames of the feed's mismatch. The accepted frame comes first. */
+  /**
+   * Returns the positions of the two conflicting frames if masters have published different changes for one
+   * block. The accepted frame comes first.
+   */
   mismatched(): readonly number[] {
     return this.#mismatched
   }
@@ -132,27 +132,59 @@ export class FeedIndex {
    */
   above(from: BlockRef, count: number): readonly number[] {
     if (this.#base === undefined || from.number >= (this.#head?.number ?? 0)) return []
-    const near = this.#walk(Math.max(from.number, this.#settledTo) + 1).reverse()
-    if (from.number > this.#settledTo && near[0]?.parent !== from.hash) return []
+
+    // Collect the blocks that are indexed by hash. If `from` is among them, it must be on the canonical chain.
+    const recent = this.#walk(Math.max(from.number, this.#settledTo) + 1).reverse()
+    if (from.number > this.#settledTo && recent[0]?.parent !== from.hash) return []
+
+    // Put the finalized blocks above `from` before them.
     const skipped = from.number + 1 - this.oldest()
     if (skipped < 0) return []
-    const far = this.#settled.slice(skipped, skipped + count)
-    return [...far, ...near.map(({ position }) => position)].slice(0, count)
+    const settled = this.#settled.slice(skipped, skipped + count)
+    return [...settled, ...recent.map(({ position }) => position)].slice(0, count)
+  }
+
+  /** Applies one fork choice effect of a record from `producer`. */
+  #applyEffect(effect: FeedEffect, producer: string): void {
+    switch (effect.kind) {
+      case 'adopted':
+        this.#base = effect.generation.base
+        this.#settledTo = this.#base.number
+        break
+      case 'rebased':
+        this.#restart(effect.rebase.base)
+        break
+      case 'alarm': {
+        if (effect.alarm.code !== 'mismatch') break
+        const accepted = this.#recent.get(effect.alarm.block.hash)?.position
+        const conflicting = this.#frameStarts.get(producer)
+        this.#mismatched = [accepted, conflicting].filter((position) => position !== undefined)
+        break
+      }
+      case 'frameComplete': {
+        const { block, parent } = effect.frame
+        const position = this.#frameStarts.get(effect.frame.producer)
+        assert(position !== undefined, 'a complete frame has a first part')
+        this.#recent.set(block.hash, { block, parent, position })
+        break
+      }
+    }
   }
 
   /** Returns the blocks from the head down to `number`, newest first, or none if any of them is missing. */
   #walk(number: number): RecentBlock[] {
     const blocks: RecentBlock[] = []
     for (let hash = this.#head?.hash; hash !== undefined; ) {
-      const near = this.#recent.get(hash)
-      if (near === undefined) return []
-      blocks.push(near)
-      if (near.block.number <= number) return blocks
-      hash = near.parent
+      const recent = this.#recent.get(hash)
+      if (recent === undefined) return []
+      blocks.push(recent)
+      if (recent.block.number <= number) return blocks
+      hash = recent.parent
     }
     return []
   }
 
+  /** Empties the index after a rebase onto `base`. */
   #restart(base: BlockRef): void {
     this.#recent.clear()
     this.#settled = []
@@ -160,13 +192,17 @@ export class FeedIndex {
     this.#settledTo = base.number
   }
 
+  /** Moves the canonical blocks up to number `to` from `#recent` to `#settled`, and drops their side branches. */
   #compact(to: number): void {
     const blocks = this.#walk(this.#settledTo + 1)
       .reverse()
       .filter(({ block }) => block.number <= to)
-    // Not `push(...blocks)`: more blocks can be finalized in one step than a call can take arguments.
+
+    // Avoid `push(...blocks)`, because more blocks can be finalized in one step than a call can take
+    // arguments.
     this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-INDEXED_BLOCKS_MAX)
     this.#settledTo = blocks.at(-1)?.block.number ?? this.#settledTo
+
     for (const [hash, { block }] of this.#recent)
       if (block.number <= this.#settledTo) this.#recent.delete(hash)
   }

@@ -19,6 +19,7 @@ import type { LogBounds, LogRecord, RecordLog } from '#base/io/record-log/record
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 
 const READ_BYTES_MAX = 8 * 1024 * 1024
+/** The bounds of the backoff between attempts to open the feed. */
 const REOPEN_MS_MIN = 100
 const REOPEN_MS_MAX = 1_000
 
@@ -41,13 +42,21 @@ export class FeedLink {
   readonly #onRecord: (record: LogRecord) => void
   readonly #deps: FeedLinkDeps
   readonly #chooseStart: ChooseStartPosition
+
+  /** The current connection. */
   #current: RecordLog | undefined
   #identity: string | undefined
-  #next = 0
-  #last: LogRecord | undefined
   #openSinceMs = 0
-  #isTruncated = false
+
+  /** The position of the next record to deliver. */
+  #next = 0
+  /** The last record that was delivered. */
+  #last: LogRecord | undefined
+
+  /** The recovery in progress, which all callers of `recover` share. */
   #recovering: Promise<void> | undefined
+  /** Set once the feed is known to have lost records that were delivered. */
+  #isTruncated = false
 
   /**
    * Opens the feed and reads it to the end, retrying until that succeeds. `onRecord` receives each record once
@@ -69,6 +78,7 @@ export class FeedLink {
       await link.#discard(link.#current)
       throw error
     }
+
     deps.conditions.set('feed/unreachable', false)
     return link
   }
@@ -96,15 +106,17 @@ export class FeedLink {
    * @throws Fault feed/lost while reconnecting, and the errors of the record log
    */
   async append(records: readonly Uint8Array[]): Promise<number> {
-    // The records to append were chosen before the recovery read the newest ones.
+    // Reject the append during a recovery, because its records were chosen without the newest ones on the
+    // feed.
     this.#rejectWhileRecovering()
+
     try {
       const positions = await this.#log().append(records)
       this.#deps.conditions.set('feed/unreachable', false)
       return positions.at(-1) ?? this.#next
     } catch (error) {
-      // A host that rejects appends still accepts connections, so the condition lasts until an append
-      // succeeds.
+      // Set the condition here, and clear it only when an append succeeds, because a host that rejects
+      // appends may still accept connections.
       if (isTransient(error))
         this.#deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
       throw error
@@ -127,7 +139,8 @@ export class FeedLink {
    * @throws the same errors as `append`
    */
   async readToEnd(): Promise<void> {
-    this.#rejectWhileRecovering() // the new log may not be checked yet
+    // Do not read during a recovery, because the reopened log may not have been checked for lost records yet.
+    this.#rejectWhileRecovering()
     await this.#deliverToEnd()
   }
 
@@ -153,7 +166,8 @@ export class FeedLink {
   recover(signal: AbortSignal): Promise<void> {
     if (this.#recovering === undefined) this.#deps.metrics.feedReconnects.add(1)
     this.#recovering ??= this.#reopenAfterDelay(signal).finally(() => {
-      // Nothing that was derived from lost records may be appended.
+      // Stay in recovery for good if the feed has lost records, so that nothing derived from them is
+      // appended.
       if (!this.#isTruncated) this.#recovering = undefined
     })
     return this.#recovering
@@ -168,6 +182,8 @@ export class FeedLink {
       } catch (error) {
         if (signal.aborted) return
         if (!isTransient(error)) throw error
+
+        // Reconnect, unless the failed connection has already been replaced by a finished recovery.
         if (followed === this.#current || this.#recovering !== undefined) await this.recover(signal)
       }
     }
@@ -192,6 +208,7 @@ export class FeedLink {
     return this.#current
   }
 
+  /** Reads and delivers the records up to the current end of the feed. */
   async #deliverToEnd(): Promise<void> {
     const bounds = await this.#log().bounds()
     if (bounds.first > this.#next)
@@ -200,6 +217,7 @@ export class FeedLink {
         `the feed starts at position ${bounds.first}, but this master needs it from ${this.#next}, so the cluster's history is lost: start with --snapshots, or copy the data directory of a healthy, stopped master with cp --sparse=always`,
         { from: this.#next, first: bounds.first },
       )
+
     while (this.#next < bounds.next) {
       const records = await this.#log().read(this.#next, { maxBytes: READ_BYTES_MAX })
       if (records.length === 0) throw missingRecord(this.#next)
@@ -207,17 +225,21 @@ export class FeedLink {
     }
   }
 
+  /** Closes a connection that is no longer used, and only logs an error. */
   async #discard(unused: RecordLog | undefined): Promise<void> {
     await unused?.close().catch((error: unknown) => {
       this.#deps.log.debug('cannot close lost feed connection', { reason: messageOf(error) })
     })
   }
 
+  /** Replaces the connection, checks that it leads to the same feed with the same records, and reads to the end. */
   async #reopen(signal: AbortSignal): Promise<void> {
     await this.#discard(this.#current)
     const opened = await this.#deps.openLog()
-    if (signal.aborted) return this.#discard(opened) // the caller has left, so nobody else would close it
+    // Close the new connection if the caller has given up meanwhile, because nobody else would.
+    if (signal.aborted) return this.#discard(opened)
     this.#current = opened
+
     const found = await this.#current.identity()
     if (this.#identity === undefined) this.#next = await this.#chooseStart(this.#current, found)
     this.#identity ??= found
@@ -230,14 +252,21 @@ export class FeedLink {
           found,
         },
       )
+
     if (this.#last !== undefined) await this.#verify(this.#last)
     await this.#deliverToEnd()
     this.#openSinceMs = this.#deps.clock.nowMs()
   }
 
-  /** @throws Fault feed/truncated, because all that the master has derived from the lost records is void */
+  /**
+   * Checks that the feed still has a record that was delivered earlier.
+   *
+   * @throws Fault feed/truncated if it has not, because all that the master has derived from the lost records
+   * is invalid
+   */
   async #verify({ position, bytes }: LogRecord): Promise<void> {
     if (!(await hasLost(this.#log(), { position, digest: digestOf(bytes) }))) return
+
     this.#isTruncated = true
     this.#deps.conditions.set('feed/unreachable', false)
     this.#deps.conditions.set('feed/truncated', true, { position })
@@ -248,10 +277,12 @@ export class FeedLink {
     )
   }
 
+  /** Reopens the feed, and retries transient errors with exponential backoff. */
   async #reopenUntilDone(signal: AbortSignal): Promise<void> {
     for (let pauseMs = REOPEN_MS_MIN; ; pauseMs = Math.min(2 * pauseMs, REOPEN_MS_MAX)) {
       try {
-        // An unreachable feed may not respond for a long time. A shutdown must not wait for it.
+        // Stop waiting once the signal is aborted, because an unreachable feed may not respond for a long
+        // time.
         await orAborted(this.#reopen(signal), signal)
         this.#deps.conditions.set('feed/damaged', false)
         return signal.throwIfAborted()
@@ -262,6 +293,8 @@ export class FeedLink {
         })
         this.#deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
       }
+
+      // Pause with a jitter of ±25 %.
       await this.#deps.clock.sleep(pauseMs * (0.75 + this.#deps.random.unit() / 2), signal)
     }
   }
@@ -291,5 +324,7 @@ export function isTransient(error: unknown): boolean {
 
   return TRANSIENT.some((area) => code.startsWith(area)) && !PERMANENT.includes(code)
 }
+
+/** The areas of the fault codes that reconnecting can fix, except for the codes in `PERMANENT`. */
 const TRANSIENT: readonly string[] = ['feed/', 'net/', 'disk/']
 const PERMANENT: readonly FaultCode[] = ['feed/replaced', 'feed/truncated', 'feed/too-old', 'feed/foreign']

@@ -12,22 +12,33 @@ import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import type { ReadBack } from './read-back.ts'
 
 const LIMITS = {
-  /** The log can only be read forwards, so the headers of this many records are in memory at once. */
+  /**
+   * The records per window. The log can only be read forwards, so the headers of a whole window are in memory
+   * at once.
+   */
   windowRecords: 65_536,
-  /** Positions to keep, at eight bytes each. Later blocks need another search. */
+  /** The most positions that are kept, at eight bytes each. Later blocks need another search. */
   positionsMax: 1_048_576,
 }
-/** Masters publish concurrently, so a frame may begin after those of its descendants, by up to this many blocks. */
+/**
+ * How many blocks the frames on the feed may be out of order. Masters publish concurrently, so a frame may
+ * begin after those of its descendants.
+ */
 const DISORDER_BLOCKS_MAX = 1_024
 
 type Feed = Pick<RecordLog, 'read' | 'bounds'>
 type View = Pick<ReadBack, 'base' | 'heads' | 'index'>
 
+/** Searches the feed for the frames of blocks below the index, and caches the result of the last search. */
 export class OlderFrames {
   readonly #feed: Feed
   readonly #readBack: View
   readonly #limits: typeof LIMITS
-  /** Entry `i` is the position of block `first + i`. `isOldest` is set if the feed has no earlier block. */
+
+  /**
+   * The result of the last search. Entry `i` of `positions` belongs to block `first + i`. `isOldest` is set
+   * if the feed has no earlier block.
+   */
   #found = { first: 0, positions: [] as number[], isOldest: false }
 
   constructor(feed: Feed, readBack: View, limits = LIMITS) {
@@ -44,23 +55,31 @@ export class OlderFrames {
    */
   async positionOf(number: number, signal: AbortSignal): Promise<number | undefined> {
     if (number <= this.#readBack.base().base.number) return undefined
+
     const { first, positions, isOldest } = this.#found
-    if (number < first ? !isOldest : number >= first + positions.length) await this.#search(number, signal)
+    const needsSearch = number < first ? !isOldest : number >= first + positions.length
+    if (needsSearch) await this.#search(number, signal)
     return this.#found.positions[number - this.#found.first]
   }
 
+  /** Walks the canonical chain down to block `lowest`, or as far as the feed reaches, and updates `#found`. */
   async #search(lowest: number, signal: AbortSignal): Promise<void> {
     const { windowRecords, positionsMax } = this.#limits
     const head = this.#readBack.heads()?.head
     const indexed = this.#readBack.index.oldest()
     if (head === undefined) return
+
     const { first, next } = await this.#feed.bounds()
+    /** The complete frames that have been seen, and that the walk may still reach. */
     const frames = new Map<BlockHash, { number: number; parent: BlockHash; position: number }>()
-    /** By producer, the digest of the frame whose last part was passed. A frame without one is incomplete. */
+    /** For each producer, the digest of the frame whose last part has been seen, but not yet its first part. */
     const ended = new Map<string, string>()
+    /** The newest canonical block whose frame has not been found yet. */
     let wanted = head
     let positions: number[] = []
+
     for (let end = next; end > first && wanted.number >= lowest; end -= windowRecords) {
+      // Collect the frames that begin in this window, newest first. Skip those without a last part.
       const parts = await this.#partsIn(Math.max(first, end - windowRecords), end, signal)
       for (const { producer, position, block, parent, frameDigest, index, count } of parts.reverse()) {
         if (index === count - 1) ended.set(producer, frameDigest)
@@ -68,20 +87,28 @@ export class OlderFrames {
         ended.delete(producer)
         frames.set(block.hash, { number: block.number, parent, position })
       }
+
+      // Follow the parent hashes as far as the collected frames allow.
       const passed: number[] = []
-      for (let frame; wanted.number >= lowest && (frame = frames.get(wanted.hash)); ) {
+      while (wanted.number >= lowest) {
+        const frame = frames.get(wanted.hash)
+        if (frame === undefined) break
         passed.push(frame.position)
         wanted = { number: wanted.number - 1, hash: frame.parent }
       }
       positions = passed.reverse().concat(positions).slice(0, positionsMax)
+
+      // Bound the memory: drop the frames that the walk has passed, and those that are far below it.
       for (const [hash, { number }] of frames)
         if (number > wanted.number || number < wanted.number - DISORDER_BLOCKS_MAX) frames.delete(hash)
     }
-    // The blocks in the index may still reorg.
+
+    // Keep only the blocks below the index, because newer ones may still be reorged.
     const older = positions.slice(0, Math.max(0, indexed - wanted.number - 1))
     this.#found = { first: wanted.number + 1, positions: older, isOldest: wanted.number >= lowest }
   }
 
+  /** Returns the frame parts from position `from` up to `end`, without their bytes. */
   async #partsIn(from: number, end: number, signal: AbortSignal) {
     const parts = []
     for await (const records of readRange(this.#feed, from, end, signal))
@@ -89,6 +116,7 @@ export class OlderFrames {
         const { producer, body } = decodeRecord(bytes)
         if (body.kind === 'framePart') parts.push({ ...body, bytes: undefined, producer, position })
       }
+
     signal.throwIfAborted()
     return parts
   }

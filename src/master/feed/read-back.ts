@@ -33,14 +33,19 @@ import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#cluster/net/versions.ts'
 import { FeedIndex, type FeedIndexState, type Heads } from './feed-index.ts'
 
-/** What a master has learned about the rules outlives it. The records of this many masters are kept. */
+/**
+ * The number of masters whose evidence on the chain's rules is kept. The evidence remains valid after its master has
+ * left the cluster.
+ */
 const RULES_RECORDS_MAX = 64
+/** Another master's node counts as far ahead if its head is more than this many blocks higher. */
 const FAR_AHEAD_BLOCKS = 64
-/** Finalized blocks whose feed position is saved in a checkpoint. */
+/** The most finalized blocks whose feed position is saved in a checkpoint. */
 const CHECKPOINT_BLOCKS_MAX = 65_536
 
 /** Head decisions to retain: the newest, and the earlier ones that a status message lists with it. */
 const DECISIONS_KEPT = PASSED_HEADS_MAX + 1
+/** The effects of fork choice that count as a head decision. */
 const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'finalityMoved', 'rebased']
 
 /** The current maintenance leases according to the feed. */
@@ -57,6 +62,7 @@ export interface ReadBackState {
   readonly generation: Hex
   /** The newest accepted rebase record. */
   readonly rebase?: Hex | undefined
+  /** The encoded state of fork choice. */
   readonly machine: string
   readonly canonical: readonly BlockRef[]
   readonly frames: CompleteFramesState
@@ -66,6 +72,7 @@ export interface ReadBackState {
   readonly rules?: readonly (readonly [string, RulesRecord])[]
 }
 
+/** The block from which the feed's frames continue. `after` is set for a rebase: it is the last block before the gap. */
 export type Base = Pick<Generation, 'base' | 'baseHeader' | 'startBlock'> & Partial<Pick<Rebase, 'after'>>
 
 export interface ReadBackCallbacks {
@@ -73,7 +80,10 @@ export interface ReadBackCallbacks {
   readonly onAlarm: (alarm: Alarm) => void
   /** Receives changes to maintenance leases. */
   readonly onLease: (effect: LeaseEffect) => void
-  /** Becomes the upper half of the incarnation, so that runs in one data directory recognise each other. */
+  /**
+   * Identifies the data directory. It becomes the upper half of the incarnation (the random id of this
+   * process), so that a master recognises the records of its earlier runs.
+   */
   readonly datadirKey?: number | undefined
 }
 
@@ -81,27 +91,36 @@ export interface ReadBackCallbacks {
 export class ReadBack {
   readonly #id: string
   readonly #callbacks: ReadBackCallbacks
+
+  // The state that a checkpoint saves.
+  #founded: { cluster: string; body: Generation; bytes: Uint8Array } | undefined
+  #rebased: { readonly body: Rebase; readonly bytes: Uint8Array } | undefined
   #machine = createFeedMachine()
   #frames = new CompleteFrames()
   #leases = new Leases()
   #index = new FeedIndex()
   #clients = new Map<string, Heartbeat['client']>()
   #rules = new Map<string, RulesRecord>()
+
+  /** Returns true unless a master has reported that its rules are not trusted. */
   readonly #hasRules = (id: string): boolean => this.#rules.get(id)?.isUntrusted !== true
   readonly #claims: Claims
   #newest: LogRecord | undefined
   readonly #decided: (Heads & { readonly position: number })[] = []
+
+  // The identity of this process as a producer of records.
   readonly #incarnation: bigint
-  #founded: { cluster: string; body: Generation; bytes: Uint8Array } | undefined
-  #rebased: { readonly body: Rebase; readonly bytes: Uint8Array } | undefined
   #epoch: number | undefined
   #sequence = 0
+  /** True if the last heartbeat under this master's id announced a shutdown. */
+  #isIdReleased = false
+
+  // The activity of the other masters, which decides who handles a gap.
   #progress = 0
   #healingHeartbeats = 0
   /** The node's head of each other master that has reported `syncing` since the feed's head moved. */
   readonly #syncingAt = new Map<string, number>()
-  /** True if the last heartbeat under this master's id announced a shutdown. */
-  #isIdReleased = false
+
   readonly leases: LeaseView = {
     open: () => this.#leases.open(),
     statuses: () => this.#leases.clientStatuses(this.#headNumber()),
@@ -118,29 +137,31 @@ export class ReadBack {
 
   /** Returns the state for a checkpoint, or undefined until the feed has a generation. */
   state(): ReadBackState | undefined {
-    return (
-      this.#founded && {
-        generation: toHex(this.#founded.bytes),
-        rebase: this.#rebased && toHex(this.#rebased.bytes),
-        machine: fromUtf8(this.#machine.encode()),
-        canonical: this.#machine.canonical(),
-        frames: this.#frames.state(),
-        leases: this.#leases.state(),
-        index: this.#index.state(CHECKPOINT_BLOCKS_MAX),
-        clients: [...this.#clients],
-        rules: [...this.#rules],
-      }
-    )
+    if (this.#founded === undefined) return undefined
+
+    return {
+      generation: toHex(this.#founded.bytes),
+      rebase: this.#rebased && toHex(this.#rebased.bytes),
+      machine: fromUtf8(this.#machine.encode()),
+      canonical: this.#machine.canonical(),
+      frames: this.#frames.state(),
+      leases: this.#leases.state(),
+      index: this.#index.state(CHECKPOINT_BLOCKS_MAX),
+      clients: [...this.#clients],
+      rules: [...this.#rules],
+    }
   }
 
   /** Restores a checkpoint, as if all its records had been applied. Call it before the first `apply`. */
   restore(state: ReadBackState): void {
     assert(this.#newest === undefined, 'a checkpoint is restored before any record is applied')
+
     const bytes = fromHex(state.generation)
     const { cluster, body } = decodeRecord(bytes)
     assert(body.kind === 'generation', 'a feed is founded by its generation')
     this.#founded = { cluster, body, bytes }
     if (state.rebase !== undefined) this.#rebased = rebaseIn(fromHex(state.rebase))
+
     this.#machine = restoreFeedMachine(utf8(state.machine), state.canonical)
     this.#frames = new CompleteFrames(state.frames)
     this.#leases = new Leases(state.leases)
@@ -162,14 +183,18 @@ export class ReadBack {
   apply(logRecord: LogRecord): void {
     const { position, bytes } = logRecord
     this.#newest = logRecord
+
+    // Take the cluster from the first generation record, and ignore the records of any other cluster.
     const record = decodeRecord(bytes)
     if (record.body.kind === 'generation')
       this.#founded ??= { cluster: record.cluster, body: record.body, bytes }
     if (record.cluster !== this.#founded?.cluster) return
+
     const effects = this.#machine.step(position, record)
     for (const effect of effects) this.#applyEffect(effect, bytes)
     this.#recordHeads(position, record, effects)
-    // A schema raise comes from an operator.
+
+    // Skip a schema raise, because it comes from an operator's command and not from a master.
     if (record.body.kind !== 'schemaRaise') this.#applyMasterRecord(position, record)
   }
 
@@ -180,6 +205,8 @@ export class ReadBack {
   otherHolder(): string | undefined {
     const holder = this.#frames.incarnationOf(this.#id)
     if (holder === undefined || this.#isIdReleased) return undefined
+
+    // Compare the upper halves of the incarnations, which identify the data directories.
     if (holder.incarnation >> 32n === this.#incarnation >> 32n) return undefined
     return `${holder.epoch}/${holder.sequence}`
   }
@@ -204,7 +231,7 @@ export class ReadBack {
 
   /**
    * Returns a counter that rises while other masters fill a gap, or undefined if there is no other master. It
-   * counts head changes, and their frames.
+   * counts every change of the head, and every complete frame from another master.
    */
   peerProgress(): number | undefined {
     return this.#clients.size > (this.#clients.has(this.#id) ? 1 : 0) ? this.#progress : undefined
@@ -216,8 +243,9 @@ export class ReadBack {
   }
 
   /**
-   * Returns true if the feed stands still, although another master's node is far ahead of this block. That master has
-   * a gap, which it may cross only while no other is serving.
+   * Returns whether this master, whose head is `own`, may be holding up the feed: another master's node is
+   * far ahead, but the feed's head has not moved since that master reported it. Such a master is at a gap,
+   * which it may cross only while no other master is serving.
    */
   isHoldingUp(own: BlockRef): boolean {
     return Math.max(...this.#syncingAt.values()) > own.number + FAR_AHEAD_BLOCKS
@@ -242,6 +270,7 @@ export class ReadBack {
       this.#epoch !== undefined && cluster !== undefined,
       'nothing is published before the feed has been read',
     )
+
     const schema = this.#machine.schema() ?? RECORD_VERSIONS_WRITTEN.to
     return {
       schema,
@@ -260,12 +289,18 @@ export class ReadBack {
     this.#sequence = own !== undefined && own.epoch === this.#epoch ? own.sequence : 0
   }
 
-  /** Returns this master's rank apart from claims, or -1 until the feed has a record from it. */
+  /**
+   * Returns this master's rank in the publishing order, ignoring claims, or -1 until the feed has a record
+   * from it.
+   */
   rank(): number {
     return this.#machine.publishingOrder(this.#id, this.#hasRules).indexOf(this.#id)
   }
 
-  /** Returns this master's turn to publish a frame, or undefined until the feed has a record from it. */
+  /**
+   * Returns this master's rank for a frame and whether it may claim the block, or undefined until the feed
+   * has a record from this master.
+   */
   turn(frame: Candidate): Turn | undefined {
     return this.#claims.turn(frame, this.#machine)
   }
@@ -340,7 +375,7 @@ export class ReadBack {
 
   /** Returns what the masters have learned about the chain's rules, from their latest heartbeats. */
   rulesRecords(): FeedRecords {
-    const others = [...this.#rules].flatMap(([master, record]) => (master === this.#id ? [] : record))
+    const others = [...this.#rules].filter(([master]) => master !== this.#id).map(([, record]) => record)
     return { own: this.#rules.get(this.#id), others }
   }
 
@@ -377,33 +412,42 @@ export class ReadBack {
   #recordHeads(position: number, record: FeedRecord, effects: readonly FeedEffect[]): void {
     const heads = this.#machine.heads()
     if (heads === undefined) return
+
     const isDecision = effects.some(({ kind }) => DECISIONS.includes(kind))
-    if (isDecision && this.#decided.push({ position, ...heads }) > DECISIONS_KEPT) this.#decided.shift()
+    if (isDecision) {
+      this.#decided.push({ position, ...heads })
+      if (this.#decided.length > DECISIONS_KEPT) this.#decided.shift()
+    }
+
     this.#index.add(position, record, effects, heads, this.#frames.settledNumber())
   }
 
   /** Updates the frames, leases and nodes from a master's record. */
   #applyMasterRecord(position: number, record: FeedRecord): void {
+    // Ignore a record from an earlier epoch of its producer, or from a second process with the producer's id.
     if (!this.#frames.step(record)) return
     if (this.#isFromDuplicate(record)) throw duplicateId(record)
     this.#claims.step(record)
-    const { body } = record
-    if (body.kind === 'heartbeat' && body.healing && record.producer !== this.#id) this.#healingHeartbeats++
-    // A frame that the rules for healing have refused may be needed afterwards.
-    if (
-      body.kind === 'framePart' &&
-      (isHealFrame(body.level) || this.#machine.healingTo() >= 0) &&
-      !this.#machine.hasCompleteFrame(body.block)
-    )
-      this.#frames.forget(body.block.hash)
-    if (record.producer === this.#id && record.body.kind === 'heartbeat')
-      this.#isIdReleased = record.body.phase === 'draining'
+
+    const { body, producer } = record
+    if (body.kind === 'heartbeat') {
+      if (producer === this.#id) this.#isIdReleased = body.phase === 'draining'
+      else if (body.healing) this.#healingHeartbeats++
+    }
+
+    // Forget a frame that fork choice has refused under its rules for healing, so that the block can be published again.
+    if (body.kind === 'framePart') {
+      const involvesHealing = isHealFrame(body.level) || this.#machine.healingTo() >= 0
+      if (involvesHealing && !this.#machine.hasCompleteFrame(body.block)) this.#frames.forget(body.block.hash)
+    }
+
     const heads = this.#machine.heads()
     if (heads === undefined) return
+
     this.#frames.setHeads(heads)
     for (const effect of this.#leases.step(position, record, heads.head.number))
       this.#callbacks.onLease(effect)
-    if (record.body.kind === 'heartbeat') this.#trackClient(record.producer, record.body)
+    if (body.kind === 'heartbeat') this.#trackClient(producer, body)
   }
 
   #headNumber(): number {
@@ -420,8 +464,11 @@ export class ReadBack {
   #trackClient(master: string, { client, rules, phase, head }: Heartbeat): void {
     this.#syncingAt.delete(master)
     if (phase === 'syncing' && master !== this.#id) this.#syncingAt.set(master, head.number)
+
     this.#clients.set(master, client)
     for (const id of this.#clients.keys()) if (!this.#leases.knows(id)) this.#clients.delete(id)
+
+    // Insert the rules record anew, so that the one that has gone longest without an update is evicted first.
     if (rules === undefined) return
     this.#rules.delete(master)
     this.#rules.set(master, rules)

@@ -1,9 +1,9 @@
 /**
  * Handles a gap: blocks that this master cannot execute, because its node keeps only recent states.
  *
- * Serving peers normally publish the missing frames. If there are none, this master heals the gap (healer.ts). If that
- * is impossible too, it writes a rebase record, which continues the feed at a newer block. Every master that reads
- * either reopens its executor at the feed's head.
+ * Other masters (its peers) normally publish the missing frames. If none does, this master heals the gap
+ * (healer.ts). If that is impossible too, it writes a rebase record, which continues the feed at a newer
+ * block. Every master that reads a healing frame or a rebase reopens its executor at the feed's head.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -27,7 +27,10 @@ export interface CrossGapDeps {
   readonly createHealer: () => Pick<Healer, 'step'>
   readonly executor: ExecutorClient
   readonly publisher: Pick<Publisher, 'append' | 'restart'>
-  /** Called with the number of the feed's last block before this master writes a rebase, or follows one. */
+  /**
+   * Called with the number of the last block before the gap, whenever this master skips a gap or follows the
+   * feed across one.
+   */
   readonly onSkip: (after: number) => void
   readonly clock: Clock
   readonly log: Logger
@@ -35,20 +38,27 @@ export interface CrossGapDeps {
 
 /** Faults which show that waiting will not make healing possible. */
 const CANNOT_HEAL: readonly FaultCode[] = ['master/no-trie', 'peer/address', 'peer/no-snap']
-/** Even after a timeout, healing must fail this often in the same way. By then the pivot is near the node's head. */
+/**
+ * The number of attempts with the same outcome that healing gets, even if its timeout has passed. Failed
+ * attempts move the healer's pivot, so that by then it is near the node's head.
+ */
 const ATTEMPTS_MIN = 4
-/** Healing is given up once the gap has grown to this multiple of its length. */
+/** Healing is given up once the gap has grown to this multiple of its length at the first successful step. */
 const LAG_FACTOR_MAX = 4
 
 interface Timeouts {
-  /** How long peers may make no progress before a rebase. Healing starts after half of it, so that it comes first. */
+  /**
+   * How long peers may make no progress before this master writes a rebase. Healing starts after half of that
+   * time, so that it is tried before any master rebases.
+   */
   readonly peerFillWaitMs?: number | undefined
   /** How long a gap waits for a member's state, or for healing to continue. */
   readonly stateWaitMs: number
 }
 
 /**
- * Wraps a chain walker with gap handling.
+ * Wraps a chain walker with gap handling. Each call of `advance` takes at most one step across a gap, and
+ * returns `gap` until the gap has been crossed.
  */
 export function crossGaps(
   walk: Walker,
@@ -56,11 +66,14 @@ export function crossGaps(
   { peerFillWaitMs = masterLimits.gapFillTimeoutMs.value, stateWaitMs }: Timeouts,
 ): Pick<Walker, 'advance' | 'head'> & { readonly isHealing: () => boolean } {
   const { chain, executor, publisher, readBack, clock, log } = deps
-  let { hash: openedAt } = readBack.base().base
-  let openedHealingTo = -1
   const healing = new Healing({ peerFillWaitMs, stateWaitMs }, deps)
-  /** The feed's head when a gap below it was last encountered. */
+
+  // The hash of the feed's base, and the end of its healing frames, when the executor was last opened.
+  let openedAt = readBack.base().base.hash
+  let openedHealingTo = -1
+  /** The feed's head at the time when this master last ran into a gap below that head. */
   let gapBelow: BlockHash | undefined
+
   const waiting = createProblemLog(log, {
     message: 'node lacks the state for the next blocks; waiting for frames from another master',
     resolved: 'executing blocks again',
@@ -70,14 +83,18 @@ export function crossGaps(
       "node lacks the state for the next blocks, as after a deep reorg; the feed resumes once the node's chain has grown enough for a start block above its end",
     resolved: 'the feed has resumed',
   })
-  /** The heads of the node and the feed at which the start block was too low. Nothing changes until one moves. */
+  /**
+   * The heads of the node and the feed when a rebase last failed because its start block was not above the
+   * feed's head. There is no point in retrying until one of them moves.
+   */
   let tooEarlyAt: { readonly client: BlockHash; readonly feed: BlockHash } | undefined
 
   /** The peers' progress counter, and when this master encountered the gap or last saw the counter rise. */
   let lastProgress: { readonly progress: number; readonly sinceMs: number } | undefined
   /**
-   * Returns whether a peer may still fill the gap. Such a peer does not report `serving` until it has reached
-   * the head.
+   * Returns whether a peer may still fill the gap, because the peers have made progress within `waitMs`.
+   * Their phase would not show this, since a master does not report `serving` until it has reached its node's
+   * head.
    */
   const mayPeerFill = (waitMs: number): boolean => {
     const progress = readBack.peerProgress()
@@ -86,7 +103,9 @@ export function crossGaps(
     return clock.nowMs() - lastProgress.sinceMs < waitMs
   }
 
+  /** The count of the peers' heartbeats that announce healing, and when it last rose. */
   let peerHealing = { heartbeats: readBack.healingHeartbeats(), atMs: Number.NEGATIVE_INFINITY }
+  /** Returns whether a peer has recently announced that it is healing the gap. */
   const isPeerHealing = (): boolean => {
     const heartbeats = readBack.healingHeartbeats()
     if (heartbeats !== peerHealing.heartbeats) peerHealing = { heartbeats, atMs: clock.nowMs() }
@@ -101,6 +120,7 @@ export function crossGaps(
       tooEarlyAt = { client: target.hash, feed: after.hash }
       return tooEarly.report({ feedEnd: describeBlock(after), blocksNeeded: after.number + 1 - base.number })
     }
+
     log.warn('no master has the state to execute the next blocks; skipping the feed ahead to a newer block', {
       feedEnd: describeBlock(after),
       resumesAt: describeBlock(base),
@@ -110,13 +130,19 @@ export function crossGaps(
     await orAborted(publisher.append({ kind: 'rebase', after, base, baseHeader, startBlock }), signal)
   }
 
-  /** Reopens the executor after a rebase, and along with healing. Queued frames would be refused in both cases. */
+  /**
+   * Reopens the executor at the feed's head after a rebase, and while healing frames arrive. It also drops
+   * the queued frames, because fork choice would refuse them in both cases.
+   */
   const followFeed = async (): Promise<void> => {
     const { base, after = base } = readBack.base()
     const healingTo = readBack.healingTo()
-    if (base.hash === openedAt && healingTo === openedHealingTo && walk.head().number > healingTo) return
-    deps.onSkip(base.hash === openedAt ? walk.head().number : after.number)
-    if (base.hash !== openedAt) healing.end()
+    const isRebased = base.hash !== openedAt
+    if (!isRebased && healingTo === openedHealingTo && walk.head().number > healingTo) return
+
+    deps.onSkip(isRebased ? after.number : walk.head().number)
+    if (isRebased) healing.end()
+
     publisher.restart()
     walk.restart(await chain.open(readBack, executor))
     openedAt = base.hash
@@ -126,11 +152,16 @@ export function crossGaps(
   /** Heals or skips the gap, unless a peer is likely to close it. */
   const cross = async (target: BlockRef, signal: AbortSignal): Promise<'gap'> => {
     const head = readBack.heads()?.head as BlockRef
-    const isBegun = walk.head().number <= readBack.healingTo()
-    const isOwnTurn = !mayPeerFill(peerFillWaitMs / 2) || (isBegun && readBack.hasMovedHead())
-    const mayHeal = isOwnTurn && (isBegun || readBack.mayRebase())
+
+    // Heal if the peers have stalled, or if healing has begun and this master took its last step. Healing may begin only
+    // while no other master is serving, which is also the condition for a rebase.
+    const hasHealingBegun = walk.head().number <= readBack.healingTo()
+    const isResponsible = !mayPeerFill(peerFillWaitMs / 2) || (hasHealingBegun && readBack.hasMovedHead())
+    const mayHeal = isResponsible && (hasHealingBegun || readBack.mayRebase())
     if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
-    // One step of healing may take longer than the wait for a peer's frames, but it may also hang.
+
+    // Rebase if healing has failed and the peers have stalled for long enough. A peer that is healing gets more time,
+    // because one step may be slow, but not unlimited time, because the step may also hang.
     const waitMs = peerFillWaitMs + (isPeerHealing() ? stateWaitMs : 0)
     if (mayHeal && !mayPeerFill(waitMs) && readBack.mayRebase()) await writeRebase(head, target, signal)
     else waiting.report({ feedEnd: describeBlock(head) })
@@ -140,17 +171,24 @@ export function crossGaps(
   return {
     head: () => walk.head(),
     isHealing: () => healing.isActive(),
+
     async advance(target, signal) {
       await followFeed()
       if (isHealing(readBack)) return cross(target, signal)
+
+      // Do not retry while the last rebase would fail again for the same reason.
       const isUnchanged =
         tooEarlyAt?.client === target.hash && tooEarlyAt.feed === readBack.heads()?.head.hash
       if (isUnchanged) return 'gap'
+
+      // Walk towards the target. Time spent waiting for a store or a replica counts towards healing's
+      // timeouts.
       const outcome = await walk.advance(target, signal).catch((error: unknown) => {
         if (hasFaultCode(error, WAITS_FOR_STATE)) healing.stall()
         if (faultCode(error) === 'master/store-not-ready') healing.awaitStore()
         throw error
       })
+
       const head = readBack.heads()?.head
       assert(head !== undefined, 'a joined feed has a head')
       if (outcome !== 'gap') {
@@ -162,15 +200,18 @@ export function crossGaps(
         waiting.resolved()
         return outcome
       }
+
+      // Do not cross the gap yet if this master's last blocks are still on their way to the feed.
       const own = walk.head()
-      // Local blocks may still be in flight to the feed.
       if (own.number > head.number) return outcome
-      // Other masters' blocks are applied from the feed at the next head. A second gap means that the node
-      // has left their branch.
+
+      // If the feed is ahead, first let the walker take the other masters' blocks from it, at the next head. A second gap
+      // below the same feed head means that the node has left their branch.
       if (own.number < head.number && gapBelow !== head.hash) {
         gapBelow = head.hash
         return outcome
       }
+
       return cross(target, signal)
     },
   }
@@ -181,10 +222,11 @@ function isHealing(readBack: ReadBack): boolean {
   return (readBack.heads()?.head.number ?? 0) <= readBack.healingTo()
 }
 
+/** A period during which the feed's head has not moved. */
 interface Stall {
   readonly head: BlockHash
   readonly sinceMs: number
-  /** The attempts that have had each outcome. */
+  /** The number of attempts at healing in this period, by outcome: a fault code, or `published`. */
   readonly attempts: Map<string, number>
 }
 
@@ -193,12 +235,18 @@ class Healing {
   readonly #timeouts: Record<keyof Timeouts, number>
   readonly #deps: CrossGapDeps
   readonly #problem: ProblemLog
+
   #healer: Pick<Healer, 'step'> | undefined
-  /** The first step that succeeded. */
+  /** The length of the gap at the first step that succeeded, and the time of that step. */
   #first: { readonly lag: number; readonly atMs: number } | undefined
   #stall: Stall | undefined
+
+  /** Until this time, heartbeats announce that this master is healing, so that its peers do not rebase. */
   #activeUntilMs = 0
-  /** Later attempts then count as active only if they succeed, or two masters could keep each other waiting. */
+  /**
+   * Set if the last attempt gave up. Further attempts are then announced only once they succeed, because two masters
+   * that cannot heal could otherwise keep each other from rebasing.
+   */
   #hasGivenUp = false
 
   constructor(timeouts: Record<keyof Timeouts, number>, deps: CrossGapDeps) {
@@ -217,16 +265,21 @@ class Healing {
    */
   async attempt(lag: number, signal: AbortSignal): Promise<boolean> {
     if (!this.#hasGivenUp) this.#activeUntilMs = Number.POSITIVE_INFINITY
+
     let goesOn = false
     try {
-      return (goesOn = await this.#step(lag, signal))
+      goesOn = await this.#step(lag, signal)
+      return goesOn
     } finally {
       this.#hasGivenUp = !goesOn
       this.#activeUntilMs = goesOn ? this.#deps.clock.nowMs() + this.#timeouts.peerFillWaitMs : 0
     }
   }
 
-  /** Counts a wait for the local store as an attempt, so that a peer without one does not skip the gap meanwhile. */
+  /**
+   * Announces healing while this master waits for its local store, for at most `stateWaitMs`, so that a peer
+   * without a store does not skip the gap meanwhile.
+   */
   awaitStore(): void {
     const nowMs = this.#deps.clock.nowMs()
     if (nowMs - this.stall().sinceMs < this.#timeouts.stateWaitMs)
@@ -238,35 +291,46 @@ class Healing {
     return this.#deps.clock.nowMs() < this.#activeUntilMs
   }
 
+  /** Runs one step of the healer, and returns whether healing should go on. */
   async #step(lag: number, signal: AbortSignal): Promise<boolean> {
     const { chain, readBack, createHealer, clock } = this.#deps
     const { peerFillWaitMs, stateWaitMs } = this.#timeouts
     if (chain.retention === undefined || (await chain.wasCreatedTooEarly())) return false
-    // The state may change faster than it is healed.
+
+    // Give up if the gap keeps growing, because the state then changes faster than it is healed.
     const first = this.#first
     if (first && lag > LAG_FACTOR_MAX * first.lag && clock.nowMs() - first.atMs > stateWaitMs) return false
+
     const { sinceMs, attempts } = this.stall()
-    const isWithin = (ms: number, outcome: string): boolean => {
+    /** Counts an attempt with this outcome, and returns whether another is allowed at the feed's current head. */
+    const mayRetry = (timeoutMs: number, outcome: string): boolean => {
       const count = 1 + (attempts.get(outcome) ?? 0)
       attempts.set(outcome, count)
-      return count < ATTEMPTS_MIN || clock.nowMs() - sinceMs < ms
+      return count < ATTEMPTS_MIN || clock.nowMs() - sinceMs < timeoutMs
     }
+
     try {
-      await orAborted((this.#healer ??= createHealer()).step(signal), signal)
+      this.#healer ??= createHealer()
+      await orAborted(this.#healer.step(signal), signal)
       this.#first ??= { lag, atMs: clock.nowMs() }
-      return isWithin(2 * peerFillWaitMs, 'published') // the frames may be refused
+
+      // Limit successful steps too, because the head does not move if fork choice refuses their frames.
+      return mayRetry(2 * peerFillWaitMs, 'published')
     } catch (error) {
       if (!(error instanceof Fault) || isOutage(error) || signal.aborted) throw error
+
+      // Do not log a short wait for state, because a store needs a moment to apply the frames of each step.
       const waitsForState = WAITS_FOR_STATE.includes(error.code)
-      // After each step, a store needs a moment to apply the frames.
       if (!waitsForState || clock.nowMs() - sinceMs >= peerFillWaitMs)
         this.#problem.report({ reason: error.message })
-      if (waitsForState || isHealing(readBack)) return isWithin(stateWaitMs, error.code)
-      return !CANNOT_HEAL.includes(error.code) && isWithin(2 * peerFillWaitMs, error.code)
+
+      // Use the timeout for state if a store or a replica is awaited, or if the gap is already partly healed.
+      if (waitsForState || isHealing(readBack)) return mayRetry(stateWaitMs, error.code)
+      return !CANNOT_HEAL.includes(error.code) && mayRetry(2 * peerFillWaitMs, error.code)
     }
   }
 
-  /** Returns the record of the wait at the feed's current head. The first call starts that wait. */
+  /** Returns the stall at the feed's current head. The first call at each head starts a new one. */
   stall(): Stall {
     const hash = this.#deps.readBack.heads()?.head.hash as BlockHash
     if (this.#stall?.head !== hash)
@@ -274,8 +338,10 @@ class Healing {
     return this.#stall
   }
 
+  /** Resets everything for the next gap, once this one has been crossed. */
   end(): void {
-    this.#healer = this.#first = undefined
+    this.#healer = undefined
+    this.#first = undefined
     this.#activeUntilMs = 0
     this.#hasGivenUp = false
     this.#problem.resolved()

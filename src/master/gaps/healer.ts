@@ -36,20 +36,39 @@ import { pauseAfter } from '#store/progress/throttle.ts'
 import { TRIE_NODES_MAX, type TrieNodes, type TrieNodesRequest } from '#store/trie/read-nodes.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
 
-/** Accounts and slots in one frame: those of about ten mainnet blocks. */
+/** The most accounts and slots in one frame, which is about what ten mainnet blocks change. */
 const LEAVES_MAX = 16_384
-/** The first step is this much smaller, so that other masters soon see that the gap is being healed. */
+/**
+ * The share of that limit which the first step uses. It is small, so that other masters soon see that the gap
+ * is being healed.
+ */
 const FIRST_STEP_SHARE = 1 / 16
-/** Half of the tries that geth serves, and deeper than ordinary reorgs. */
+/**
+ * The pivot's greatest depth below the node's head. That is half of the tries that geth serves, and deeper
+ * than ordinary reorgs.
+ */
 const PIVOT_DEPTH_MAX = 64
-/** The pivot moves once it is this many times as deep, which leaves time to prove the blocks after it. */
+/**
+ * The pivot is replaced once its depth has grown by this factor. That leaves time to prove the blocks after
+ * it before the node prunes their states.
+ */
 const STALE_PIVOT_FACTOR = 1.5
-/** The node has one request for trie nodes at a time, for at most this share of the time (promise P11). */
+/**
+ * The share of the time during which the node serves a request for trie nodes. It gets only one at a time
+ * (promise P11).
+ */
 const DUTY_CYCLE_PERCENT = 50
-/** Blocks in one step, after which the master attends to its peers again. */
+/**
+ * The most blocks that one step publishes, so that the master regularly checks what the other masters have
+ * done.
+ */
 const STEP_BLOCKS_MAX = 128
-/** How far to look for a block that a store has in common with the feed and the node. A new trie may have only one. */
+/**
+ * How many blocks down to search for a block that a store has in common with the feed and the node. Each is
+ * tried, because a newly built trie may exist at only one block.
+ */
 const ANCESTOR_DEPTH_MAX = 64
+/** How to poll for this master's own head event to be read back from the feed. */
 const READ_BACK = { intervalMs: 5, pollsMax: 2_000 }
 
 export interface HealerDeps {
@@ -71,16 +90,31 @@ interface Position {
   readonly nodeHead: number
 }
 
+/** Identifies a member's trie: the block after which it applies, and its root. */
 type StoredState = Omit<TrieNodesRequest, 'wanted'> & Pick<TrieNodes, 'root'>
+/** A member's trie, with the head of its store and whether that store has the block in a gap. */
 type FoundState = StoredState & Pick<TrieNodes, 'head' | 'isInGap'>
+
+interface DiffTarget {
+  /** The block whose state is to be reached. */
+  readonly pivot: Header
+  /** The number of accounts and slots after which the comparison stops. */
+  readonly leavesMax: number
+  /** If set, the comparison is with this trie of a member, and not with the node's trie at the pivot. */
+  readonly stored?: StoredState
+}
 
 /** Heals one gap. */
 export class Healer {
   readonly #deps: HealerDeps
   readonly #cache = createNodeCache()
   readonly #leavesMax: number
+
+  /** The limit on accounts and slots for the next step. It doubles after each success, up to `#leavesMax`. */
   #leaves: number
+  /** The depth below the node's head at which the next pivot is chosen. */
   #depth = PIVOT_DEPTH_MAX
+  /** The number of the pivot. */
   #pivot = Number.NEGATIVE_INFINITY
 
   constructor(deps: HealerDeps, leavesMax = LEAVES_MAX) {
@@ -98,87 +132,115 @@ export class Healer {
   async step(signal: AbortSignal): Promise<void> {
     const { chain, readBack, publisher, onSkip, log } = this.#deps
     const feedHead = readBack.heads()?.head as BlockRef
-    const rejoin = chain.store?.rejoinProgress() // first, because rejoining may change the trie
+
+    // Find a member's trie to start from. Read the store's progress first, because rejoining may change its trie.
+    const rejoin = chain.store?.rejoinProgress()
     const at = await this.#findState(feedHead)
     const hasFeedState = this.#hasFeedState(at, feedHead, rejoin)
     const position = await this.#locate(feedHead)
     const { parent, nodeHead } = position
+
+    // If the store is ahead of the feed, the feed has lost blocks. Restore them from the store where possible.
     const isAhead = at.head > feedHead.number
     const mayRepublish = isAhead && hasFeedState && sameBlock(parent, at.block)
     if (mayRepublish && (await this.#republish(at, signal)) > feedHead.number) return
-    const applies = sameBlock(parent, feedHead) && !isAhead
+
+    // Compare the trie with the node's. The difference can be published only if the feed's head is on the node's chain,
+    // and the store is not ahead of it. Otherwise fetch a single leaf, to check that the node serves its trie. If the next
+    // block is the node's head, fetch the whole difference, because no later block could carry the rest.
+    const canPublishDiff = sameBlock(parent, feedHead) && !isAhead
     const pivot = await this.#fetchHeader(await this.#choosePivot(position))
-    // No block follows the node's head that could carry a remainder.
     const leaves = parent.number + 1 === nodeHead ? Infinity : this.#leaves
-    const leavesMax = applies ? leaves : 1 // one leaf shows that the node serves its trie
+    const leavesMax = canPublishDiff ? leaves : 1
     const { accounts, isComplete } = await this.#diff(at, { pivot, leavesMax }, signal)
+
+    // Publish the difference as the delta of the next block.
     onSkip(parent.number)
     let last = parent
-    // After a reorg the difference does not apply, and the stores must first move to the node's branch. One that is
-    // ahead of the feed returns to it once that is as high.
-    let emptyTo = Math.min(nodeHead, Math.max(at.head, feedHead.number + 1))
-    if (applies) {
+    if (canPublishDiff)
       last = (await this.#publishChild(parent, accounts, isComplete ? pivot : undefined)).block
-      if (isComplete) emptyTo = Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
-    }
+
+    // Publish blocks with empty deltas. After a complete difference, they lead up to the pivot's parent. Otherwise they
+    // move the stores to the node's branch after a reorg, or make the feed as high as a store that is ahead, which then
+    // rejoins it.
+    const emptyTo =
+      canPublishDiff && isComplete
+        ? Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
+        : Math.min(nodeHead, Math.max(at.head, feedHead.number + 1))
     while (last.number < emptyTo && !signal.aborted) last = (await this.#publishChild(last, [])).block
+
     await publisher.flushed()
     log.info('healing a gap in the feed', { block: last.number, pivot: pivot.number })
   }
 
   /**
-   * Finds a member's trie at the feed's head. If the feed has lost a reorg, a store that is ahead of it may be on
-   * another branch, and the trie at a common ancestor is used instead.
+   * Finds a member's trie at the feed's head. If the feed has lost the records of a reorg, a store that is
+   * ahead of the feed may be on another branch. The trie at a common ancestor is then used instead.
    */
   async #findState(feedHead: BlockRef): Promise<FoundState> {
     const { readBack } = this.#deps
     try {
       return await this.#readState(feedHead)
     } catch (error) {
-      // A store whose state is being copied again still has its trie.
+      // Search further only if a trie may exist: a store or replica is not ready, or the local store is
+      // copying its state again, during which it keeps its trie.
       const hasStore = faultCode(error) === 'master/no-trie' && this.#deps.chain.store?.phase() === 'filling'
       if (!hasStore && !hasFaultCode(error, WAITS_FOR_STATE)) throw error
+
+      // Try the feed's earlier blocks that the node has too, newest first.
       const parent = (await this.#locate(feedHead).catch(ignoreFault))?.parent ?? feedHead
       for (const block of readBack.canonical().toReversed()) {
         if (block.number >= feedHead.number || block.number > parent.number) continue
         if (parent.number - block.number > ANCESTOR_DEPTH_MAX) break
+
         const found = await this.#readState(block).catch(ignoreFault)
         if (found === undefined) continue
         if (found.head > feedHead.number) return found
-        break // the store is merely behind
+        break // the store is only behind the feed, so wait for it
       }
+
       throw error
     }
   }
 
   /**
-   * Returns whether a trie is known to have the feed's state after its block. In a gap that depends on every frame since
-   * the gap began, and the feed may have lost and replaced some. Only the local store reports whether it has.
+   * Returns whether a trie is known to have the feed's state after its block. Within a gap, that state
+   * depends on every frame since the gap began, and the feed may have lost some of them and replaced them
+   * with others. Only the local store reports whether its frames match the feed's.
    *
-   * @throws Fault master/store-not-ready until it has compared them, or has rejoined the feed if it is not ahead
+   * @param rejoin the local store's comparison with the feed, or undefined if the store follows the feed
+   * @throws Fault master/store-not-ready while a store that is ahead has not compared its frames up to the
+   * feed's head, or while any other store has not rejoined the feed
    */
   #hasFeedState({ block, isInGap, head }: FoundState, feedHead: BlockRef, rejoin?: RejoinProgress): boolean {
     if (!isInGap && block.number > this.#deps.readBack.healingTo()) return true
+
+    // A replica does not report `isInGap`. Rely on its trie unless it is ahead of the feed.
     const isAhead = head > feedHead.number
     if (isInGap === undefined) return !isAhead
-    if (isAhead ? rejoin?.feedHead !== feedHead.number : rejoin !== undefined)
-      throw new Fault('master/store-not-ready', 'the store has not rejoined the feed')
+
+    const isReady = isAhead ? rejoin?.feedHead === feedHead.number : rejoin === undefined
+    if (!isReady) throw new Fault('master/store-not-ready', 'the store has not rejoined the feed')
     return rejoin === undefined || rejoin.common === block.number
   }
 
   /**
-   * Publishes blocks that the feed has lost (decision 94) with the changes that the store has applied, also within a
-   * gap: a store cannot replace the frames of finalized blocks. Returns the number of the block that it has reached.
+   * Publishes blocks that the feed has lost (decision 94), with the changes that the store has applied for
+   * them. It does so even within a gap, because a store cannot replace the frames of finalized blocks.
+   * Returns the number of the last block that it has published, or that of `from` if there is none.
    */
   async #republish(from: FoundState, signal: AbortSignal): Promise<number> {
     const { publisher, log } = this.#deps
     const { number } = from.block
     if (!from.isInGap && !equalBytes(from.root, (await this.#fetchHeader(number)).stateRoot)) return number
+
     let at = from
     while (at.block.number < from.head) {
+      // Stop where the store has left the node's chain, or its trie does not match the node's header.
       const child = await this.#fetchHeader(at.block.number + 1)
       const next = await this.#readState(refOf(child)).catch(ignoreFault)
       if (next === undefined || !(next.isInGap || equalBytes(next.root, child.stateRoot))) break
+
       const { accounts } = await this.#diff(at, { pivot: child, leavesMax: Infinity, stored: next }, signal)
       this.#deps.onSkip(at.block.number)
       const frame = await this.#publishChild(at.block, accounts, next.isInGap ? undefined : child)
@@ -186,14 +248,17 @@ export class Healer {
       if (!(await this.#leadsToSameState(frame, signal))) break
     }
     if (at === from) return number
+
     await publisher.flushed()
     log.info('republished blocks that the feed has lost', { from: number + 1, to: at.block.number })
     return at.block.number
   }
 
   /**
-   * Waits until this master has read back its report of a frame's block. Another master's frame may have won, or may
-   * still win if this one was refused. If that leads to another state, the next block's changes would be wrong.
+   * Returns whether the frame that the feed has accepted for a block leads to the same state as this master's
+   * frame. It first waits until this master's head event for the block has been read back. Another master's
+   * frame may have been accepted, or may still be if this one was refused. The changes of the next block
+   * would then be wrong.
    */
   async #leadsToSameState({ block, level, deltaHash }: EncodedFrame, signal: AbortSignal): Promise<boolean> {
     const { readBack, clock } = this.#deps
@@ -208,23 +273,38 @@ export class Healer {
     return false
   }
 
+  /**
+   * Finds the newest block of the feed that is on the node's chain, not below the feed's finalized floor.
+   *
+   * @throws Fault master/client-error if there is none, or if the node is not ahead of the feed
+   */
   async #locate(feedHead: BlockRef): Promise<Position> {
     const { client, readBack } = this.#deps
     const nodeHead = (await fetchRef(client, 'latest'))?.number ?? 0
     const floor = readBack.heads()?.floor.number ?? 0
-    for (const parent of nodeHead > feedHead.number ? readBack.canonical().toReversed() : []) {
-      const found = parent.number < floor ? undefined : await fetchRef(client, parent.number)
+
+    const candidates = nodeHead > feedHead.number ? readBack.canonical().toReversed() : []
+    for (const parent of candidates) {
+      if (parent.number < floor) break
+      const found = await fetchRef(client, parent.number)
       if (found === undefined) break
       if (found.hash === parent.hash) return { parent, nodeHead }
     }
+
     throw new Fault('master/client-error', `the node has no blocks that follow ${describeBlock(feedHead)}`)
   }
 
+  /** Returns the number of the pivot for the next step. It is above `parent`, and changes only once it is stale. */
   async #choosePivot({ parent, nodeHead }: Position): Promise<number> {
     const { chain } = this.#deps
+
+    // Stay within the newer half of the states that the node retains.
     const retained = nodeHead - ((await chain.retention?.oldest())?.withValues ?? 0)
-    const depth = (this.#depth = Math.max(0, Math.min(this.#depth, retained >> 1)))
-    if (nodeHead - this.#pivot > STALE_PIVOT_FACTOR * (depth + 1)) this.#pivot = nodeHead - depth
+    const depth = Math.max(0, Math.min(this.#depth, retained >> 1))
+    this.#depth = depth
+
+    const isStale = nodeHead - this.#pivot > STALE_PIVOT_FACTOR * (depth + 1)
+    if (isStale) this.#pivot = nodeHead - depth
     return Math.max(Math.min(this.#pivot, nodeHead), parent.number + 1)
   }
 
@@ -234,18 +314,20 @@ export class Healer {
     return header
   }
 
-  /** Compares the tries. After a failure, the next step is smaller or has a newer pivot. */
+  /**
+   * Compares a member's trie with the target's, and returns the accounts that differ. After a failure, the next step is
+   * smaller or has a newer pivot.
+   */
   async #diff(
     at: StoredState,
-    {
-      pivot,
-      leavesMax,
-      stored,
-    }: { readonly pivot: Header; readonly leavesMax: number; readonly stored?: StoredState },
+    { pivot, leavesMax, stored }: DiffTarget,
     signal: AbortSignal,
   ): ReturnType<typeof diffStatesUpTo> {
     const { chain, clock } = this.#deps
     const roots = { before: at.root, after: stored?.root ?? pivot.stateRoot }
+
+    // Read the earlier side from a member, and the later side from the node over snap/1 unless a member has
+    // it too.
     const request: SnapRequester = (what, fields) =>
       this.#paced(() => chain.peer.request(pivot, what, fields))
     const node = snapNodes(request, roots, signal)
@@ -259,9 +341,11 @@ export class Healer {
         while (rows.length > 0)
           await received.add((await this.#readTrie({ block, wanted: rows.splice(0, TRIE_NODES_MAX) })).nodes)
       }
+
       await read(at.block, before)
       await (stored ? read(stored.block, after) : node.nodes(after, received))
     }
+
     const deps = { source: { ...node, nodes }, cache: this.#cache, slices: new TimeSlices(clock, signal) }
     try {
       const found = await diffStatesUpTo(roots, leavesMax, deps)
@@ -269,6 +353,7 @@ export class Healer {
       return found
     } catch (error) {
       if (faultCode(error) === 'master/changes-too-large') this.#leaves = Math.ceil(this.#leaves / 4)
+      // If the node lacked trie nodes, it may have pruned the pivot, so choose one nearer to its head.
       if (faultCode(error) === 'master/changes-incomplete') {
         this.#depth >>= 2
         this.#pivot = Number.NEGATIVE_INFINITY
@@ -277,42 +362,59 @@ export class Healer {
     }
   }
 
+  /** Returns the root of a member's trie after a block. Throws like `#readTrie`. */
   async #readState(block: BlockRef): Promise<FoundState> {
     const { root, head, isInGap } = await this.#readTrie({ block, wanted: [] })
     return { block, root, head, isInGap }
   }
 
-  /** Reads from the local store, or else from a replica. */
+  /**
+   * Reads trie nodes from the local store, or else from a replica.
+   *
+   * @throws Fault master/store-not-ready or master/no-replica if a trie may still become available, and
+   * otherwise master/no-trie
+   */
   async #readTrie(request: TrieNodesRequest): Promise<TrieNodes> {
     const { store, readReplicaTrie } = this.#deps.chain
     const local = await this.#deps.executor.request('trieNodes', request)
     if ('root' in local) return local
+
     const found = await readReplicaTrie?.(request)
     if (found !== undefined) return found
+
     if (store?.isExpected() || store?.mayBecomeReady())
       throw new Fault('master/store-not-ready', local.reason)
     throw new Fault('master/no-trie', 'neither this master nor a replica has a state trie')
   }
 
-  /** @param reached the block whose state the cluster has after these changes, if any */
+  /**
+   * Queues the frame of the node's block after `parent`, with `accounts` as its delta, and returns that
+   * frame.
+   *
+   * @param reached the block whose state the cluster has after these changes, if any
+   */
   async #publishChild(
     parent: BlockRef,
     accounts: readonly AccountDiff[],
     reached?: BlockRef,
   ): Promise<EncodedFrame> {
     const { client, chain, executor, publisher, clock, metrics } = this.#deps
+
     const child = await fetchRef(client, parent.number + 1)
     const found =
       child && (await fetchBlockWithoutRules(client, child.hash, { profile: chain.profile.now(), clock }))
     if (found?.frame.block.header.parentHash !== parent.hash) throw droppedBlock(parent.number + 1)
+
     const level = found.frame.block.header.hash === reached?.hash ? 'healed' : 'healing'
     const { delta, before } = deltaFromDiffs(accounts)
     const frame = await executor.request('encode', { ...found.frame, delta, before, source: 'walk', level })
     metrics.healedKeys.add(delta.accounts.count + delta.slots.count)
+
     await publisher.frame(frame, 'head')
     return frame
   }
 
+  /** Sends a request, and then pauses for as long as `DUTY_CYCLE_PERCENT` requires. */
   async #paced<T>(request: () => Promise<T>): Promise<T> {
     const { clock } = this.#deps
     const startedMs = clock.nowMs()
@@ -322,6 +424,7 @@ export class Healer {
   }
 }
 
+/** Turns a Fault into undefined, and rethrows any other error. */
 function ignoreFault(error: unknown): undefined {
   if (error instanceof Fault) return undefined
   throw error

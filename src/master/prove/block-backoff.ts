@@ -2,8 +2,12 @@
 
 export class BlockBackoff {
   readonly #blocksMax: number
+
+  /** The number of blocks that the next failure skips. */
   #skipped = 0
+  /** The number of the block that failed last. */
   #failedAt = Number.POSITIVE_INFINITY
+  /** The number of the next block to try. */
   #dueAt = 0
 
   /** @param blocksMax the most blocks that are skipped between two attempts */
@@ -11,7 +15,10 @@ export class BlockBackoff {
     this.#blocksMax = blocksMax
   }
 
-  /** Returns whether to try the block with this number. A retry of a failed block is always due, as is a reorg. */
+  /**
+   * Returns whether to try the block with this number. The block that failed last is always tried, and so is
+   * any lower one after a reorg.
+   */
   isDue(number: number): boolean {
     return number <= this.#failedAt || number >= this.#dueAt
   }
@@ -19,6 +26,7 @@ export class BlockBackoff {
   /** Records a failure. The first skips no block, and each later one about twice as many as the one before. */
   failed(number: number): void {
     if (number === this.#failedAt || !this.isDue(number)) return
+
     this.#failedAt = number
     this.#dueAt = number + 1 + this.#skipped
     this.#skipped = Math.min(2 * this.#skipped + 1, this.#blocksMax)

@@ -1,13 +1,17 @@
 /**
  * Proves each block in the first way that works, so that the head moves with or without rules (promise P10).
- * `prove/provers.ts` lists the ways, and `decide.ts` chooses each step. This file carries the steps out, and reports
- * what they say about the rules and the local store.
+ * `prove/provers.ts` lists the ways, and `decide.ts` chooses each step. This file carries the steps out, and
+ * reports their outcomes to the rules tracker and the local store.
  *
- * A prover that keeps failing is tried last. The input of the likeliest ones is prefetched, but the rules are consulted
- * only when a block's turn comes, because its parent may have changed the trust in them.
+ * A prover that keeps failing is tried last. The input of the likeliest provers is prefetched, but a block's
+ * rules are looked up only once its parent is proven, because the parent may have changed whether they are
+ * trusted.
  *
- * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its header. A
- * failure counts against the rules only if the block has been proven or is skipped, and execution lacked no input.
+ * A block's *contents* are its body and receipts. They can be proven against its header without any rules.
+ *
+ * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its
+ * header. A failure counts against the rules only if the block has been proven or is skipped, and execution
+ * lacked no input.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -60,10 +64,17 @@ import { storeNotReady } from './store-prover.ts'
 
 /** Execution that keeps failing is still attempted first for one block in this many. */
 const SKIPPED_EXECUTIONS_MAX = 32
-/** Higher for changes, because an attempt may cost a connection timeout, as with a peer port behind a firewall. */
+/**
+ * The same limit for a change source. It is higher, because an attempt may cost a connection timeout, as when
+ * the node's P2P port is behind a firewall.
+ */
 const SKIPPED_CHANGES_MAX = 1_024
-/** Sources that take turns are logged at most this often. */
+/**
+ * The shortest interval between two log lines about a change of the source, since sources may alternate with
+ * every block.
+ */
 const SOURCE_LOG_INTERVAL_MS = 60_000
+/** The mismatch that is reported for a block that this release cannot decode well enough to execute it. */
 const UNKNOWN_FORMAT = {
   field: 'format',
   expected: 'unknown fields or transaction types',
@@ -76,15 +87,18 @@ export interface ProvingChain extends Pick<ProverDeps, 'isFarBehind' | 'prefetch
   readonly store: LocalStore | undefined
   /** How long a gap waits for the store. */
   readonly storeWaitMs: number
-  /** Undefined if the feed starts at genesis, because it cannot skip a gap. */
+  /**
+   * Tracks which states the node has pruned. Undefined if the feed cannot skip a gap, as when it starts at
+   * genesis.
+   */
   readonly retention: Pick<StateRetention, 'gapIfPruned' | 'oldest'> | undefined
   /** Returns the provers that are on offer now, in the order of preference. The first executes blocks. */
   provers(): readonly [Prover, ...Prover[]]
   /** Returns the tracker of the chain's rules. Call it only after the chain has been opened. */
   rules(): RulesTracker
   /**
-   * Returns whether the feed is still at block 0, and the node has synced since. A new node does not report its sync
-   * at first, so a feed may be created too early. That feed must skip ahead.
+   * Returns whether the feed is still at block 0 although the node has synced a long chain since. A new node
+   * does not report its sync at first, so a feed may be created too early. Such a feed must skip ahead.
    */
   wasCreatedTooEarly(): Promise<boolean>
 }
@@ -99,7 +113,7 @@ export interface BlockProverDeps {
   readonly onStop: (report: StopReport | undefined) => void
 }
 
-/** A block, with whatever has been requested for it ahead of its turn. */
+/** A block's header, with the requests that were started for the block before its parent was proven. */
 export interface FetchedBlock {
   readonly header: Header
   readonly inputs: Map<Prover, Promise<ProverInput | Failure>>
@@ -110,24 +124,35 @@ export interface FetchedBlock {
 
 type WithInputs = Pick<FetchedBlock, 'header' | 'inputs'>
 
-/** A block whose turn has come. */
-interface Turn extends FetchedBlock {
+/** The state of one call of `prove`. */
+interface Job extends FetchedBlock {
   readonly rules: BlockRules
+  /** The attempts that have failed so far, oldest first. */
   attempts: readonly Tried[]
+  /** The block's contents, once they are proven. */
   contents?: Contents
-  /** Why the contents are not proven. */
+  /** Why the contents could not be proven. */
   badContents?: Failure
 }
 
-/** A header that breaks the rules fails its block, whatever execution finds. */
+/**
+ * The rules for one block. `isHeaderFailed` is set if its header breaks them, in which case the block counts
+ * as failed under them even if execution succeeds.
+ */
 type BlockRules = ScheduledRules & { readonly isHeaderFailed?: true }
 
-/** A block that has failed under the rules, and that is not proven yet. A retry may be unable to execute it. */
+/**
+ * A block that has failed under the rules, and that is not proven yet. The failure is remembered until it can
+ * be counted, because a retry may be unable to execute the block again.
+ */
 interface Suspect {
   readonly header: Header
-  /** The failure says nothing about a config that has been corrected since. */
+  /**
+   * The config under which the block failed. The failure does not count if the config has been corrected
+   * since.
+   */
   readonly chainConfig: string
-  /** Undefined if the header has broken a rule. */
+  /** How execution failed. Undefined if the header has broken a rule. */
   readonly execution?: Failure | undefined
 }
 
@@ -137,15 +162,25 @@ export class BlockProver {
   readonly #deps: BlockProverDeps
   readonly #isDev: boolean
   readonly #wrongJson: ProblemLog
-  /** Execution has one for each kind of rules, so that failures after a fork do not count on a branch before it. */
+
+  /**
+   * The backoff of each change source, and those of execution. Execution has one for each kind of rules, so that
+   * failures after a fork do not affect a branch from before that fork.
+   */
   readonly #backoffs = new Map<Prover | BlockRules['kind'], BlockBackoff>()
+  /** The last block that was proven, and how. */
   #last: { readonly header: Header; readonly prover: Prover; readonly withoutRules: boolean } | undefined
-  #logged = { source: 'execution', atMs: Number.NEGATIVE_INFINITY }
-  #refusedSinceMs: number | undefined
-  /** Since when a gap has waited for the store, by whether that is proven. */
-  readonly #gapSinceMs = new Map<boolean, number>()
-  #rejected: BlockHash | undefined
   #suspect: Suspect | undefined
+
+  /** When a block first had to wait for its input, unless a block has been executed since. */
+  #refusedSinceMs: number | undefined
+  /** When a gap began to wait for the local store. A proven store (key `true`) and a filling one are timed separately. */
+  readonly #gapSinceMs = new Map<boolean, number>()
+
+  /** The last source that was logged. */
+  #logged = { source: 'execution', atMs: Number.NEGATIVE_INFINITY }
+  /** The last block that was logged as unprovable. */
+  #rejected: BlockHash | undefined
 
   constructor(chain: ProvingChain, deps: BlockProverDeps) {
     this.#chain = chain
@@ -163,6 +198,9 @@ export class BlockProver {
     const [first] = this.#chain.provers()
     if (last === undefined || isExecution(last) || last.header.number < (head?.number ?? 0))
       return first.source
+
+    // The last block was proven by a change source. Expect the same again, unless the local store can take
+    // over.
     const isBackOnStore =
       this.#chain.store?.phase() === 'ready' && this.#chain.rules().untrusted() === undefined
     return isBackOnStore ? first.source : last.prover.source
@@ -171,11 +209,14 @@ export class BlockProver {
   /**
    * Fetches a block's header, and starts to fetch what is likely to prove the block.
    *
-   * @returns undefined if the node does not have the block
+   * @returns undefined if the node does not have the block, and `gap` if the feed must skip ahead
    * @throws the errors of `fetchHeader`
    */
   async fetch(hash: BlockHash): Promise<FetchedBlock | 'gap' | undefined> {
     if (await this.#chain.wasCreatedTooEarly()) return 'gap'
+
+    // Fetch the input of the preferred prover, unless the last block was proven without rules. That input usually
+    // includes the header.
     const last = this.#last
     const [first] = this.#chain.provers()
     const inputs: FetchedBlock['inputs'] = new Map()
@@ -183,16 +224,18 @@ export class BlockProver {
     const [input, staleRules] = await Promise.all([inputs.get(first), this.#refreshRules()])
     const header = input && 'block' in input ? input.block.header : await fetchHeader(this.#deps.client, hash)
     if (header === undefined) return undefined
-    const { kind } = this.#chain.rules().rulesFor(header)
 
+    const { kind } = this.#chain.rules().rulesFor(header)
     const block = { header, inputs, staleRules }
     if (this.#isDev || (kind === 'trusted' && !last?.withoutRules)) return block
 
-    const prefetchedContents = ahead(this.#fetchContents(header))
-    const isDue = kind !== 'none' && this.#backoffFor(kind).isDue(header.number)
-    if (isDue) void ahead(inputOf(first, block))
+    // The block will probably be proven without rules, so prefetch its contents. Also prefetch the input of execution if
+    // an attempt is due, and the block's changes unless that attempt is likely to succeed.
+    const prefetchedContents = markHandled(this.#fetchContents(header))
+    const isExecutionDue = kind !== 'none' && this.#backoffFor(kind).isDue(header.number)
+    if (isExecutionDue) void markHandled(inputOf(first, block))
     const wasExecuted = last?.withoutRules && isExecution(last)
-    if (!isDue || !wasExecuted) void ahead(this.#fetchChanges(block, prefetchedContents))
+    if (!isExecutionDue || !wasExecuted) void markHandled(this.#fetchChanges(block, prefetchedContents))
     return { ...block, prefetchedContents }
   }
 
@@ -202,32 +245,38 @@ export class BlockProver {
    * @throws a transient error if the block must wait
    */
   async prove(fetched: FetchedBlock): Promise<ProofOutcome> {
-    const turn: Turn = { ...fetched, rules: await this.#rulesFor(fetched.header), attempts: [] }
+    const job: Job = { ...fetched, rules: await this.#rulesFor(fetched.header), attempts: [] }
+
     for (;;) {
-      const situation = this.#situationOf(turn)
+      const situation = this.#situationOf(job)
       const step = decide(situation)
       const execution = executionOf(situation)
       if (step.kind === 'proveContents') {
-        await this.#proveContents(turn)
+        await this.#proveContents(job)
         continue
       }
-      if (step.kind !== 'try' || !isExecution(step)) this.#noteSuspect(turn, execution)
-      if (step.kind !== 'try') return this.#giveUp(turn, step, execution)
+
+      // Remember the failure of execution once no further way to execute the block follows.
+      if (step.kind !== 'try' || !isExecution(step)) this.#noteSuspect(job, execution)
+      if (step.kind !== 'try') return this.#giveUp(job, step, execution)
+
       const { prover } = step
-      const attempt = await this.#attempt(prover, turn)
+      const attempt = await this.#attempt(prover, job)
       if (attempt.kind === 'proven') {
-        if (isExecution(step)) this.#judgeExecuted(turn)
-        else this.#judgeUnexecuted(turn, execution, attempt.frame)
-        this.#noteProven(turn, prover, execution)
+        if (isExecution(step)) this.#reportExecuted(job)
+        else this.#reportUnexecuted(job, execution, attempt.frame)
+        this.#noteProven(job, prover, execution)
         return attempt.frame
       }
-      if (!isExecution(step)) this.#backoffFor(prover).failed(turn.header.number)
-      turn.attempts = [...turn.attempts, { ...attempt, prover }]
+
+      if (!isExecution(step)) this.#backoffFor(prover).failed(job.header.number)
+      job.attempts = [...job.attempts, { ...attempt, prover }]
     }
   }
 
   /**
-   * Returns whether a prover gets the changes of a block, which need not be a child of the head.
+   * Returns whether any change source can prove the changes of a block, which need not be a child of the
+   * head.
    *
    * @throws the errors of `fetchHeader`
    */
@@ -236,13 +285,14 @@ export class BlockProver {
     if (header === undefined) return false
 
     const input = await this.#fetchChanges({ header, inputs: new Map() }, this.#fetchContents(header))
-    // The local trie can prove only a child of the head.
+    // Prove claimed changes at the node, because the local trie can prove only a child of the head.
     const proven = input?.proven ?? (await input?.claimed?.proveAtNode())
     return proven !== undefined && !('kind' in proven)
   }
 
   /**
-   * Counts a failed block against the rules if the feed skips it. Until then, another master may prove it.
+   * Counts a block that has failed under the rules against them, now that the feed skips it. This is not done
+   * earlier, because another master may still prove the block.
    *
    * @param after the number of the feed's last block before the gap
    */
@@ -250,18 +300,22 @@ export class BlockProver {
     const suspect = this.#suspect
     this.#suspect = undefined
     if (suspect === undefined || suspect.header.number <= after) return
+
     const tracker = this.#chain.rules()
-    if (isUnder(suspect, tracker.rulesFor(suspect.header))) tracker.report(suspect.header, 'failed')
+    if (hasSameConfig(suspect, tracker.rulesFor(suspect.header))) tracker.report(suspect.header, 'failed')
   }
 
-  #situationOf({ header, rules, attempts, contents, badContents }: Turn): Situation {
+  /** Collects the input of `decide`. */
+  #situationOf({ header, rules, attempts, contents, badContents }: Job): Situation {
     const { profile } = this.#chain
     const nowMs = this.#deps.clock.nowMs()
+
+    // Never prove the contents of a dev node's block, because impersonated senders have no valid signatures.
+    const isUnprovable = badContents !== undefined || this.#isDev
     return {
       provers: this.#proversFor(header, rules.kind),
       attempts,
-      // The senders of a dev node's impersonated transactions cannot be proven.
-      contents: badContents || this.#isDev ? 'unproven' : contents && 'proven',
+      contents: isUnprovable ? 'unproven' : contents && 'proven',
       isTrusted: rules.kind === 'trusted',
       refusedMs: nowMs - (this.#refusedSinceMs ?? nowMs),
       node: { servesState: profile.servesState(), servesChanges: profile.servesChanges() },
@@ -269,20 +323,24 @@ export class BlockProver {
     }
   }
 
-  /** Returns the provers on offer, with those last that are backing off. The store under trusted rules never is. */
+  /**
+   * Returns the provers on offer, with those that are backing off at the end. A free prover never backs off, nor does
+   * the local store under trusted rules.
+   */
   #proversFor({ number }: Header, rules: BlockRules['kind']): Prover[] {
-    const isDue = (prover: Prover): number =>
-      Number(
-        prover.isFree ||
-          (prover.basis === 'store' && rules === 'trusted') ||
-          this.#backoffFor(prover.basis === 'changes' ? prover : rules).isDue(number),
-      )
-    return this.#chain.provers().toSorted((a, b) => isDue(b) - isDue(a))
+    const isDue = (prover: Prover): boolean =>
+      prover.isFree ||
+      (prover.basis === 'store' && rules === 'trusted') ||
+      this.#backoffFor(prover.basis === 'changes' ? prover : rules).isDue(number)
+
+    return this.#chain.provers().toSorted((a, b) => Number(isDue(b)) - Number(isDue(a)))
   }
 
+  /** Describes the local store if a block may wait for it. Returns undefined if there is none that can become ready. */
   #awaitedStore(nowMs: number): AwaitedStore | undefined {
     const { store, storeWaitMs } = this.#chain
     if (!store?.isExpected() && !store?.mayBecomeReady()) return undefined
+
     return {
       isProven: store.isExpected(),
       isOverdue: nowMs - (this.#gapSinceMs.get(store.isExpected()) ?? nowMs) >= storeWaitMs,
@@ -290,60 +348,83 @@ export class BlockProver {
     }
   }
 
-  async #attempt(prover: Prover, { header, inputs, rules, contents, staleRules }: Turn): Promise<Attempt> {
+  /** Fetches a prover's input unless it was prefetched, and lets that prover prove the block. */
+  async #attempt(prover: Prover, { header, inputs, rules, contents, staleRules }: Job): Promise<Attempt> {
     if (staleRules !== undefined && prover.basis !== 'changes') return staleRules
+
     const input = await inputOf(prover, { header, inputs }, contents)
     if ('kind' in input) return input
-    const complete: ProverInput = {
-      ...input,
-      ...(contents && { block: contents.frame.block }),
-      ...(rules.kind !== 'none' && { chainConfig: rules.chainConfig }),
-      ...(rules.kind !== 'trusted' && { withoutRules: { clientJson: contents?.frame.clientJson } }),
-    }
+
+    // Add the rules, and prefer the proven block to the one that the prover has fetched.
+    const complete = { ...input }
+    if (contents !== undefined) complete.block = contents.frame.block
+    if (rules.kind !== 'none') complete.chainConfig = rules.chainConfig
+    if (rules.kind !== 'trusted') complete.withoutRules = { clientJson: contents?.frame.clientJson }
     return orUnavailable(prover.prove(complete, this.#deps.executor))
   }
 
   /** Proves the contents, and forgets the failures that a wrong response may have caused, so that they are retried. */
-  async #proveContents(turn: Turn): Promise<void> {
-    const { header, rules, inputs } = turn
-    const contents = await (turn.prefetchedContents ?? this.#fetchContents(header))
+  async #proveContents(job: Job): Promise<void> {
+    const { header, rules, inputs } = job
+    const contents = await (job.prefetchedContents ?? this.#fetchContents(header))
     if ('kind' in contents) {
+      // Go on without the contents if the node refused them or sent wrong ones. Any other error makes the block wait.
       const { error } = contents
       if (error && error.code !== 'master/client-error' && !mayBeWrongResponse(contents)) throw error
-      turn.badContents = contents
+      job.badContents = contents
       return
     }
+
     if (contents.ignored.length === 0) this.#wrongJson.resolved()
     else this.#wrongJson.report({ block: header.number, fields: contents.ignored.join(', ') })
-    turn.contents = contents
-    turn.attempts = turn.attempts.filter((tried) => !mayBeWrongResponse(tried))
-    // A block is executed even if its JSON cannot be decoded, because only execution reveals an unannounced fork.
+    job.contents = contents
+
+    // Forget the attempts and the inputs of execution that a wrong response may have spoiled. The block is then executed
+    // on its proven contents even if its JSON could not be decoded, because only execution reveals an unannounced fork.
+    job.attempts = job.attempts.filter((tried) => !mayBeWrongResponse(tried))
     for (const [prover, input] of inputs) {
-      const found = prover.basis === 'changes' ? undefined : await input
-      if (found && 'kind' in found && mayBeWrongResponse(found)) inputs.delete(prover)
+      if (prover.basis === 'changes') continue
+      const found = await input
+      if ('kind' in found && mayBeWrongResponse(found)) inputs.delete(prover)
     }
-    if (rules.kind !== 'none' && !hasUnknownParts(contents.frame)) return
-    const failure = mismatch({ block: refOf(header), ...UNKNOWN_FORMAT })
-    turn.attempts = [{ ...failure, prover: { basis: 'node', source: 'execute' } }]
+
+    // If the block cannot be executed at all, record that as a failed execution, so that change sources are tried next.
+    if (rules.kind === 'none' || hasUnknownParts(contents.frame)) {
+      const failure = mismatch({ block: refOf(header), ...UNKNOWN_FORMAT })
+      job.attempts = [{ ...failure, prover: { basis: 'node', source: 'execute' } }]
+    }
   }
 
+  /**
+   * Carries out a step that ends the attempts to prove a block, and reports to operators if the head stops.
+   *
+   * @throws the step's error if the block must wait, and Fault master/client-error if the node has dropped the block or
+   *   may have pruned its state
+   */
   async #giveUp(
-    turn: Turn,
+    job: Job,
     step: Extract<Step, { kind: 'wait' | 'gap' | 'stop' }>,
     execution: Failure | undefined,
   ): Promise<'gap' | 'rejected'> {
     if (step.kind === 'gap') return 'gap'
+    if (step.kind === 'wait') {
+      this.#noteWait(job, step.error)
+      if (!step.isStop) throw step.error
+    }
+
+    // Report no stop for a block that has left the node's chain meanwhile.
     const { client, onStop } = this.#deps
-    const { header } = turn
-    if (step.kind === 'wait') this.#noteWait(turn, step.error)
-    if (step.kind === 'wait' && !step.isStop) throw step.error
+    const { header } = job
     if ((await fetchRef(client, header.number))?.hash !== header.hash) throw droppedBlock(header.number)
-    const failures = failuresOf(turn, execution)
+
+    const failures = failuresOf(job, execution)
     const report = { block: header.number, text: explainStop(failures, this.#chain.profile.now()) }
     if (step.kind === 'wait') {
       onStop(report)
       throw step.error
     }
+
+    // Report an invalid block at once. Report any other only if the cause is not that the node has pruned its state.
     if (step.isDisproved) this.#reportStop(header, failures, { ...report, isDisproved: true })
     const refusal = new Fault(
       'master/client-error',
@@ -354,7 +435,10 @@ export class BlockProver {
     return 'rejected'
   }
 
-  /** Logs and counts a block once, however often it is retried. */
+  /**
+   * Reports that the head stops at a block. The block is logged and counted only once, however often it is
+   * retried.
+   */
   #reportStop(header: Header, failures: readonly ProofFailure[], report: StopReport): void {
     const { log, metrics, onStop } = this.#deps
     if (this.#rejected !== header.hash) {
@@ -362,29 +446,34 @@ export class BlockProver {
       const fields = { block: describeBlock(header), ...fieldsOf(failures) }
       log.error('cannot prove block; not publishing it, and staying at its parent', fields)
     }
+
     this.#rejected = header.hash
     onStop(report)
   }
 
-  #noteWait({ attempts }: Turn, error: Fault): void {
+  /** Starts the timers that limit how long a block waits for its input, and a gap for the local store. */
+  #noteWait({ attempts }: Job, error: Fault): void {
     const nowMs = this.#deps.clock.nowMs()
-    const isProven = this.#chain.store?.isExpected() === true
     if (!isOutage(error)) this.#refusedSinceMs ??= nowMs
+
+    const isProven = this.#chain.store?.isExpected() === true
     if (error.code === 'master/store-not-ready' && attempts.some(({ kind }) => kind === 'pruned'))
       this.#gapSinceMs.set(isProven, this.#gapSinceMs.get(isProven) ?? nowMs)
   }
 
-  #noteSuspect({ header, rules, contents }: Turn, execution: Failure | undefined): void {
+  /** Remembers a block with proven contents whose execution has conclusively failed under trusted rules. */
+  #noteSuspect({ header, rules, contents }: Job, execution: Failure | undefined): void {
     if (rules.kind === 'trusted' && contents !== undefined && isConclusive(execution))
       this.#suspect = { header, chainConfig: rules.chainConfig, execution }
   }
 
-  /** Reports what an executed block says about the rules and the local store. */
-  #judgeExecuted({ header, rules, attempts, contents }: Turn): void {
+  /** Reports a successful execution to the rules tracker, and to the local store if the block had failed there. */
+  #reportExecuted({ header, rules, attempts, contents }: Job): void {
     this.#chain.rules().report(header, rules.isHeaderFailed ? 'failed' : 'matched')
     this.#backoffFor(rules.kind).succeeded()
     this.#refusedSinceMs = undefined
-    // A block that has failed with a wrong response says nothing about the store.
+
+    // Blame the store only if the contents are proven, because a wrong response could have caused the failure too.
     if (contents !== undefined && attempts.some(isStoreMismatch))
       this.#chain.store?.reportObstacle({
         obstacle: 'damaged',
@@ -392,50 +481,68 @@ export class BlockProver {
       })
   }
 
-  /** Reports what the failed execution of a block says about the rules, now that its changes are proven. */
-  #judgeUnexecuted({ header, rules }: Turn, latest: Failure | undefined, frame: EncodedFrame): void {
+  /** Reports to the rules tracker whether a failed execution was wrong, now that a change source has proven the block. */
+  #reportUnexecuted({ header, rules }: Job, latest: Failure | undefined, frame: EncodedFrame): void {
     this.#chain.profile.observeChanges()
-    const suspect = this.#suspect?.header.hash === header.hash ? this.#suspect : undefined
-    const execution = (suspect && isUnder(suspect, rules) && suspect.execution) || latest
+
+    // Prefer the remembered failure of this block, because the latest attempt may not have got as far as executing it.
+    const suspect = this.#suspect
+    const isSuspect = suspect?.header.hash === header.hash && hasSameConfig(suspect, rules)
+    const execution = isSuspect ? (suspect.execution ?? latest) : latest
+
     if (rules.isHeaderFailed) this.#chain.rules().report(header, 'failed')
     if (execution === undefined || rules.kind === 'none') return
+
+    // Count execution as right after all if it produced the same delta as the change source.
     const isMatch = execution.rejection?.deltaHash === frame.deltaHash
     if (isMatch) this.#backoffFor(rules.kind).succeeded()
     else this.#backoffFor(rules.kind).failed(header.number)
+
     if (!rules.isHeaderFailed && (isMatch || isConclusive(execution)))
       this.#chain.rules().report(header, isMatch ? 'matched' : 'failed')
   }
 
-  #noteProven(turn: Turn, prover: Prover, execution: Failure | undefined): void {
+  /** Remembers how a block was proven, ends any stop, and logs a change of the source. */
+  #noteProven(job: Job, prover: Prover, execution: Failure | undefined): void {
     const { clock, log, onStop } = this.#deps
-    const { header, rules } = turn
+    const { header, rules } = job
     const isExecuted = prover.basis !== 'changes'
+
     this.#backoffs.get(prover)?.succeeded()
     this.#last = { header, prover, withoutRules: !isExecuted || rules.kind !== 'trusted' }
     this.#suspect = undefined
+
+    // Reset the waits for the store. While a replica fills a gap, keep the timer for a proven store running, or else each
+    // block of that gap would wait for the store again.
     this.#gapSinceMs.delete(false)
-    if (prover.basis !== 'replica') this.#gapSinceMs.clear() // or each block of a gap would wait again
+    if (prover.basis !== 'replica') this.#gapSinceMs.clear()
     onStop(undefined)
+
     const source = isExecuted ? 'execution' : prover.source
     if (source === this.#logged.source || clock.nowMs() < this.#logged.atMs + SOURCE_LOG_INTERVAL_MS) return
     this.#logged = { source, atMs: clock.nowMs() }
-    const reasons = fieldsOf(isExecuted ? [] : failuresOf(turn, execution))
+    const reasons = fieldsOf(isExecuted ? [] : failuresOf(job, execution))
     log.info('changed the source of state changes', { block: header.number, source, ...reasons })
   }
 
   /** Returns the rules for a block. They are not trusted if its header does not follow from its parent under them. */
   async #rulesFor(header: Header): Promise<BlockRules> {
-    // A dev node sets its fees at will, and its blocks can only be executed.
+    // Always trust the rules for a dev node, and skip the header check. Such a node sets its fees at will,
+    // and execution is the only way to prove its blocks.
     const parent = this.#isDev ? undefined : await this.#parentOf(header)
     const rules = this.#chain.rules().rulesFor(header)
     if (rules.kind === 'none') return rules
     if (parent === undefined) return { ...rules, kind: 'trusted' }
+
     const difference = feeMarketDifference(header, parent, rules.nearest)
     if (difference === undefined) return rules
-    // geth gives block 0 the base fee of the genesis file even if London begins with block 1.
+
+    // Check block 1 again as the first block of London, because geth gives block 0 the base fee of the
+    // genesis file even if London begins only with block 1.
     const { baseFeePerGas: _, ...beforeLondon } = parent
     if (header.number === 1 && feeMarketDifference(header, beforeLondon, rules.nearest) === undefined)
       return rules
+
     const reason = `its ${difference.field} is ${difference.expected}, but the rules require ${difference.computed}`
     if (rules.kind === 'trusted' && this.#rejected !== header.hash)
       this.#deps.log.warn('header of block breaks the rules, so replicas cannot predict fees', {
@@ -446,22 +553,29 @@ export class BlockProver {
     return { reason, ...rules, kind: 'untrusted', isHeaderFailed: true }
   }
 
-  /** Fetches the node's current rules, unless they cannot matter for the next block. */
+  /**
+   * Fetches the node's current rules, unless they cannot matter for the next block. Returns the failure if
+   * that is not possible now.
+   */
   async #refreshRules(): Promise<Failure | undefined> {
     const tracker = this.#chain.rules()
     if (tracker.now().config.noRules !== undefined || this.#chain.isFarBehind()) return undefined
+
     const result = await orUnavailable(tracker.refresh())
     return 'kind' in result ? result : undefined
   }
 
+  /** Returns the header of a block's parent, from the last proven block or else from the node. */
   async #parentOf({ number, parentHash }: Header): Promise<Header> {
     if (this.#last?.header.hash === parentHash) return this.#last.header
+
     const { client } = this.#deps
     const parent = await (number === 1 ? fetchGenesisHeader(client) : fetchHeader(client, parentHash))
     if (parent?.hash !== parentHash) throw droppedBlock(number - 1)
     return parent
   }
 
+  /** Fetches a block's body and receipts, and proves them against its header. */
   async #fetchContents(header: Header): Promise<Contents | Failure> {
     const { client, clock } = this.#deps
     const fetching = fetchBlockWithoutRules(client, header.hash, {
@@ -469,13 +583,16 @@ export class BlockProver {
       clock,
     })
     const [opaque, parent] = await Promise.all([orUnavailable(fetching), this.#parentOf(header)])
-    if (opaque === undefined || 'kind' in opaque) return opaque ?? unavailable(droppedBlock(header.number))
-    // No root covers this, and execution may not be there to check it.
+
+    if (opaque === undefined) return unavailable(droppedBlock(header.number))
+    if ('kind' in opaque) return opaque
+
+    // Check the block number here, because no root covers it and the block may never be executed.
     if (header.number !== parent.number + 1) return unavailable(`its parent has the number ${parent.number}`)
     return { ...opaque, parent }
   }
 
-  /** Fetches a block's changes from the first prover that has them. */
+  /** Fetches a block's changes from the first change source that has them. Returns undefined if none has. */
   async #fetchChanges(
     block: WithInputs,
     fetching: Promise<Contents | Failure>,
@@ -484,12 +601,14 @@ export class BlockProver {
     if ('kind' in contents) return undefined
 
     for (const prover of this.#proversFor(block.header, 'none')) {
-      const input = prover.basis === 'changes' ? await inputOf(prover, block, contents) : undefined
-      if (input !== undefined && 'block' in input) return input
+      if (prover.basis !== 'changes') continue
+      const input = await inputOf(prover, block, contents)
+      if ('block' in input) return input
     }
     return undefined
   }
 
+  /** Returns the backoff of a change source, or that of execution under a kind of rules. It is created on first use. */
   #backoffFor(key: Prover | BlockRules['kind']): BlockBackoff {
     const blocksMax = typeof key === 'string' ? SKIPPED_EXECUTIONS_MAX : SKIPPED_CHANGES_MAX
     const backoff = this.#backoffs.get(key) ?? new BlockBackoff(blocksMax)
@@ -510,12 +629,14 @@ async function fetchInput(
   hash: BlockHash,
   contents?: Contents,
 ): Promise<ProverInput | Failure> {
-  // A prover of changes throws only errors that say nothing about it.
+  // Let the errors of a change source propagate. It returns its own failures, and throws only what affects
+  // every prover.
   const fetching = prover.fetch(hash, contents)
   const input = await (prover.basis === 'changes' ? fetching : orUnavailable(fetching))
   return input ?? unavailable(droppedBlock(hash))
 }
 
+/** Converts a transient error of the node into a failure, and rethrows any other. */
 async function orUnavailable<T>(promise: Promise<T>): Promise<T | Failure> {
   try {
     return await promise
@@ -526,29 +647,34 @@ async function orUnavailable<T>(promise: Promise<T>): Promise<T | Failure> {
 }
 
 /** Marks a promise as handled. Its error is thrown when it is awaited, or dropped if it is not needed. */
-function ahead<T>(promise: Promise<T>): Promise<T> {
+function markHandled<T>(promise: Promise<T>): Promise<T> {
   promise.catch(() => {})
   return promise
 }
 
-function isUnder({ chainConfig }: Suspect, rules: BlockRules): boolean {
+/** Returns whether a block failed under the same config that applies to it now. */
+function hasSameConfig({ chainConfig }: Suspect, rules: BlockRules): boolean {
   return rules.kind !== 'none' && rules.chainConfig === chainConfig
 }
 
 /** Lists why each step has failed, for operators. */
-function failuresOf({ rules, attempts, badContents }: Turn, execution: Failure | undefined): ProofFailure[] {
+function failuresOf({ rules, attempts, badContents }: Job, execution: Failure | undefined): ProofFailure[] {
   const failure = execution?.reason ?? 'skipped'
   const underNearest = rules.kind === 'untrusted' ? `; under the nearest rules: ${failure}` : ''
-  return [
+  const failures: ProofFailure[] = [
     { source: 'execution', reason: rules.kind === 'trusted' ? failure : rules.reason + underNearest },
-    ...(badContents ? [{ source: 'block', reason: badContents.reason } as const] : []),
-    ...attempts.flatMap(({ prover: { basis, source }, reason }) =>
-      basis === 'changes' ? { source, reason } : [],
-    ),
   ]
+
+  if (badContents) failures.push({ source: 'block', reason: badContents.reason })
+  for (const { prover, reason } of attempts)
+    if (prover.basis === 'changes') failures.push({ source: prover.source, reason })
+  return failures
 }
 
-/** Returns the log fields for failures. The field `block` is reserved for the block's name. */
+/**
+ * Returns a log field for each failure. The source `block` is logged as `contents`, because the field `block`
+ * names the block itself.
+ */
 function fieldsOf(failures: readonly ProofFailure[]): Record<string, string> {
   return Object.fromEntries(
     failures.map(({ source, reason }) => [source === 'block' ? 'contents' : source, reason]),

@@ -35,9 +35,9 @@ export interface ChangeSourceDeps extends ClaimSourceDeps, TrieSourceDeps {
 }
 
 /**
- * Creates the provers in the order of preference. The first four need no P2P connection, and each costs the node more
- * than the one before. The walk comes before the hints because the node executes nothing for it, and because it misses
- * no key. docs/reference/benchmarks.md has the cost of each.
+ * Creates the provers in the order of preference. The first four need no P2P connection, and each costs the
+ * node more than the one before. `walk` comes before `hints`, because the node executes nothing for it and it
+ * cannot miss a key. docs/reference/benchmarks.md has the cost of each.
  *
  * @param signal closes the connection to the node's P2P port
  */
@@ -53,8 +53,12 @@ export function changeProvers(
   return [notification, bal, outcome, keys, walk, hints].map((source) => proverOf(source, deps, signal))
 }
 
+/** Adapts a change source to the interface of a prover. */
 function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: AbortSignal): Prover {
-  /** Converts an error into a failure. A lost connection says nothing about a source, and is thrown. */
+  /**
+   * Converts an error into a failure. A lost connection is rethrown, because it is not the fault of this
+   * source.
+   */
   const toFailure = (error: unknown): Failure => {
     if (signal.aborted || faultCode(error) === 'master/client-lost') throw error
     return unavailable(faultCode(error) === 'master/client-busy' ? (error as Fault) : messageOf(error))
@@ -76,11 +80,13 @@ function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: Abo
       if (found === 'gap') return PRUNED
       if ('kind' in found) return found
 
+      // Pass claims on unproven. `prove` checks them on the local trie once the block's parent is the head.
       if ('claims' in found) {
         const proveAtNode = () =>
           found.proveAtNode().then((changes) => withChanges(frame, changes), toFailure)
         return { block, claimed: { block: { ...frame, claims: found.claims }, proveAtNode } }
       }
+
       const proven = withChanges(frame, found)
       return 'kind' in proven ? proven : { block, proven }
     },
@@ -92,7 +98,8 @@ function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: Abo
       if ('frame' in local) return attemptOf(local)
       if ('obstacle' in local) store?.reportObstacle(local)
 
-      // Ask the node for its trie nodes, which also tells a wrong claim from a wrong local trie.
+      // Prove the claims on the node's trie instead. If that succeeds where the local trie rejected them, the
+      // local trie is wrong.
       const atNode = await claimed.proveAtNode()
       if ('kind' in atNode) return atNode
 
@@ -103,7 +110,10 @@ function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: Abo
   }
 }
 
-/** Adds the changes to a block, unless they are too large. Replicas would reject that frame, and nothing could replace it. */
+/**
+ * Adds the changes to a block. Returns a failure if they are too large for a frame, because replicas would
+ * reject that frame and no other could replace it.
+ */
 function withChanges(
   frame: Omit<ClaimedBlock, 'claims'>,
   changes: ProvenChanges | Unavailable,
@@ -117,7 +127,11 @@ function withChanges(
   )
 }
 
-/** Where the profile has no proofs, makes concurrent calls of `eth_getProof` wait for the first, and share its error. */
+/**
+ * Wraps a connection so that concurrent calls of `eth_getProof` wait for the first one, and share its error.
+ * This applies only while the node's profile has no proofs, and avoids a flood of calls that would all be
+ * refused.
+ */
 function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps): ExecutionClient {
   let first: Promise<unknown> | undefined
   return {
@@ -126,6 +140,7 @@ function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps):
       const send = () => client.call(method, params)
       if (method !== 'eth_getProof' || profile.now().stateproofs.kind !== 'refused') return send()
       if (first !== undefined) return first.then(send)
+
       first = send()
       first.catch(() => (first = undefined))
       return first
@@ -133,7 +148,9 @@ function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps):
   }
 }
 
+/** The result of trying each change source on one block. */
 export interface ProbedSources {
+  /** The sources that have proven the block. */
   readonly proving: readonly ProverName[]
   readonly failures: readonly ProofFailure[]
   /** True if the block has its parent's state root. A source can then prove it without asking the node. */
@@ -156,13 +173,15 @@ export async function probeChangeSources(
   const failures: ProofFailure[] = []
   const done = new AbortController()
   let isStateUnchanged = false
+
   try {
     const opaque = await fetchBlockWithoutRules(client, head.hash, { ...deps, profile: deps.profile.now() })
     const parent = opaque && (await fetchHeader(client, opaque.frame.block.header.parentHash))
     if (opaque === undefined || parent === undefined) throw droppedBlock(head.number)
     isStateUnchanged = equalBytes(opaque.frame.block.header.stateRoot, parent.stateRoot)
 
-    // A notification is sent only once, and the local trie is not what is being tried.
+    // Leave out notifications, because the node sends each only once, and the local trie, because only the
+    // node is being probed.
     const atNode = { ...deps, notifications: undefined, store: undefined }
     for (const { source, fetch, isOffered } of changeProvers(client, atNode, done.signal)) {
       if (isOffered?.() === false) continue
@@ -177,5 +196,6 @@ export async function probeChangeSources(
   } finally {
     done.abort()
   }
+
   return { proving, failures, isStateUnchanged }
 }

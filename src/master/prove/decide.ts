@@ -2,9 +2,11 @@
  * Decides what to do next with a block that no prover has proven yet. It is a pure function of the attempts so far.
  *
  * Invariants:
- * - Nothing is executed under untrusted rules, and no changes are taken, before the block's contents are proven.
- * - A brief refusal does not cost a block its rules.
- * - A block that has failed on the local store is not executed on a replica's state, which no root would check.
+ * - Nothing is executed under untrusted rules, and no changes are taken, before the block's contents (its
+ *   body and receipts) are proven.
+ * - A block is not published without rules merely because the node briefly refuses the input of execution.
+ * - A block that has failed on the local store is not executed on a replica's state, which no root would
+ *   check.
  * - The feed does not skip a block while the local store may still prove it.
  */
 import type { Fault } from '#base/lib/fault.ts'
@@ -17,8 +19,10 @@ export const REFUSAL_TIMEOUT_MS = 1_000
 export const STATE_WAIT_MS = 60_000
 /** Errors that would affect every prover. */
 const OUTAGES: readonly FaultCode[] = ['master/client-lost', 'master/client-busy', 'net/unreachable']
+/** Errors that mean that a block is waiting for the local store or for a replica. */
 export const WAITS_FOR_STATE: readonly FaultCode[] = ['master/store-not-ready', 'master/no-replica']
 
+/** All that is known about a block when the next step is chosen. */
 export interface Situation {
   /** The provers on offer, in the order in which they are tried. */
   readonly provers: readonly Prover[]
@@ -26,71 +30,97 @@ export interface Situation {
   readonly attempts: readonly Tried[]
   /** Whether the block's body and receipts are proven, or undefined if that has not been tried. */
   readonly contents: 'proven' | 'unproven' | undefined
+  /** Whether the rules for the block are trusted. */
   readonly isTrusted: boolean
   /** How long execution has been waiting for its input. */
   readonly refusedMs: number
+  /** Whether the node serves the state to execute blocks on, and whether a change source has worked without it. */
   readonly node: { readonly servesState: boolean; readonly servesChanges: boolean }
   /** Set if the local store may still become ready. */
   readonly store?: AwaitedStore | undefined
 }
 
+/** A failed attempt, with the prover that made it. */
 export interface Tried extends Failure {
   readonly prover: Pick<Prover, 'basis' | 'source'>
 }
 
+/** The local store, while a block may wait for it. */
 export interface AwaitedStore {
-  /** False while it is being filled, which takes much longer than catching up. */
+  /** False while the store is being filled, which takes much longer than catching up. */
   readonly isProven: boolean
-  /** True once a gap has waited for it for `--state-timeout`. */
+  /** True once a gap has waited for the store for `--state-timeout`. */
   readonly isOverdue: boolean
-  /** Why it is not ready. */
+  /** Why the store is not ready. */
   readonly failure: Failure
 }
 
 export type Step =
   | { readonly kind: 'try'; readonly prover: Prover }
   | { readonly kind: 'proveContents' }
-  /** Start over later. `isStop` means that operators are told. */
+  /** Start over later. If `isStop` is set, the wait is reported to operators as a stop of the head. */
   | { readonly kind: 'wait'; readonly error: Fault; readonly isStop: boolean }
+  /** The state of the block's parent is gone, so the feed must heal or skip a gap. */
   | { readonly kind: 'gap' }
-  /** Stay at the parent. With `maySkip`, the block is a gap once the node has pruned its state. */
+  /**
+   * Stay at the parent. `isDisproved` means that the block is invalid under trusted rules. With `maySkip`,
+   * the block becomes a gap once the node has pruned its state.
+   */
   | { readonly kind: 'stop'; readonly isDisproved: boolean; readonly maySkip: boolean }
 
+/** Returns the next step for a block. */
 export function decide(now: Situation): Step {
   const execution = executionOf(now)
   if (execution?.isBlocking) return giveUp(execution, now)
+
+  // Wait out a brief refusal, unless the block can be executed on a replica's state meanwhile.
   const brief = briefRefusal(execution, now)
   const next = now.provers.find((prover) => applies(prover, now))
   if (brief !== undefined && next?.basis !== 'replica') return { kind: 'wait', error: brief, isStop: false }
+
+  // Prove the contents first if the next prover relies on them, or if they could correct a failed execution.
   const needsContents = !now.isTrusted || next?.basis === 'changes' || mayBeWrongResponse(execution)
   if (needsContents && now.contents === undefined) return { kind: 'proveContents' }
+
   return next === undefined ? giveUp(execution, now) : { kind: 'try', prover: next }
 }
 
-/** Sums up the attempts to execute the block. Returns undefined if there were none. */
+/** Returns the failure that best explains why the block has not been executed, or undefined if nothing was tried. */
 export function executionOf({ attempts, node, store }: Situation): Failure | undefined {
   const last = attempts.findLast(isExecution)
   const isUnserved = last?.kind === 'unavailable' && last.prover.basis === 'node' && !node.servesState
   if (last?.kind !== 'pruned' && !isUnserved) return last
+
+  // The node has no state for the block, so the local store matters more: the block has either failed on it, or may
+  // wait for it. A node that serves no state waits only for a proven store, and a gap until its timeout.
   const isAwaited = isUnserved ? store?.isProven : store?.isOverdue === false
   return attempts.find(isStoreMismatch) ?? (isAwaited ? store?.failure : last)
 }
 
+/** Returns whether a prover is worth trying after the attempts so far. Each prover is tried only once. */
 function applies(prover: Prover, now: Situation): boolean {
   const { attempts, contents, isTrusted, store } = now
   if (attempts.some((tried) => tried.prover === prover)) return false
+
+  // A change source needs provable contents. Under trusted rules, a block with pruned state is left to gap handling.
   if (prover.basis === 'changes')
     return contents !== 'unproven' && !(isTrusted && executionOf(now)?.kind === 'pruned')
   if (contents === 'unproven' && !isTrusted) return false
+
   const last = attempts.findLast(isExecution)
   switch (prover.basis) {
     case 'store':
       return last === undefined
+
     case 'node':
+      // Use the node's state if nothing was tried yet, or if the last prover merely did not apply to this block.
       if (last === undefined || (last.kind === 'unavailable' && last.error === undefined)) return true
-      // Rules that are not trusted are a likelier cause than the store, and a witness costs the node an execution.
+      // Repeat a block that has failed on the store only under trusted rules. Untrusted rules are a likelier cause than
+      // the store, and a witness costs the node an execution.
       return isStoreMismatch(last) && isTrusted
+
     case 'replica':
+      // Use a replica only for pruned state, and only if no proven store is about to catch up.
       return (
         isTrusted &&
         last?.kind === 'pruned' &&
@@ -100,23 +130,32 @@ function applies(prover: Prover, now: Situation): boolean {
   }
 }
 
-/** Returns the error of execution if it is too early to do without execution. */
+/**
+ * Returns the error that has prevented execution if the block should wait for it to pass, and not be
+ * published without rules yet.
+ */
 function briefRefusal(execution: Failure | undefined, now: Situation): Fault | undefined {
   const error = execution?.error
   if (error === undefined || !now.isTrusted || isUndecodable(error)) return undefined
   return isOutage(error) || now.refusedMs < REFUSAL_TIMEOUT_MS ? error : undefined
 }
 
+/** Chooses between waiting, a gap and a stop when no prover is left to try. */
 function giveUp(execution: Failure | undefined, now: Situation): Step {
-  // A rate limit may apply only to the methods that get changes.
+  // Wait if the node was too busy for a change source, because a rate limit may apply only to that source's methods.
   const overload = now.attempts.find((tried) => !isExecution(tried) && tried.error)?.error
   if (overload !== undefined) return { kind: 'wait', error: overload, isStop: false }
+
   if (execution?.kind === 'pruned') return { kind: 'gap' }
+
   const { error, rejection } = execution ?? {}
   if (error !== undefined && mayRecover(error, now)) {
     const isStop = !WAITS_FOR_STATE.includes(error.code) || now.refusedMs >= STATE_WAIT_MS
     return { kind: 'wait', error, isStop }
   }
+
+  // Stop. Never skip a block that has failed under trusted rules, unless its contents are proven and
+  // execution lacked no input.
   const isDisproved = now.isTrusted && rejection !== undefined && rejection.field !== 'format'
   const isCertain = now.contents === 'proven' && isConclusive(execution)
   return { kind: 'stop', isDisproved, maySkip: !isDisproved || isCertain }
@@ -138,6 +177,7 @@ export function isConclusive(execution: Failure | undefined): boolean {
   return execution?.rejection !== undefined && !execution.rejection.isInconclusive
 }
 
+/** Returns whether a prover executes blocks, as opposed to taking their changes from the node. */
 export function isExecution({ prover }: Pick<Tried, 'prover'>): boolean {
   return prover.basis !== 'changes'
 }

@@ -1,5 +1,5 @@
 /**
- * Looks after a master's local store: starts it when there is a source and room on the disk, tracks
+ * Supervises a master's local store: starts it when there is a source and enough disk space, tracks
  * whether the next block can be proven on it, and restarts or replaces it when it fails or hangs.
  *
  * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with the feed.
@@ -21,17 +21,26 @@ import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { Ticker } from '#base/io/ticks.ts'
 
 const POLL_INTERVAL_MS = 250
-/** A store that is ready needs only routine checks, because the executor reports what it finds. */
+/**
+ * The interval between polls of a store that is ready. It can be longer, because the executor reports any
+ * problem that it runs into.
+ */
 const IDLE_INTERVAL_MS = 1_000
-/** A store that has run for an hour before it fails counts as having failed for the first time. */
+/** The backoff between restarts. It is reset if a store has run for an hour before it fails. */
 const RESTART = { minMs: 1_000, maxMs: 600_000, stableMs: 3_600_000 }
 /** A store that lags for less than this is not reported. */
 const BEHIND_MS_MAX = 30_000
-/** How long a store may stay at a bad frame after the cluster has left it behind. */
+/**
+ * How long a store may stay at a frame that it cannot apply, while the cluster moves on, before it counts as
+ * damaged.
+ */
 const HALTED_MS_MAX = 600_000
 /** A store that is behind and neither reads nor commits anything for this long is restarted. */
 export const STALLED_MS_MAX = 300_000
-/** Time for a store to rejoin a feed that has lost its tail, if the feed has regained those blocks. */
+/**
+ * How long blocks wait for a store that is ahead of the feed and makes no progress. That suffices for it to
+ * rejoin if the feed has regained the lost blocks.
+ */
 const REJOIN_MS_MAX = 3_000
 /** Time for the store's threads to stop, which includes a sync of the store. */
 const STOP_MS_MAX = 60_000
@@ -73,8 +82,13 @@ export interface LocalStoreHost {
   remove(): Promise<number>
 }
 
+/** A store whose threads have been started. */
 export interface RunningStore {
-  /** @throws the error with which the store has stopped */
+  /**
+   * Returns the store's current status.
+   *
+   * @throws the error with which the store has stopped
+   */
   poll(): {
     /** True once the executor can open the store. */
     readonly isOpen: boolean
@@ -84,6 +98,7 @@ export interface RunningStore {
     readonly isHalted: boolean
     /** True while it waits for records that the feed has lost. */
     readonly isAheadOfFeed?: boolean
+    /** How the store compares with a feed that has lost records. */
     readonly rejoin?: RejoinProgress
     /** Why it is not being filled or proven now, if there is a reason. */
     readonly problem?: ConditionCode | undefined
@@ -96,6 +111,7 @@ export interface RunningStore {
 }
 
 /**
+ * The phase of the local store:
  * - `off`: no store is running.
  * - `starting`: a store from an earlier run is catching up with the feed.
  * - `filling`: the store lacks some of the state, or its trie.
@@ -117,31 +133,43 @@ export interface LocalStoreDeps {
 interface StoreSetup {
   readonly clock: Clock
   readonly log: Logger
-  /** Such a feed cannot skip a gap, and no replica can refill the store, so it is deleted only if it is unusable. */
+  /**
+   * True if the feed starts at genesis. Such a feed cannot skip a gap, and no replica can refill the store,
+   * so the store is deleted only if it is unusable.
+   */
   readonly isFromGenesis: boolean
   nodeServesState(): boolean
 }
 
+/** Runs the local store, and tracks its phase. */
 export class LocalStore {
   /** Returns whether the master may be unable to prove blocks without the store. */
   readonly isRequired: () => boolean
+
   readonly #isFromGenesis: boolean
   readonly #host: LocalStoreHost
   readonly #clock: Clock
   readonly #log: Logger
   readonly #ticker: Ticker
+  /** Set by `run`. */
   #deps: LocalStoreDeps | undefined
+
   #phase: LocalStorePhase
   #reason = 'the store is starting'
+  /** When the current phase began. */
   #sinceMs: number
+
+  /** True while a store that is being filled is worth waiting for. */
   #isProgressing = false
   #isHalted = false
   #rejoin: RejoinProgress | undefined = NO_REJOIN_PROGRESS
-  /** A failure that the executor has found, for the polling loop. */
+  /** A failure that the executor has reported, which the polling loop throws. */
   #failure: Fault | undefined
-  /** What the last store that was deleted for lack of space suggests that the next one needs. */
+
+  /** The free space that a new store needs, estimated from the last one that was deleted for lack of space. */
   #requiredBytes = 0
-  #hasLackedRoom = false
+  /** Set once a lack of disk space has prevented a start, so that it is logged only once. */
+  #hasLackedSpace = false
   /** How often a store has stopped with a wrong state since one was last ready. */
   #wrongStates = 0
 
@@ -152,6 +180,7 @@ export class LocalStore {
     this.#clock = clock
     this.#log = log
     this.#ticker = new Ticker(clock)
+
     this.#phase = host.exists() ? 'starting' : 'off'
     this.#sinceMs = clock.nowMs()
   }
@@ -185,25 +214,32 @@ export class LocalStore {
     return this.#rejoin
   }
 
-  /** Takes note that the executor could not use the store for a block. A damaged store is replaced. */
+  /** Records that the executor could not use the store for a block. A damaged store is then replaced. */
   reportObstacle({ obstacle, reason }: StoreObstacle): void {
     const wasReady = this.#phase === 'ready'
     if (wasReady) this.#setPhase(obstacle === 'unproven' ? 'filling' : 'behind', reason)
+
     if (obstacle === 'error') this.#failure ??= new Fault('thread/failed', reason)
     if (obstacle === 'damaged') this.#failure = new Fault('store/damaged', reason)
     if (wasReady) this.#ticker.wake()
   }
 
-  /** Keeps the store running whenever that is possible, until the signal is aborted. @throws Fault thread/failed */
+  /**
+   * Keeps the store running whenever that is possible, until the signal is aborted.
+   *
+   * @throws Fault thread/failed
+   */
   async run(deps: LocalStoreDeps, signal: AbortSignal): Promise<void> {
     this.#deps = deps
     deps.metrics.localProving.set(0)
     const restarts = new RestartPolicy(RESTART)
+
     try {
       for (;;) {
         restarts.started(this.#clock.nowMs())
         const error = await this.#runUntilFailure(deps, signal)
         const { pauseMs } = restarts.failed(this.#clock.nowMs())
+
         if (hasDiverged(error, deps)) return this.#log.warn(DEV_STATE_CHANGED, { reason: messageOf(error) })
         if (this.#needsReplacing(faultCode(error))) await this.#remove(messageOf(error))
         await this.#clock.sleep(pauseMs, signal)
@@ -215,11 +251,19 @@ export class LocalStore {
 
   /** Counts a failure, and returns whether deleting the whole store can help. */
   #needsReplacing(code: FaultCode | undefined): boolean {
+    // Keep the store if only one file is damaged, because the next start replaces that file.
     if (this.#host.isMarkedDamaged?.()) return false
-    // If a new store is wrong too, so are its sources.
-    if (code === 'replica/wrong-state') return ++this.#wrongStates === 1
-    // Only a snapshot can help, and that replaces the store by itself.
+
+    // Replace a store with a wrong state only once. If the new one is wrong too, the cause is in its sources.
+    if (code === 'replica/wrong-state') {
+      this.#wrongStates++
+      return this.#wrongStates === 1
+    }
+
+    // Keep a store from genesis even if the feed has dropped records that it needs. Only a snapshot can help, and
+    // restoring one replaces the store anyway.
     if (code === 'feed/too-old' && this.#isFromGenesis) return false
+
     return UNUSABLE.has(code)
   }
 
@@ -228,14 +272,17 @@ export class LocalStore {
     let running: RunningStore | undefined
     try {
       while (!(await this.#mayStart(deps))) await this.#ticker.wait(IDLE_INTERVAL_MS, signal)
+
       this.#failure = undefined
       this.#isProgressing = true
       this.#isHalted = false
-      if (this.#host.exists()) this.#setPhase('starting', 'the store is starting')
-      else {
+      if (this.#host.exists()) {
+        this.#setPhase('starting', 'the store is starting')
+      } else {
         this.#log.info('filling a local store, to prove blocks without witnesses')
         this.#setPhase('filling', 'the store is empty')
       }
+
       running = this.#host.start(deps.identity)
       return await this.#watch(running, deps, signal)
     } catch (error) {
@@ -257,6 +304,8 @@ export class LocalStore {
    */
   async #stop(running: RunningStore): Promise<void> {
     const { promise: failed, reject } = Promise.withResolvers<never>()
+
+    // Report a store that does not stop in time. Keep waiting for it as long as the master can do without it.
     const check = (): void => {
       const reason = "the local store's thread is blocked, and only a restart of the master can replace it"
       this.#turnOff(reason)
@@ -264,62 +313,106 @@ export class LocalStore {
       else reject(new Fault('thread/failed', reason))
     }
     let timer = this.#clock.after(STOP_MS_MAX, check)
+
     await Promise.race([running.stop(), failed]).finally(() => timer.cancel())
   }
 
+  /** Returns whether the store has a source and enough disk space. It may delete a store to free space for the node. */
   async #mayStart({ identity }: LocalStoreDeps): Promise<boolean> {
     const exists = this.#host.exists()
     if (!exists && !this.#host.hasSource()) return false
+
     const required = exists ? 0 : Math.max(this.#requiredBytes, this.#host.requiredBytes(identity))
-    const writer = this.isRequired() ? 'blocks' : 'localStore'
-    const lacking = required - this.#host.spareBytes(exists ? writer : 'stateCopy')
+    const lacking = required - this.#host.spareBytes(exists ? this.#diskWriter() : 'stateCopy')
     if (lacking <= 0) return true
+
     const reason = `the store needs ${Math.ceil(lacking / 2 ** 20)} MiB more free disk space (--min-free-disk)`
     if (exists) this.#turnOff(reason)
-    else if (!this.#hasLackedRoom) this.#log.info('not filling a local store; using witnesses', { reason })
-    this.#hasLackedRoom = true
-    // The node's need for space comes first. A master that depends on its store only stops writing to it.
+    else if (!this.#hasLackedSpace) this.#log.info('not filling a local store; using witnesses', { reason })
+    this.#hasLackedSpace = true
+
+    // Delete the store, because the node may need the space, and fill a new one only when twice its size is free. A
+    // master that depends on its store keeps it, and only stops writing to it.
     if (exists && !this.isRequired()) this.#requiredBytes = 2 * (await this.#remove(reason))
     return false
   }
 
-  /** Updates the phase until the store fails. */
+  /** Returns the kind of writer whose floor of free disk space applies to the store. */
+  #diskWriter(): DiskWriter {
+    return this.isRequired() ? 'blocks' : 'localStore'
+  }
+
+  /** Polls the store and updates the phase, until the store fails. */
   async #watch(running: RunningStore, deps: LocalStoreDeps, signal: AbortSignal): Promise<never> {
+    /** The store's progress counter, and when it last changed. */
     let last = { progress: -1, atMs: 0 }
     const intervalMs = () => (this.#phase === 'ready' ? IDLE_INTERVAL_MS : POLL_INTERVAL_MS)
+
     for (; ; await this.#ticker.wait(intervalMs(), signal)) {
       const { isOpen, isCaughtUp, isHalted, isAheadOfFeed, rejoin, problem, filled, progress } =
         running.poll()
       this.#isHalted = isHalted
       this.#rejoin = isAheadOfFeed || !isCaughtUp ? rejoin : undefined
       if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
-      if (this.#host.spareBytes(this.isRequired() ? 'blocks' : 'localStore') < 0)
+
+      if (this.#host.spareBytes(this.#diskWriter()) < 0)
         throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
       deps.metrics.localStoreFilled.set(filled)
       if (!isOpen) continue
-      // Such a store is not filled until the lost blocks are published, so they must not wait for it.
+
+      // Do not let blocks wait for a store that is itself waiting for the blocks that the feed has lost, because it
+      // cannot go on until they are published.
       const awaitsMaster = isAheadOfFeed && this.#clock.nowMs() - last.atMs > REJOIN_MS_MAX
       this.#isProgressing = !awaitsMaster && (filled > 0 || !isCaughtUp)
-      const found = await deps.executor.request('checkStore', undefined)
+
+      const obstacle = await deps.executor.request('checkStore', undefined)
       if (this.#failure !== undefined) throw this.#failure
-      if (found === undefined) this.#setPhase('ready', '')
-      else if (found.obstacle === 'error') throw new Fault('thread/failed', found.reason)
-      else if (found.obstacle === 'unproven') this.#setPhase('filling', found.reason)
-      else if (isCaughtUp || this.#phase !== 'starting') this.#setPhase('behind', found.reason)
+      this.#updatePhase(obstacle, isCaughtUp)
+
       const behindMs = this.#phase === 'behind' ? this.#clock.nowMs() - this.#sinceMs : 0
-      if (isHalted && behindMs > HALTED_MS_MAX && !this.#isFromGenesis)
-        throw new Fault('store/damaged', 'the store cannot apply a block that the cluster has accepted')
-      // Not a reason to delete the store: an outage of the feed looks the same.
-      if (!isHalted && Math.min(behindMs, this.#clock.nowMs() - last.atMs) > STALLED_MS_MAX)
-        throw new Fault('master/local-store', 'the store has stopped following the feed')
-      const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
-      const reason = this.#phase === 'filling' || problem === 'store/damaged' ? problem : lag
-      // The replicas report that themselves, with the remedy, and it may last for months.
-      const isAwaited = reason === ('state-sync/no-source' satisfies ConditionCode) && !this.isRequired()
-      deps.conditions.set('master/local-store', reason !== undefined && !isAwaited, reason ? { reason } : {})
+      this.#throwIfStuck(behindMs, last.atMs)
+      this.#updateCondition(deps.conditions, behindMs, problem)
     }
   }
 
+  /**
+   * Sets the phase from the result of the executor's check of the store.
+   *
+   * @throws Fault thread/failed if the executor cannot read the store
+   */
+  #updatePhase(found: StoreObstacle | undefined, isCaughtUp: boolean): void {
+    if (found === undefined) this.#setPhase('ready', '')
+    else if (found.obstacle === 'error') throw new Fault('thread/failed', found.reason)
+    else if (found.obstacle === 'unproven') this.#setPhase('filling', found.reason)
+    else if (isCaughtUp || this.#phase !== 'starting') this.#setPhase('behind', found.reason)
+  }
+
+  /**
+   * Fails a store that has been behind for too long, because it is halted at a frame or makes no progress.
+   *
+   * @param progressAtMs when the store last made progress
+   */
+  #throwIfStuck(behindMs: number, progressAtMs: number): void {
+    if (this.#isHalted && behindMs > HALTED_MS_MAX && !this.#isFromGenesis)
+      throw new Fault('store/damaged', 'the store cannot apply a block that the cluster has accepted')
+
+    // Restart a stalled store without deleting it, because an outage of the feed has the same symptoms.
+    if (!this.#isHalted && Math.min(behindMs, this.#clock.nowMs() - progressAtMs) > STALLED_MS_MAX)
+      throw new Fault('master/local-store', 'the store has stopped following the feed')
+  }
+
+  /** Sets the condition `master/local-store` while the store has a problem or has lagged for long, and else clears it. */
+  #updateCondition(conditions: MasterConditions, behindMs: number, problem: ConditionCode | undefined): void {
+    const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
+    const reason = this.#phase === 'filling' || problem === 'store/damaged' ? problem : lag
+
+    // Do not report that an optional store has no source of state. The replicas report that themselves, with the remedy,
+    // and it may last for months.
+    const isTolerated = reason === ('state-sync/no-source' satisfies ConditionCode) && !this.isRequired()
+    conditions.set('master/local-store', reason !== undefined && !isTolerated, reason ? { reason } : {})
+  }
+
+  /** Deletes the store, and returns the bytes freed, which are 0 if that fails. */
   async #remove(reason: string): Promise<number> {
     try {
       const bytes = await this.#host.remove()
@@ -333,6 +426,7 @@ export class LocalStore {
     }
   }
 
+  /** Sets the phase `off`, and raises the condition `master/local-store`. */
   #turnOff(reason: string): void {
     this.#setPhase('off', reason)
     this.#deps?.conditions.set('master/local-store', true, { reason })
@@ -342,9 +436,12 @@ export class LocalStore {
     const before = this.#phase
     this.#reason = reason
     if (phase === before) return
+
     this.#phase = phase
     this.#sinceMs = this.#clock.nowMs()
     if (phase === 'ready') this.#wrongStates = 0
+
+    // Announce the change only if the master starts or stops proving blocks on the store.
     if (phase !== 'ready' && before !== 'ready') return
     if (phase === 'ready') this.#log.info('proving blocks on the local store, if their rules are known')
     else this.#log.info('not proving blocks on the local store', { reason })

@@ -18,22 +18,25 @@ import type { ChangeSourceName } from './changes/change-source.ts'
 export type ProverName = FrameSource | ChangeSourceName
 
 export interface Prover {
-  /** Its name for operators, which is usually the source that its frames have. */
+  /** The prover's name for operators, which is usually the source that its frames record. */
   readonly source: ProverName
   /** Whose state it executes a block on, or `changes` if it gets the block's state changes without executing it. */
   readonly basis: 'store' | 'node' | 'replica' | 'changes'
-  /** Returns false while it is known not to work. */
+  /** Returns false while the prover is known not to work. */
   isOffered?(): boolean
   /** True if an attempt costs the node nothing, so that it never backs off. */
   readonly isFree?: true | undefined
+
   /**
-   * Fetches its input for a block, which may happen before the parent is proven.
+   * Fetches the prover's input for a block. This may happen before the block's parent is proven.
    *
-   * @param contents given once they are proven, and always if the basis is `changes`
+   * @param contents the block's proven contents, if they are known. They always are if the basis is
+   * `changes`.
    * @returns undefined if the node does not have the block
    * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
    */
   fetch(hash: BlockHash, contents?: Contents): Promise<ProverInput | Failure | undefined>
+
   /** Proves a child of the executor's head, and makes it the head. Throws like `fetch`. */
   prove(input: ProverInput, executor: ExecutorClient): Promise<Attempt>
 }
@@ -43,13 +46,16 @@ export interface Contents extends OpaqueBlock {
   readonly parent: Header
 }
 
+/** What `fetch` hands to `prove`. */
 export interface ProverInput extends ExecutionInput {
   /** The block with its changes, if the basis is `changes`. */
   readonly proven?: ProvenBlock
-  /** In place of `proven`, if the changes are left to the local trie. */
+  /**
+   * The block with claimed changes. It is set in place of `proven` if the local trie must still prove them.
+   */
   readonly claimed?: {
     readonly block: ClaimedBlock
-    /** Proves them on the node's trie instead. Throws like `fetch`. */
+    /** Proves the claims on the node's trie instead. Throws like `fetch`. */
     proveAtNode(): Promise<ProvenBlock | Failure>
   }
 }
@@ -59,14 +65,17 @@ export type Attempt = { readonly kind: 'proven'; readonly frame: EncodedFrame } 
 /** Why a prover has not proven a block. */
 export interface Failure {
   /**
-   * - `unavailable`: it cannot get its input.
+   * - `unavailable`: the prover cannot get its input.
    * - `pruned`: the state of the block's parent is gone for good.
    * - `mismatch`: execution has not reproduced the block.
    */
   readonly kind: 'unavailable' | 'pruned' | 'mismatch'
-  /** For operators. */
+  /** The explanation for operators. */
   readonly reason: string
-  /** The error that has made it unavailable. Without one, the prover merely does not apply to this block. */
+  /**
+   * The error that has made the prover unavailable. Without one, the prover merely does not apply to this
+   * block.
+   */
   readonly error?: Fault
   /** Set if the block must wait until `error` is over, whatever the other provers could do. */
   readonly isBlocking?: true
@@ -76,11 +85,13 @@ export interface Failure {
 
 export const PRUNED: Failure = { kind: 'pruned', reason: 'the node has pruned the state' }
 
+/** Creates the failure of a prover that cannot get its input. */
 export function unavailable(cause: string | Fault): Failure {
   if (typeof cause === 'string') return { kind: 'unavailable', reason: cause }
   return { kind: 'unavailable', reason: cause.message, error: cause }
 }
 
+/** Creates the failure for a block that the executor has rejected. */
 export function mismatch(rejection: BlockRejection): Failure {
   const { field, expected, computed } = rejection
   const reasons: Record<string, string> = {
@@ -92,6 +103,7 @@ export function mismatch(rejection: BlockRejection): Failure {
   return { kind: 'mismatch', reason, rejection }
 }
 
+/** Converts the executor's result into the outcome of an attempt. */
 export function attemptOf(result: ExecutionResult): Attempt {
   return 'frame' in result ? { kind: 'proven', frame: result.frame } : mismatch(result.rejection)
 }

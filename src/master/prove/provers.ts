@@ -25,7 +25,10 @@ export type ProverDeps = ProofDeps &
   WitnessDeps &
   StoreProverDeps &
   ChangeSourceDeps & {
-    /** From `--genesis`. The feed then starts at block 0, where the file fills the local store. */
+    /**
+     * The block from `--genesis`. The feed then starts at block 0, and the file provides the local store's
+     * first state.
+     */
     readonly genesis?: GenesisBlock | undefined
     readonly store: LocalStore | undefined
     readonly fetchReplicaState?: FetchReplicaState | undefined
@@ -44,12 +47,14 @@ export async function createProvers(
 ): Promise<readonly Prover[]> {
   const { profile, store, fetchReplicaState, log } = deps
   const local = store ? [storeProver(client, store, deps)] : []
+
   if (profile.now().isDev) {
     if (store === undefined)
       log.info('following a dev node; executing blocks on unproven state', { source: 'trace' })
     return [...local, devProver(client, deps)]
   }
-  const replica = fetchReplicaState ? [replicaProver(client, { ...deps, fetchReplicaState })] : []
+
+  const replica = fetchReplicaState ? [replicaProver(client, { fetchReplicaState, log })] : []
   return [...local, ...(await nodeProvers(client, deps)), ...replica, ...changeProvers(client, deps, signal)]
 }
 
@@ -60,19 +65,26 @@ async function nodeProvers(client: ExecutionClient, deps: ProverDeps): Promise<r
   const hasLists = usesProofs() && (await servesAccessLists({ client, engine }))
   const proofs = proofsProver(client, hasLists ? 'bal' : 'proofs', deps)
   const witness = { ...witnessProver(client, proofs, deps), isOffered: () => !usesProofs() }
+
+  // Log which of the two is preferred, at the start and whenever that changes.
   let logged: Prover | undefined
   const logPreferred = (): void => {
     const preferred = usesProofs() ? proofs : witness
-    if (profile.servesState() && preferred !== logged) logChoice((logged = preferred), profile.now(), log)
+    if (!profile.servesState() || preferred === logged) return
+    logged = preferred
+    logChoice(preferred, profile.now(), log)
   }
   if (!deps.store?.isRequired()) logPreferred()
+
   return [witness, proofs].map((prover) => ({
     ...prover,
     async fetch(hash, contents) {
-      // A new block may settle what a probe at block 0, or of a node without its recent states, could not.
+      // Probe the node again if its last probe was inconclusive, because it was at block 0 or lacked its
+      // recent states. The new block may have changed that.
       const { head, notReadyReason } = profile.now()
       if (head === 0 || (notReadyReason !== undefined && !profile.servesState())) await profile.refresh()
       if (!profile.servesState()) throw noStateFault(profile.now())
+
       logPreferred()
       if (prover.isOffered?.() === false) return unavailable('the node serves no witnesses')
       return prover.fetch(hash, contents)
@@ -81,24 +93,29 @@ async function nodeProvers(client: ExecutionClient, deps: ProverDeps): Promise<r
 }
 
 function logChoice({ source }: Prover, profile: ClientProfile, log: Logger): void {
+  if (source === 'witness') {
+    log.info('verifying blocks with witnesses from node', { source })
+    return
+  }
+
   const { witness } = profile
-  if (source === 'witness') log.info('verifying blocks with witnesses from node', { source })
-  else
-    log.info('verifying blocks with eth_getProof, which loads the node more than witnesses', {
-      source,
-      reason: `debug_executionWitness: ${'reason' in witness ? witness.reason : ''}`,
-      remedy: remedyFor('witness', profile),
-    })
+  log.info('verifying blocks with eth_getProof, which loads the node more than witnesses', {
+    source,
+    reason: `debug_executionWitness: ${'reason' in witness ? witness.reason : ''}`,
+    remedy: remedyFor('witness', profile),
+  })
 }
 
 /** Creates the fault for a node that offers no state to execute blocks on. */
 export function noStateFault(profile: ClientProfile): Fault {
   if (profile.notReadyReason !== undefined)
     return new Fault('master/client-error', `the node is not ready: ${profile.notReadyReason}`)
+
   const { problem, remedy } = explainNoState(profile)
   return new Fault('master/no-state', `cannot verify blocks: ${problem}. To fix this, ${remedy}`)
 }
 
+/** Returns whether the node serves the block access list of its latest block. */
 async function servesAccessLists(from: AccessListSource): Promise<boolean> {
   const head = await fetchRef(from.client, 'latest')
   const header = head && (await fetchHeader(from.client, head.hash))

@@ -2,7 +2,8 @@
  * Distinguishes a gap from a transient error when the node refuses the state that a block reads.
  *
  * A gap may make the feed skip blocks permanently. It is therefore reported at once only if the node itself
- * says that it has pruned the state. If only the profile puts the block out of reach, the refusal must persist,
+ * reports that it has pruned the state. If only the profile puts the block out of reach, the refusal must
+ * persist,
  * and a new probe must show that the node serves newer blocks.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -17,17 +18,23 @@ import { type Failure, PRUNED } from './prover.ts'
 
 /** How long a block must be refused before it counts as a gap. */
 const GAP_AFTER_MS = 15_000
-/** A refused block that is at most this far above a gap belongs to it. As many are fetched at once. */
+/**
+ * A refused block that is at most this far above a known gap belongs to that gap, and need not wait. This is the number
+ * of blocks that a master fetches at once.
+ */
 const GAP_REACH_BLOCKS = 8
+/** The most refused blocks that are tracked. At the limit, all are forgotten. */
 const REFUSED_BLOCKS_MAX = 1_024
 
-/** Block numbers. A node may have the values of all blocks, but only the recent tries. */
+/** The numbers of the oldest blocks whose state a node has. It may have the values of all blocks, but only recent tries. */
 interface Oldest {
+  /** The node's head. */
   readonly head: number
-  /** By the node's own report, or 0 if it makes none. */
+  /** The oldest state according to the node's `eth_capabilities`, or 0 if it reports none. */
   readonly claimed: number
+  /** The oldest state whose values the node serves. */
   readonly withValues: number
-  /** Infinity if the node serves no proofs. It may serve older witnesses than proofs. */
+  /** The oldest state for which it serves proofs, or Infinity if it serves none. Its witnesses may reach further back. */
   readonly withProofs: number
 }
 
@@ -36,7 +43,10 @@ export class StateRetention {
   readonly #client: ExecutionClient
   readonly #profile: ProfileTracker
   readonly #clock: Clock
+
+  /** The refused blocks by hash, with the time of the first refusal. */
   readonly #refused = new Map<string, { readonly sinceMs: number; isGap: boolean }>()
+  /** The number of the highest block that was found to be in a gap. */
   #lastGap = Number.NEGATIVE_INFINITY
 
   constructor(client: ExecutionClient, profile: ProfileTracker, clock: Clock) {
@@ -54,6 +64,7 @@ export class StateRetention {
     const [latest, claims] = await Promise.all([fetchRef(this.#client, 'latest'), fetchClaims(this.#client)])
     const head = latest?.number ?? 0
     const { state, stateproofs } = this.#profile.now()
+
     const claimed = claims.state?.oldest ?? 0
     const withValues = Math.max(claimed, state.kind === 'refused' ? 0 : oldestAt(state, head))
     const withProofs = Math.max(withValues, claims.stateproofs?.oldest ?? 0, oldestAt(stateproofs, head))
@@ -72,8 +83,9 @@ export class StateRetention {
   }
 
   /**
-   * Works like `gapOrThrow` for a block that no source proves, but returns undefined if pruning is not the cause. A
-   * node that has proofs only near its head may still offer other sources, so that window does not count.
+   * Works like `gapOrThrow` for a block that no source proves, but returns undefined if pruning is not the
+   * cause. If the node has proofs only near its head, the age of its values decides, because other sources
+   * may work without proofs.
    */
   async gapIfPruned(block: BlockRef, refusal: Fault): Promise<Failure | undefined> {
     const { head, withValues, withProofs } = await this.oldest()
@@ -89,20 +101,28 @@ export class StateRetention {
   async gapOrThrow({ number, hash }: BlockRef, refusal: Fault): Promise<Failure> {
     const { claimed, withProofs } = await this.oldest()
     if (number <= claimed || this.#refused.get(hash)?.isGap) return PRUNED
+
+    // Schedule a probe of the node, and record the refusal. It is transient if the node should have the state.
     this.#profile.doubt()
     if (this.#refused.size >= REFUSED_BLOCKS_MAX) this.#refused.clear()
     const refused = this.#refused.get(hash) ?? { sinceMs: this.#clock.nowMs(), isGap: false }
     this.#refused.set(hash, refused)
     if (number > withProofs) throw refusal
+
     const extendsGap = number > this.#lastGap && number <= this.#lastGap + GAP_REACH_BLOCKS
     if (!extendsGap) {
       if (this.#clock.nowMs() - refused.sinceMs < GAP_AFTER_MS) throw refusal
-      this.#refused.delete(hash) // if the probe finds no gap, the next one is as far away
+
+      // Restart the block's timer, so that the next probe is a whole timeout away if this one finds no gap.
+      this.#refused.delete(hash)
+
+      // Confirm with a probe that the node serves newer blocks, and still lacks the state for this one.
       const { witness, notReadyReason } = await this.#profile.refresh()
       const provesBlocks = this.#profile.servesState() || this.#profile.servesChanges()
       const servesHead = provesBlocks && witness.kind !== 'unknown' && !notReadyReason
       if (!servesHead || number > (await this.oldest()).withProofs) throw refusal
     }
+
     this.#refused.set(hash, { ...refused, isGap: true })
     this.#lastGap = Math.max(this.#lastGap, number)
     return PRUNED

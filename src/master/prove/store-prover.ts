@@ -10,44 +10,66 @@ import { Fault } from '#base/lib/fault.ts'
 /** How long blocks wait for a store that is starting or catching up, if the master depends on it. */
 const WAIT_MS = 10_000
 const POLL_INTERVAL_MS = 20
-/** Only another attempt shows that the store has left the block's branch. */
+/**
+ * The interval at which a waiting block is tried again even if the store is not ready. Only an attempt
+ * reveals that the store has moved to another branch, so that waiting is in vain.
+ */
 const RETRY_MS = 500
 
 export interface StoreProverDeps {
   readonly profile: Pick<ProfileTracker, 'now'>
   readonly clock: Clock
-  /** Returns whether the next blocks are so old that they wait for the store, rather than load the node. */
+  /**
+   * Returns whether the next blocks are so old that they must wait for the store, because their witnesses
+   * could overload the node.
+   */
   isFarBehind(): boolean
 }
 
+/** Creates the prover. If the master depends on the store, a block waits a while for the store to become ready. */
 export function storeProver(
   client: ExecutionClient,
   store: LocalStore,
   { profile, clock, isFarBehind }: StoreProverDeps,
 ): Prover {
   const isAwaited = (): boolean => store.isExpected() && store.isRequired() && !store.isHalted()
-  /** Spans blocks, so that a store that is stuck delays only one of them. */
+  /**
+   * The deadline for waiting. It is shared by consecutive blocks, so that a store that is stuck delays only
+   * one of them.
+   */
   let waitUntilMs: number | undefined
+
   return {
     source: 'execute',
     basis: 'store',
     isOffered: () => store.phase() === 'ready' || isAwaited() || isFarBehind(),
+
     async fetch(hash, contents) {
       const block = contents?.frame.block ?? (await fetchBlockToExecute(client, hash, profile.now()))
       return block && { block }
     },
+
     async prove(input, executor) {
-      const mayWait = (): boolean => isAwaited() && clock.nowMs() < (waitUntilMs ??= clock.nowMs() + WAIT_MS)
+      const mayWait = (): boolean => {
+        if (!isAwaited()) return false
+        const nowMs = clock.nowMs()
+        waitUntilMs ??= nowMs + WAIT_MS
+        return nowMs < waitUntilMs
+      }
+
       for (;;) {
         const outcome = await executor.request('prove', input)
         if (!('obstacle' in outcome)) {
           waitUntilMs = undefined
           return attemptOf(outcome)
         }
+
+        // Leave the block to the other provers if waiting cannot help. A very old block is retried on the store instead.
         store.reportObstacle(outcome)
         if (outcome.obstacle === 'block') return unavailable(outcome.reason)
         if (!mayWait())
           return isFarBehind() ? { ...storeNotReady(store), isBlocking: true } : unavailable(outcome.reason)
+
         const retryAtMs = clock.nowMs() + RETRY_MS
         while (store.phase() !== 'ready' && clock.nowMs() < retryAtMs && mayWait())
           await clock.sleep(POLL_INTERVAL_MS)
@@ -56,6 +78,7 @@ export function storeProver(
   }
 }
 
+/** Creates the failure that makes a block wait for the local store. */
 export function storeNotReady(store: LocalStore): Failure {
   const reason = store.reason() || 'the store has only just become ready'
   return unavailable(

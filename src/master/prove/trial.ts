@@ -1,7 +1,7 @@
 /**
- * Proves a block on trial, as a master without a local store would, and discards its frame. A profile only shows which
- * methods a node serves, not whether their results add up to a block's roots. Masters choose their start block with it,
- * and `drover doctor` predicts what they will do.
+ * Runs trials: proves a block as a master without a local store would, and discards its frame. A profile only
+ * shows which methods a node serves, not whether their results add up to a block's roots. Masters use trials
+ * to choose their start block, and `drover doctor` uses them to predict what a master will do.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { silent } from '#base/io/logger.ts'
@@ -19,17 +19,23 @@ import { droppedBlock, type Prover, type ProverName } from './prover.ts'
 import { createProvers, type ProverDeps } from './provers.ts'
 import { StateRetention } from './state-retention.ts'
 
-/** A master turns to other sources only once a refusal has lasted. */
+/**
+ * The attempts in one trial. It needs several, because a master tries other sources only once a refusal has
+ * lasted for `REFUSAL_TIMEOUT_MS`.
+ */
 const ATTEMPTS_MAX = 3
 
 export interface TrialDeps
   extends Pick<ProverDeps, 'heavy' | 'engine' | 'profile' | 'sharedPeer' | 'bestEffortCalls' | 'clock'>,
     Omit<RulesSubject, 'records'> {
-  /** Its head stays where it is, and it need not be open. */
+  /** The executor that proves the blocks. A trial does not move its head, so it need not have been opened. */
   readonly executor: ExecutorClient
 }
 
-/** With `failed`, a master's head would stop at the block. With `unknown`, it would wait, or skip the block. */
+/**
+ * The result of a trial. `failed` means that a master's head would stop at the block, and `unknown` that a
+ * master would wait, or skip the block.
+ */
 export type TrialOutcome =
   | { readonly kind: 'proven'; readonly source: ProverName }
   | { readonly kind: 'failed' | 'unknown'; readonly reason: string }
@@ -54,13 +60,16 @@ export function createTrials(
   }
 }
 
+/** Runs one trial with a new set of provers. */
 async function tryBlock(
   client: ExecutionClient,
   block: BlockRef,
   { signal, ...deps }: TrialDeps & { readonly rules: RulesTracker; readonly signal: AbortSignal },
 ): Promise<TrialOutcome> {
   const done = new AbortController()
+  /** Why a master would stop at the block, if the current attempt has found a reason. */
   let stop: string | undefined
+
   try {
     const prover = await createProver(client, deps, {
       onStop: (text) => (stop = text),
@@ -92,6 +101,7 @@ async function tryBlock(
   }
 }
 
+/** Creates a block prover that has no local store, logs nothing, and marks each request to the executor as a trial. */
 async function createProver(
   client: ExecutionClient,
   deps: TrialDeps & { readonly rules: RulesTracker },
@@ -100,15 +110,38 @@ async function createProver(
   const { heavy, engine, profile, sharedPeer, bestEffortCalls, clock, rules } = deps
 
   const retention = new StateRetention(client, profile, clock)
-  const common = { profile, retention, store: undefined, isFarBehind: () => false }
-  const connections = { heavy, engine, bestEffortCalls, ...(sharedPeer && { sharedPeer }) }
-  const all = await createProvers(client, { ...common, ...connections, clock, log: silent }, signal)
-  const provers = () => all.filter((one) => one.isOffered?.() !== false) as [Prover, ...Prover[]]
+  const isFarBehind = () => false
+  const all = await createProvers(
+    client,
+    {
+      profile,
+      retention,
+      store: undefined,
+      isFarBehind,
+      heavy,
+      engine,
+      bestEffortCalls,
+      ...(sharedPeer && { sharedPeer }),
+      clock,
+      log: silent,
+    },
+    signal,
+  )
+  const provers = () => all.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]]
 
   const request: ExecutorClient['request'] = (method, input) =>
     deps.executor.request(method, { ...(input as object), isTrial: true } as never)
   return new BlockProver(
-    { ...common, provers, storeWaitMs: 0, rules: () => rules, wasCreatedTooEarly: async () => false },
+    {
+      profile,
+      retention,
+      store: undefined,
+      isFarBehind,
+      provers,
+      storeWaitMs: 0,
+      rules: () => rules,
+      wasCreatedTooEarly: async () => false,
+    },
     {
       client,
       executor: { request, close() {} },

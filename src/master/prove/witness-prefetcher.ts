@@ -3,7 +3,8 @@
  * only while it retains the parent's state, and it imports blocks faster than a master proves them.
  *
  * Prefetching requests one witness at a time, and only while the prover has no request of its own in flight (promise
- * P11). It pauses while the spools have no room. Witnesses are looked up by block hash, so a reorg only wastes some.
+ * P11). It pauses while the spools (its temporary files) are full. Witnesses are looked up by block hash, so
+ * a reorg only wastes some.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Witness } from '#ethereum/chain/block/witness.ts'
@@ -20,13 +21,19 @@ import { masterLimits } from '#master/limits.ts'
 import { createNotify } from '#base/lib/notify.ts'
 import { isTimeout } from '#master/client/calls.ts'
 
-/** The chain walker prefetches this many blocks in memory. */
+/**
+ * Prefetching starts once the master is more than this many blocks behind. The chain walker already
+ * prefetches that many in memory.
+ */
 const LAG_BLOCKS_MIN = 8
 const POLL_INTERVAL_MS = 100
 const RETRY = { minMs: POLL_INTERVAL_MS, maxMs: 5_000 }
 /** Time for the node to finish a witness whose request has timed out. */
 const TIMEOUT_PAUSE_MS = 60_000
-/** The prover's latest requests, which are not repeated. It has far fewer outstanding. */
+/**
+ * The number of the prover's latest requests that are remembered, so that they are not prefetched again. The
+ * prover has far fewer in flight.
+ */
 const REQUESTED_MAX = 64
 
 export interface PrefetchDeps {
@@ -53,19 +60,24 @@ export interface Backlog {
 /** Supplies the witness prover, from disk if `run` has fetched the witness already. */
 export class WitnessPrefetcher {
   readonly #deps: PrefetchDeps
-  readonly #noRoom: ProblemLog
-  readonly #kept = new Map<BlockHash, { readonly number: number; readonly spool: Spool }>()
+  readonly #noSpace: ProblemLog
   readonly #changed = createNotify()
-  #requested: BlockHash[] = []
-  #proverRequests = 0
-  /** The witness that is in flight, or that waits for room on the disk. */
+
+  /** The witnesses that are on disk. */
+  readonly #kept = new Map<BlockHash, { readonly number: number; readonly spool: Spool }>()
+  /** The witness that is in flight, or that waits for disk space. */
   #pending: { readonly block: BlockRef; readonly outcome: Promise<WitnessOutcome> } | undefined
-  /** The last block that needs no further request. */
+  /** The last block that needs no further request. Prefetching continues with its child. */
   #last: BlockRef | undefined
+
+  /** The blocks whose witnesses the prover has requested most recently. */
+  #requested: BlockHash[] = []
+  /** The number of the prover's requests that are in flight. */
+  #proverRequests = 0
 
   constructor(deps: PrefetchDeps) {
     this.#deps = deps
-    this.#noRoom = createProblemLog(deps.log, {
+    this.#noSpace = createProblemLog(deps.log, {
       message: 'no disk space for more witnesses; the node may prune the state that this master still needs',
       resolved: 'fetching witnesses ahead again',
     })
@@ -73,11 +85,13 @@ export class WitnessPrefetcher {
 
   /** Returns the prefetched witness of a block, or else the outcome of `request`, which asks the node. */
   async get(hash: BlockHash, request: () => Promise<WitnessOutcome>): Promise<WitnessOutcome> {
-    // A retry prefers the node, because the first witness may have been wrong.
+    // Ask the node first on a retry, because the prefetched witness may have been wrong.
     const isRetry = this.#requested.includes(hash)
     if (!isRetry) this.#requested = [...this.#requested.slice(1 - REQUESTED_MAX), hash]
     const prefetched = isRetry ? undefined : await this.#read(hash)
     if (prefetched !== undefined) return prefetched
+
+    // Pause prefetching, and let its request finish before sending this one.
     this.#proverRequests++
     await this.#pending?.outcome.catch(() => {}) // `run` logs the error
     const outcome = await request().finally(() => this.#proverRequests--)
@@ -93,16 +107,21 @@ export class WitnessPrefetcher {
   async run(backlog: () => Backlog, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
     const backoff = new Backoff(RETRY)
+
     while (!signal.aborted) {
       const result = await this.#step(backlog()).catch(async (error: unknown) => {
         if (!(error instanceof Fault)) throw error
         log.debug('cannot fetch a witness ahead', { reason: error.message })
-        // The node may still be building a witness that has timed out, so it is not requested again.
+
+        // Skip a block whose request has timed out, and pause, because the node may still be building its
+        // witness.
         if (isTimeout(error)) this.#last = this.#pending?.block
         this.#pending = undefined
         if (isTimeout(error)) await clock.sleep(TIMEOUT_PAUSE_MS, signal)
         return 'failed'
       })
+
+      // Continue at once after progress. Otherwise sleep until `wake` if nothing is left to do, or else poll.
       const { head, proven } = backlog()
       const isDone = head - proven <= LAG_BLOCKS_MIN && this.#kept.size === 0 && this.#pending === undefined
       if (result === 'advanced') backoff.reset()
@@ -111,26 +130,36 @@ export class WitnessPrefetcher {
     }
   }
 
+  /** Fetches and stores at most one witness. Returns `idle` if there is none to fetch now. */
   async #step({ proven, published, head, method }: Backlog): Promise<'advanced' | 'idle' | 'failed'> {
+    // Drop the witnesses of the blocks that have been proven.
     for (const [hash, { number }] of this.#kept) if (number <= proven) this.#drop(hash)
     if (this.#pending && this.#pending.block.number <= proven) this.#pending = undefined
+
     if (this.#pending === undefined) {
       const after = Math.max(proven, published)
       const isFull = this.#kept.size >= masterLimits.prefetchedWitnessesMax.value
       if (method === undefined || head - after <= LAG_BLOCKS_MIN || isFull) return 'idle'
       if (this.#proverRequests > 0 || this.#last?.number === head) return 'idle'
+
+      // Check for requests of the prover again, because one may start while the next block is looked up.
       const block = await this.#nextBlock(after)
       if (block === undefined || this.#proverRequests > 0) return 'idle'
       if (this.#kept.has(block.hash) || this.#requested.includes(block.hash)) {
         this.#last = block
         return 'advanced'
       }
+
       this.#pending = { block, outcome: fetchWitness(this.#deps.heavy, block.hash, method) }
     }
+
     return this.#settle(this.#pending.block, await this.#pending.outcome)
   }
 
-  /** Returns the block after the last one. After a reorg of that, it starts over. */
+  /**
+   * Returns the next block to prefetch, which is the child of `#last`. If `#last` has been reorged or is not
+   * above block `after`, it starts over above that block.
+   */
   async #nextBlock(after: number): Promise<BlockRef | undefined> {
     const { client } = this.#deps
     const last = this.#last
@@ -141,14 +170,19 @@ export class WitnessPrefetcher {
     return fetchRef(client, after + 1)
   }
 
-  /** A block whose witness the node refuses is left to the prover, which has other sources. */
+  /**
+   * Stores the pending witness and moves past its block. The witness stays pending if there is no disk space.
+   * A block whose witness the node has refused is left to the prover, which has other sources.
+   */
   async #settle(block: BlockRef, outcome: WitnessOutcome): Promise<'advanced' | 'failed'> {
     if ('witness' in outcome && !(await this.#keep(block, outcome.witness))) return 'failed'
+
     this.#pending = undefined
     this.#last = block
     return 'witness' in outcome ? 'advanced' : 'failed'
   }
 
+  /** Writes a witness to disk, and returns false if that fails. */
   async #keep({ number, hash }: BlockRef, witness: Witness): Promise<boolean> {
     const { spools } = this.#deps
     let reason = 'they have reached their limit, or the disk its floor'
@@ -156,22 +190,25 @@ export class WitnessPrefetcher {
       const spool = spools.create()
       this.#kept.set(hash, { number, spool })
       if (await spools.write(spool, encodeWitness(witness))) {
-        this.#noRoom.resolved()
+        this.#noSpace.resolved()
         return true
       }
     } catch (error) {
-      reason = messageOf(error) // a master works without this disk
+      reason = messageOf(error) // a disk error is only logged, because the master can do without prefetching
     }
+
     this.#drop(hash)
-    this.#noRoom.report({ block: number, reason })
+    this.#noSpace.report({ block: number, reason })
     return false
   }
 
+  /** Returns a block's witness from the pending request or from disk, or undefined if it has not been prefetched. */
   async #read(hash: BlockHash): Promise<WitnessOutcome | undefined> {
     if (this.#pending?.block.hash === hash) {
       const outcome = await this.#pending.outcome.catch(() => undefined) // `run` logs the error
       return outcome && 'witness' in outcome ? outcome : undefined
     }
+
     const spool = this.#kept.get(hash)?.spool
     try {
       return spool && { witness: decodeWitness(await this.#deps.spools.readAll(spool)) }

@@ -22,10 +22,12 @@ import { attemptOf, type Prover, unavailable } from './prover.ts'
 import type { WitnessPrefetcher } from './witness-prefetcher.ts'
 
 /**
- * An oversized witness fails the others on its connection, and slow ones delay each other. Without proofs to fall
- * back to, witnesses are then requested one at a time for this long, so that only the block at fault fails.
+ * How long witnesses are requested one at a time after one was too large or too slow, if there are no proofs
+ * to fall back to. An oversized witness fails the other requests on its connection, and slow ones delay each
+ * other. Sending them singly ensures that only the block at fault fails.
  */
 const ONE_AT_A_TIME_MS = 60_000
+/** The outcome of a request that has timed out, which is treated like an oversized witness. */
 const TIMED_OUT: WitnessOutcome = { error: { code: CODE.tooLarge, message: 'the request timed out' } }
 
 export interface WitnessDeps {
@@ -38,19 +40,26 @@ export interface WitnessDeps {
   readonly log: Logger
 }
 
-/** @param proofs completes a partial witness */
+/**
+ * Creates the prover.
+ *
+ * @param proofs the prover that completes a partial witness
+ */
 export function witnessProver(client: ExecutionClient, proofs: Prover, deps: WitnessDeps): Prover {
   const { heavy, prefetcher, profile, retention, clock, log } = deps
   const noWitness = createProblemLog(log, {
     message: 'node returned no witness for a block; falling back to eth_getProof',
     resolved: 'node serves witnesses again',
   })
-  const turn = new Semaphore(1)
+
+  const permit = new Semaphore(1)
   let oneAtATimeUntilMs = Number.NEGATIVE_INFINITY
+
   const requestWitness = async (hash: BlockHash): Promise<WitnessOutcome> => {
     const { witness } = profile.now()
-    const takesTurns = clock.nowMs() < oneAtATimeUntilMs
-    if (takesTurns) await turn.acquire()
+    const isOneAtATime = clock.nowMs() < oneAtATimeUntilMs
+    if (isOneAtATime) await permit.acquire()
+
     try {
       return await fetchWitness(heavy, hash, 'method' in witness ? witness.method : undefined)
     } catch (error) {
@@ -58,9 +67,10 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
       if (faultCode(error) !== 'master/client-busy') profile.doubt()
       throw error
     } finally {
-      if (takesTurns) turn.release()
+      if (isOneAtATime) permit.release()
     }
   }
+
   return {
     source: 'witness',
     basis: 'node',
@@ -76,6 +86,8 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
         noWitness.resolved()
         return { block, witness: outcome.witness }
       }
+
+      // There is no witness. Leave the block to `eth_getProof` if the node has proofs at its parent.
       const { header } = block
       const { code, message: reason } = outcome.error
       if (header.number > (await retention.oldest()).withProofs) {
@@ -83,15 +95,20 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
         noWitness.report({ block: header.number, reason })
         return unavailable(reason)
       }
+
+      // Without proofs either, the block must be retried or becomes a gap.
       if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
       const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''
       const message = `the node returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
       return retention.gapOrThrow(header, new Fault('master/client-error', message))
     },
+
     async prove(input, executor) {
       const outcome = await executor.request('execute', input)
       assert(!('missing' in outcome), 'only a block that comes with proofs can have missing state')
       if (!('rejection' in outcome) || outcome.rejection.field !== 'witness') return attemptOf(outcome)
+
+      // The witness is partial, so fetch the missing state as proofs.
       const { block, expected } = outcome.rejection
       log.debug('completing witness with eth_getProof', { block: block.number, missing: expected })
       return proofs.prove({ ...input, source: 'proofs' }, executor)

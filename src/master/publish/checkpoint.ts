@@ -36,6 +36,7 @@ export interface Checkpoint {
   readonly identity: string
   /** Position of the last record that was read. */
   readonly position: number
+  /** The digest of that record, which shows whether the feed still has it. */
   readonly digest: Hex
   readonly state: ReadBackState
 }
@@ -53,6 +54,7 @@ export function decodeCheckpoint(bytes: Uint8Array): Checkpoint | undefined {
   const text = decodeUtf8Lossy(bytes)
   const body = text.slice(text.indexOf('\n') + 1)
   if (text !== `${digestOf(utf8(body))}\n${body}`) return undefined
+
   const { version, ...checkpoint } = JSON.parse(body, (_, value: { readonly bigint?: unknown } | null) =>
     typeof value?.bigint === 'string' ? BigInt(value.bigint) : value,
   ) as Checkpoint & { version: number }
@@ -80,22 +82,26 @@ export function resumeFromCheckpoint({
     await onOpen?.(identity)
     const bytes = await readOrDamaged(folder, CHECKPOINT_FILE)
     if (bytes === undefined) return 0
+
     const saved = decodeCheckpoint(bytes)
     const found = await commonCheckpoint(saved, { folder, feed })
     const position = (found?.position ?? -1) + 1
     if (found !== undefined) readBack.restore(found.state)
+
     if (saved?.identity !== identity) {
       const reason = saved ? 'it belongs to another feed' : 'it is corrupt, or from another release'
       log.warn(`ignoring feed checkpoint; reading the feed from ${found ? 'an older one' : 'the start'}`, {
         reason,
       })
-    } else if (found === saved) log.info('resuming feed from checkpoint', { position })
-    else
+    } else if (found === saved) {
+      log.info('resuming feed from checkpoint', { position })
+    } else {
       log.warn('the feed has lost its newest records; reading it from an earlier position', {
         code: 'feed/truncated' satisfies FaultCode,
         lost: saved.position,
         position,
       })
+    }
     return position
   }
 }
@@ -113,15 +119,19 @@ export async function commonCheckpoint(
 ): Promise<Checkpoint | undefined> {
   const identity = await feed.identity()
   if (newest?.identity === identity && !(await hasLost(feed, newest))) return newest
+
   const older = await Promise.all(CHECKPOINT_SLOTS.map((slot) => readCheckpoint(folder, fileOf(slot))))
-  return lastCommon(
-    feed,
-    older.flatMap((one) => (one?.identity === identity ? one : [])),
-  )
+  const ofThisFeed = older.filter((checkpoint): checkpoint is Checkpoint => checkpoint?.identity === identity)
+  return lastCommon(feed, ofThisFeed)
 }
 
 function fileOf(slot: number): string {
   return `${CHECKPOINT_FILE}.${slot}`
+}
+
+interface SaveDeps extends Deps {
+  readonly clock: Clock
+  readonly metrics: MasterMetrics
 }
 
 /**
@@ -130,30 +140,24 @@ function fileOf(slot: number): string {
  */
 export async function saveCheckpoints(
   identity: string,
-  {
-    folder,
-    readBack,
-    log,
-    clock,
-    metrics,
-  }: Deps & { readonly clock: Clock; readonly metrics: MasterMetrics },
+  { folder, readBack, log, clock, metrics }: SaveDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  for (
-    let savedPosition: number | undefined;
-    !signal.aborted;
-    await clock.sleep(CHECKPOINT_INTERVAL_MS, signal)
-  ) {
+  let savedPosition: number | undefined
+  for (; !signal.aborted; await clock.sleep(CHECKPOINT_INTERVAL_MS, signal)) {
     const checkpoint = createCheckpoint(identity, readBack)
     if (checkpoint === undefined || checkpoint.position === savedPosition) continue
+
     try {
+      // Keep the previous checkpoint as one of the older ones, if the rotation has a slot due.
       const { position } = checkpoint
-      const slot = checkpointSlot(
-        savedPosition ?? (await readCheckpoint(folder))?.position ?? position,
-        position,
-      )
-      const previous = slot === undefined ? undefined : await readOrDamaged(folder, CHECKPOINT_FILE)
-      if (previous !== undefined) await folder.replace(fileOf(slot as number), previous)
+      const previousPosition = savedPosition ?? (await readCheckpoint(folder))?.position ?? position
+      const slot = checkpointSlot(previousPosition, position)
+      if (slot !== undefined) {
+        const previous = await readOrDamaged(folder, CHECKPOINT_FILE)
+        if (previous !== undefined) await folder.replace(fileOf(slot), previous)
+      }
+
       await folder.replace(CHECKPOINT_FILE, encodeCheckpoint(checkpoint))
       savedPosition = position
       metrics.checkpoint.set(position)

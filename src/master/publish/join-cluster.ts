@@ -1,4 +1,7 @@
-/** A master's second step: reads the feed to its end, joins or begins the cluster, and starts to publish. */
+/**
+ * Takes a starting master from the stage `joining` to `joined` (master.ts): reads the feed to its end, joins
+ * or begins the cluster, and starts to publish.
+ */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
@@ -64,7 +67,7 @@ interface JoinParts {
 /** Joins the feed, and opens the chain at its head. The feed is closed with the scope. */
 export async function joinCluster(parts: JoinParts, scope: Scope, signal: AbortSignal): Promise<JoinedFeed> {
   const { options, deps, node, reader, checkpoint, nodeHead, reported, conditions } = parts
-  const { folder, clock, log } = deps
+  const { folder, clock, random, log, metrics } = deps
   const { chain } = node
   const { readBack } = reader
 
@@ -72,7 +75,8 @@ export async function joinCluster(parts: JoinParts, scope: Scope, signal: AbortS
   const from = folder && resumeFromCheckpoint({ folder, readBack, log, onOpen: checkpoint.onFeedOpen })
   const openLog = (): Promise<RecordLog> =>
     retryRestore(() => deps.openLog(chain.chainId), { clock, conditions }, signal)
-  const link = await FeedLink.open(reader.onRecord, { ...deps, openLog, conditions }, signal, from)
+  const linkDeps = { openLog, clock, random, log, metrics, conditions }
+  const link = await FeedLink.open(reader.onRecord, linkDeps, signal, from)
   scope.defer(() => link.close())
 
   // Take over this master's id, and adopt the feed's generation or write the first one.
@@ -116,10 +120,13 @@ function retryingChain(
   }
 }
 
+/** Creates the publisher, which appends nothing until `startPublishing` runs it. */
 function createPublisher(parts: JoinParts, link: FeedLink): Publisher {
   const { options, deps, node, reader, nodeHead, recentBlocks, blockTime } = parts
   return new Publisher({
-    ...deps,
+    clock: deps.clock,
+    log: deps.log,
+    metrics: deps.metrics,
     link,
     readBack: reader.readBack,
     work: reader.work,
@@ -147,7 +154,8 @@ export function createFeedReader(parts: ReaderParts): FeedReader {
   const { options, deps, health, maintenance, statusSource, clusterHead } = parts
   const readBack = new ReadBack(options.id, deps.random, {
     onAlarm({ code, ...facts }) {
-      // Log alarms from before this master joined only for debugging, because they were reported at the time.
+      // Log alarms from before this master joined at debug level only, because they were reported when they
+      // occurred.
       const level = clusterHead() === undefined ? 'debug' : 'error'
       deps.log[level]('fork choice found conflicting records on the feed', {
         alarm: code,
@@ -168,6 +176,8 @@ export function createFeedReader(parts: ReaderParts): FeedReader {
     health.onRecord()
     readBack.apply(record)
     work.notify()
+
+    // Report that only the feed position has changed, unless the record has changed something urgent.
     statusSource.changed(urgentState() === before ? 'position' : undefined)
   }
 
@@ -183,13 +193,13 @@ interface PublishingParts {
 /** Starts to tail the feed and to publish on it. From here on, the master accepts leases. */
 export function startPublishing({ deps, feed, maintenance }: PublishingParts, scope: Scope): void {
   const { link, readBack, publisher } = feed
-  const { folder } = deps
+  const { folder, clock, log, metrics } = deps
   maintenance.setFeed({ append: (body) => publisher.append(body), leases: readBack.leases })
 
   scope.spawn('follow feed', (until) => link.follow(until))
   if (folder !== undefined)
     scope.spawn('keep checkpoints', (until) =>
-      saveCheckpoints(link.identity, { ...deps, folder, readBack }, until),
+      saveCheckpoints(link.identity, { folder, readBack, clock, log, metrics }, until),
     )
   scope.spawn('publish', (until) => publisher.run(until))
 }

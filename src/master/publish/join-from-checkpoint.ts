@@ -11,9 +11,14 @@ import type { WatchedNode } from '#master/watch-node.ts'
 import { CHECKPOINT_FILE, readCheckpoint } from './checkpoint.ts'
 import { SharedFinality } from '#master/status/shared-finality.ts'
 
-/** The processes of a cluster start in any order, so the feed gets this long to respond. */
+/**
+ * How long the feed may take to respond before the checkpoint is used. The processes of a cluster start in
+ * any order.
+ */
 const FEED_WAIT_MS = 2_000
-/** How long joining may take once it has. */
+/**
+ * How much longer the master waits if the feed has responded by then, so that it can join the feed itself.
+ */
 const JOIN_WAIT_MS = 10_000
 
 interface CheckpointParts {
@@ -23,6 +28,7 @@ interface CheckpointParts {
   readonly statusSource: StatusTracker
 }
 
+/** Controls the fallback to the checkpoint. */
 export interface CheckpointJoin {
   /** Joins without waiting any longer, if there is a usable checkpoint. */
   readonly join: () => Promise<void>
@@ -40,19 +46,29 @@ export function joinFromCheckpoint(
   scope: Scope,
 ): CheckpointJoin {
   const { folder, clock, random, log } = deps
+  /** The identity of the feed: that of the opened feed or of the checkpoint, whichever is known first. */
   let feed: string | undefined
+
   const tryJoin = async (): Promise<void> => {
-    const checkpoint = folder && statusSource.now() === undefined ? await readCheckpoint(folder) : undefined
+    if (folder === undefined || statusSource.now() !== undefined) return
+    const checkpoint = await readCheckpoint(folder)
     if (checkpoint === undefined) return
+
     const readBack = new ReadBack(options.id, random, { onAlarm() {}, onLease() {} })
     readBack.restore(checkpoint.state)
     const founded = readBack.generation()
     if (founded === undefined) return
+
+    // Ignore a checkpoint of another cluster or of an earlier generation, and check it against the node's chain.
     const { cluster, body } = founded
     const { chainId, genesisHash, generation } = body
     if (cluster !== (options.cluster ?? cluster) || generation < (options.generation ?? 1)) return
     await node.accept(body)
-    if (statusSource.now() !== undefined || checkpoint.identity !== (feed ??= checkpoint.identity)) return
+
+    // Give up if the master has joined in the meantime, or has opened another feed than the checkpoint's.
+    if (statusSource.now() !== undefined) return
+    feed ??= checkpoint.identity
+    if (feed !== checkpoint.identity) return
 
     const finalized = () => readBack.heads()?.finalized
     const finality = node.isDevNode ? undefined : new SharedFinality(deps.client, finalized)
@@ -63,20 +79,26 @@ export function joinFromCheckpoint(
       checkpoint.position,
     )
   }
+
   const join = (): Promise<void> =>
     tryJoin().catch((error: unknown) => {
-      // The checkpoint may be left over from another chain. The feed decides whether that is an error.
+      // Ignore a fault, because the checkpoint may be left over from another chain. Joining the feed will
+      // show whether the node is really on the wrong one.
       if (faultCode(error) === undefined) throw error
     })
+
   scope.spawn('join from the checkpoint', async (signal) => {
     await clock.sleep(FEED_WAIT_MS, signal)
     if (feed !== undefined) await clock.sleep(JOIN_WAIT_MS, signal)
     await join()
   })
+
   return {
     join,
     async onFeedOpen(identity: string): Promise<void> {
-      if (identity === (feed ??= identity)) return
+      feed ??= identity
+      if (feed === identity) return
+
       await folder?.remove(CHECKPOINT_FILE)
       throw new Fault(
         'feed/replaced',

@@ -33,7 +33,7 @@ interface JoinDeps {
 
 /**
  * Adopts or creates the feed's generation, checks it against the options, and returns the store identity.
- * It waits out a loss of the feed.
+ * If the connection to the feed is lost, it reconnects and tries again.
  *
  * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema,
  *   and the errors of `chain` and FeedLink.recover
@@ -44,6 +44,7 @@ export async function joinFeed(
   signal: AbortSignal,
 ): Promise<StoreIdentity> {
   const { link, readBack, chain } = deps
+
   while (readBack.generation() === undefined) {
     try {
       await writeGeneration(options, deps)
@@ -54,6 +55,8 @@ export async function joinFeed(
       readBack.resumeSequence()
     }
   }
+
+  // Check the feed's first generation record, which another master may have written.
   const found = readBack.generation()
   assert(found !== undefined, 'an appended generation is read back')
   await chain.accept(found.body)
@@ -67,6 +70,7 @@ export async function joinFeed(
         wanted: options.cluster,
       },
     )
+
   return {
     cluster: found.cluster,
     chainId: found.body.chainId,
@@ -81,7 +85,8 @@ async function writeGeneration(
   options: JoinOptions,
   { link, readBack, chain, folder }: JoinDeps,
 ): Promise<void> {
-  // If the feed has lost even its first record, stores that have read it need the same cluster and start block.
+  // Reuse the generation record from the checkpoint if this feed has lost even its first record, because the
+  // stores that have read that record need the same cluster and start block.
   const saved = folder && (await readCheckpoint(folder))
   const lost = saved?.identity === link.identity ? decodeRecord(fromHex(saved.state.generation)) : undefined
   const cluster =
@@ -90,8 +95,11 @@ async function writeGeneration(
     lost?.body.kind === 'generation'
       ? lost.body
       : { ...(await chain.newFeed()), generation: options.generation ?? 1 }
-  await link.readToEnd() // waiting for the node may have taken hours
+
+  // Check the feed again, because `newFeed` may have waited for the node for hours.
+  await link.readToEnd()
   if (readBack.generation() !== undefined) return
+
   await link.append([encodeRecord(readBack.envelope(feed, cluster))])
   await link.readToEnd()
 }

@@ -11,7 +11,7 @@ import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { ReadBackTimes } from '#cluster/feed/fork-choice/grace.ts'
 import { type QueueItem, PublishQueue, type PublishContext } from '#cluster/feed/fork-choice/publish-queue.ts'
-import type { Heartbeat, FeedRecord, RecordBody } from '#cluster/feed/records/records.ts'
+import type { HeadEvent, Heartbeat, FeedRecord, RecordBody } from '#cluster/feed/records/records.ts'
 import { splitFrame } from '#cluster/feed/codec/frame.ts'
 import { encodeRecord } from '#cluster/feed/codec/record.ts'
 import { orAborted } from '#base/lib/abort.ts'
@@ -24,7 +24,10 @@ import type { RecentBlocks } from '#master/status/recent-blocks.ts'
 
 /** Maximum number of appends whose read-back latency is being measured. Beyond it the oldest is dropped. */
 const AWAITED_MAX = 64
-/** Maintenance requests waiting for the feed; more are rejected. */
+/**
+ * The most records from `append`, such as maintenance requests, that may wait for the feed. Further ones are
+ * rejected.
+ */
 const MAINTENANCE_QUEUE_MAX = 16
 
 export interface PublisherDeps {
@@ -50,16 +53,19 @@ export interface PublisherDeps {
 /** Queues a master's records, and appends them while `run` is running. */
 export class Publisher {
   readonly #deps: PublisherDeps
-  #queue = new PublishQueue<EncodedFrame>()
   readonly #capacity = createWaiters()
   readonly #readBacks: ReturnType<typeof createReadBackWatch>
+
+  #queue = new PublishQueue<EncodedFrame>()
   #waitingHeartbeat: Heartbeat | undefined
-  /** The forks and the failed block of the last appended heartbeat, as JSON. */
-  #announcedForks = '{}'
   /**
    * Records queued by `append`. They are resent if the outcome is unknown; readers count only the first copy.
    */
   #queuedRecords: readonly { readonly body: RecordBody; readonly onAppended: () => void }[] = []
+
+  /** The forks and the failed block of the last appended heartbeat, as JSON. */
+  #announcedForks = '{}'
+  /** Wakes the publisher when a queued frame or a claim is due. */
   #timer: Timer | undefined
 
   constructor(deps: PublisherDeps) {
@@ -67,7 +73,10 @@ export class Publisher {
     this.#readBacks = createReadBackWatch(deps)
   }
 
-  /** Reports that the proof of the node's new head has begun, so that its claim can overlap with it. */
+  /**
+   * Reports that the proof of the node's new head has begun, so that the block can be claimed while it is
+   * being proven.
+   */
   expectFrame(block: BlockRef): void {
     this.#queue.expectFrame(block, this.#deps.clock.nowMs())
     this.#deps.work.notify()
@@ -80,9 +89,12 @@ export class Publisher {
   async frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void> {
     const { clock, readBack, metrics, work } = this.#deps
     this.#queue.addFrame(frame, clock.nowMs())
+
+    // Count the frame as deferred if another master may publish it first.
     const turn = readBack.turn(frame)
     if (readBack.needs(frame.block, frame.deltaHash) && turn?.rank !== 0 && !turn?.isClaimable)
       metrics.framesDeferred.add(1)
+
     if (role === 'head') this.#queue.addHead(frame.block)
     work.notify()
     await this.#capacity.until(() => !this.#queue.isFull())
@@ -104,6 +116,7 @@ export class Publisher {
     this.#deps.work.notify()
   }
 
+  /** Queues a heartbeat, in place of any that has not been appended yet. */
   heartbeat(heartbeat: Heartbeat): void {
     const { readBack, link, work } = this.#deps
     const startBlockNumber = readBack.startBlockNumber()
@@ -119,14 +132,15 @@ export class Publisher {
   append(body: RecordBody): Promise<boolean> {
     const { promise, resolve } = Promise.withResolvers<boolean>()
     if (this.#queuedRecords.length >= MAINTENANCE_QUEUE_MAX) return Promise.resolve(false)
+
     this.#queuedRecords = [...this.#queuedRecords, { body, onAppended: () => resolve(true) }]
     this.#deps.work.notify()
     return promise
   }
 
   /**
-   * Drops the queued frames and head events after a rebase, or along with healing. Blocks that are still needed are
-   * verified again.
+   * Drops the queued frames and head events, after a rebase or while a gap is being healed. Blocks that are
+   * still needed are proven again.
    */
   restart(): void {
     this.#queue = new PublishQueue()
@@ -151,6 +165,7 @@ export class Publisher {
     return this.#capacity.until(() => this.#queue.isEmpty() && this.#waitingHeartbeat === undefined)
   }
 
+  /** Appends until nothing is left that may be published now, and reconnects if the feed is lost. */
   async #publishAll(signal: AbortSignal): Promise<void> {
     for (let more = true; more && !signal.aborted; ) {
       try {
@@ -158,6 +173,7 @@ export class Publisher {
       } catch (error) {
         if (signal.aborted) return
         if (!isTransient(error)) throw error
+
         this.#deps.log.debug('lost feed connection while publishing; missing records will be resent', {
           reason: messageOf(error),
         })
@@ -175,47 +191,60 @@ export class Publisher {
    */
   async #publishSome(): Promise<boolean> {
     const { metrics, link, clock, work } = this.#deps
-    this.#readBacks.look()
+    this.#readBacks.sample()
     this.#timer?.cancel()
-    const at = this.#publishContext()
-    metrics.framesSuppressed.add(this.#queue.dropPublished(at))
+
+    // Drop the frames that the feed already has, and ask the queue what to do next.
+    const context = this.#publishContext()
+    metrics.framesSuppressed.add(this.#queue.dropPublished(context))
     this.#capacity.wake()
-    const next = this.#queue.next(at)
+    const next = this.#queue.next(context)
     if (next.kind === 'catchUp') {
       await link.readToEnd()
-      this.#queue.caughtUp(at.nowMs)
+      this.#queue.caughtUp(context.nowMs)
       return true
     }
-    const heartbeat = this.#waitingHeartbeat
+
+    // Collect the frames and head events that are due, and the records from `append`.
     const bodies: RecordBody[] =
       next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, this.#deps.partBytesMax)) : []
     const sending = this.#queuedRecords
     bodies.push(...sending.map(({ body }) => body))
-    const forks =
-      heartbeat === undefined
-        ? this.#announcedForks
-        : configText({ forks: heartbeat.forks, failed: heartbeat.rules?.failed })
-    // Replicas must learn of other rules before they serve a block under them, and masters of a failure.
-    if (heartbeat !== undefined)
-      bodies.splice(forks === this.#announcedForks ? bodies.length : 0, 0, heartbeat)
+
+    // Add the heartbeat. It goes first if it announces other forks or a failed block, so that replicas learn of new rules
+    // before they serve a block under them, and other masters learn of the failure before they see that block.
+    const heartbeat = this.#waitingHeartbeat
+    let forks = this.#announcedForks
+    if (heartbeat !== undefined) {
+      forks = configText({ forks: heartbeat.forks, failed: heartbeat.rules?.failed })
+      if (forks === this.#announcedForks) bodies.push(heartbeat)
+      else bodies.unshift(heartbeat)
+    }
+
     if (bodies.length === 0) {
       if (next.kind === 'wait' && next.untilMs < Number.POSITIVE_INFINITY)
-        this.#timer = clock.after(next.untilMs - at.nowMs, work.notify)
+        this.#timer = clock.after(next.untilMs - context.nowMs, work.notify)
       return false
     }
+
     const last = await link.append(bodies.map((body) => encodeRecord(this.#toRecord(body))))
-    this.#readBacks.appended(last, at.nowMs)
+
+    // Remove what was sent from the queues. A newer heartbeat and further records may have arrived during the append.
+    this.#readBacks.appended(last, context.nowMs)
     this.#queue.appended()
     this.#announcedForks = forks
     if (this.#waitingHeartbeat === heartbeat) this.#waitingHeartbeat = undefined
     this.#queuedRecords = this.#queuedRecords.slice(sending.length)
     for (const { onAppended } of sending) onAppended()
-    count(bodies, metrics)
-    this.#deps.recentBlocks?.onAppended(bodies, clock.wallMs() - (clock.nowMs() - at.nowMs))
+
+    countPublished(bodies, metrics)
+    const startedAtWallMs = clock.wallMs() - (clock.nowMs() - context.nowMs)
+    this.#deps.recentBlocks?.onAppended(bodies, startedAtWallMs)
     this.#capacity.wake()
     return true
   }
 
+  /** Returns the inputs to the queue's next decision, and updates the metric of this master's rank. */
   #publishContext(): PublishContext {
     const { readBack, metrics, clock, link } = this.#deps
     metrics.rank.set(readBack.rank())
@@ -228,18 +257,24 @@ export class Publisher {
     }
   }
 
+  /** Wraps a body in a record from this master, with the current time. */
   #toRecord(body: RecordBody): FeedRecord {
     const { readBack, clock } = this.#deps
-    const receivedAtMs = body.kind === 'headEvent' ? this.#deps.receivedAtMs?.(body.head) : undefined
-    const suggestedTip = body.kind === 'headEvent' ? this.#deps.suggestedTip?.(body.head) : undefined
-    const previousHead = body.kind === 'headEvent' ? this.#deps.previousHead?.(body.head) : undefined
-    const annotated = {
-      ...body,
+    const annotated = body.kind === 'headEvent' ? this.#annotate(body) : body
+    return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }
+  }
+
+  /** Adds what the node has reported about a head to its event. */
+  #annotate(event: HeadEvent): HeadEvent {
+    const receivedAtMs = this.#deps.receivedAtMs?.(event.head)
+    const suggestedTip = this.#deps.suggestedTip?.(event.head)
+    const previousHead = this.#deps.previousHead?.(event.head)
+    return {
+      ...event,
       ...(receivedAtMs !== undefined && { receivedAtMs }),
       ...(suggestedTip !== undefined && { suggestedTip }),
       ...(previousHead !== undefined && { previousHead }),
-    } as RecordBody
-    return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }
+    }
   }
 }
 
@@ -247,11 +282,13 @@ export class Publisher {
 function createWaiters() {
   let waiting: (() => void)[] = []
   let closed = false
+
   const wake = (): void => {
     const woken = waiting
     waiting = []
     for (const resolve of woken) resolve()
   }
+
   return {
     wake,
     async until(condition: () => boolean): Promise<void> {
@@ -264,19 +301,24 @@ function createWaiters() {
   }
 }
 
-/** Measures how long appends take to be read back. */
+/** Measures how long appends take to be read back, and derives the grace period from those times. */
 function createReadBackWatch({ link, clock, metrics }: PublisherDeps) {
   const times = new ReadBackTimes()
+  /** The last position of each append that has not been read back yet, and when that append began. */
   let awaited: { readonly position: number; readonly startedMs: number }[] = []
+
+  /** Records the times of the appends that have been read back since the last call. */
   const sample = (): void => {
     if (awaited.every(({ position }) => position >= link.position())) return
+
     for (const { position, startedMs } of awaited)
       if (position < link.position()) times.add(clock.nowMs() - startedMs)
     awaited = awaited.filter(({ position }) => position >= link.position())
     metrics.feedRoundTripP99.set(times.p99Ms() / 1_000)
   }
+
   return {
-    look: sample,
+    sample,
     appended(position: number, startedMs: number): void {
       awaited = [...awaited.slice(1 - AWAITED_MAX), { position, startedMs }]
     },
@@ -288,11 +330,13 @@ function createReadBackWatch({ link, clock, metrics }: PublisherDeps) {
   }
 }
 
+/** Returns the records for a queued item: one for a head event, and one for each part of a frame. */
 function bodiesOf(item: QueueItem<EncodedFrame>, partBytesMax: number | undefined): readonly RecordBody[] {
   return item.kind === 'head' ? [item.event] : splitFrame(item.frame, partBytesMax)
 }
 
-function count(bodies: readonly RecordBody[], metrics: MasterMetrics): void {
+/** Adds appended records to the metrics. */
+function countPublished(bodies: readonly RecordBody[], metrics: MasterMetrics): void {
   for (const body of bodies) {
     if (body.kind === 'heartbeat') metrics.heartbeatsPublished.add(1)
     if (body.kind !== 'framePart') continue

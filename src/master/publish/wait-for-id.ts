@@ -1,9 +1,10 @@
 /**
- * Keeps a starting master from taking the id of one that is running. Claiming an epoch makes the previous holder of
- * the id exit, so a master first watches the feed until that holder has been silent for a while.
+ * Keeps a starting master from taking the id of one that is running. Claiming an epoch makes any other
+ * process with the same id exit, so a master first watches the feed until that process has been silent for a
+ * while.
  *
- * There is nothing to wait for if the holder announced its shutdown, or ran in this data directory, whose lock this
- * process now holds. A restart is therefore not delayed.
+ * There is nothing to wait for if the other process announced its shutdown, or ran in this data directory,
+ * whose lock this process now holds. A restart is therefore not delayed.
  */
 import { openScope } from '#base/lib/scope.ts'
 import type { FeedLink } from '#master/feed/feed-link.ts'
@@ -11,9 +12,13 @@ import type { ReadBack } from '#master/feed/read-back.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
 import type { MasterConditions } from '#master/metrics.ts'
 
+/** The number of heartbeat intervals for which the other process must be silent. */
 const SILENT_HEARTBEATS = 5
-/** A holder that was seen running gets longer, because it backs off for up to 5 s after an outage of the feed. */
-const SILENT_HEARTBEATS_OF_LIVE_HOLDER = 15
+/**
+ * The same for a process that was seen running during the wait. It is higher, because a master backs off for up to 5 s
+ * after an outage of the feed.
+ */
+const SILENT_HEARTBEATS_IF_SEEN_RUNNING = 15
 
 interface WaitParts {
   readonly options: Pick<FollowerOptions, 'id' | 'heartbeatMs'>
@@ -23,23 +28,33 @@ interface WaitParts {
   readonly readBack: ReadBack
 }
 
-/** @throws the errors of FeedLink.follow, and the signal's reason */
+/**
+ * Resolves once no other process appears to be running with this master's id.
+ *
+ * @throws the errors of FeedLink.follow, and the signal's reason
+ */
 export async function waitForId(
   { options, deps, conditions, link, readBack }: WaitParts,
   signal: AbortSignal,
 ): Promise<void> {
   let seen = readBack.otherHolder()
   if (seen === undefined) return
+
   deps.log.info('checking that no other master is running with this id', { id: options.id })
   const scope = openScope('wait for the id')
   try {
     scope.spawn('follow feed', (until) => link.follow(until))
-    for (let silent = 0, needed = SILENT_HEARTBEATS; seen !== undefined && silent < needed; ) {
+
+    let silent = 0
+    let needed = SILENT_HEARTBEATS
+    while (seen !== undefined && silent < needed) {
       await Promise.race([deps.clock.sleep(options.heartbeatMs, signal), scope.failed])
+
+      // Count an interval as silent only if the feed is reachable, because no master can write to it otherwise.
       const now = readBack.otherHolder()
       silent = now === seen && !conditions.has('feed/unreachable') ? silent + 1 : 0
       if (now !== seen && now !== undefined) {
-        needed = SILENT_HEARTBEATS_OF_LIVE_HOLDER
+        needed = SILENT_HEARTBEATS_IF_SEEN_RUNNING
         conditions.set('master/id-in-use', true, { id: options.id })
       }
       seen = now
@@ -47,5 +62,6 @@ export async function waitForId(
   } finally {
     await scope.close()
   }
+
   conditions.set('master/id-in-use', false)
 }

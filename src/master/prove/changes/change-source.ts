@@ -9,7 +9,10 @@ import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { isResponseTooLarge } from '#master/client/calls.ts'
 
-/** Each source's name, with the one that its frames have. The feed's format has only one for the three of reth. */
+/**
+ * Maps the name of each change source to the source that its frames record. The feed's format has only one
+ * value, `outcome`, for the three sources that are specific to reth.
+ */
 export const FRAME_SOURCES = {
   notification: 'outcome',
   bal: 'bal',
@@ -22,12 +25,16 @@ export type ChangeSourceName = keyof typeof FRAME_SOURCES
 
 export interface ChangeSource {
   readonly name: ChangeSourceName
-  /** Returns false while it is known not to work. */
+  /** Returns false while the source is known not to work. */
   isOffered?(): boolean
-  /** True if an attempt costs the node nothing, so that it is made for every block however many have failed. */
+  /**
+   * True if an attempt costs the node nothing. Such a source is tried for every block, however often it has
+   * failed.
+   */
   readonly isFree?: true
   /**
-   * Returns the block's changes, proven complete against both headers' state roots, or else left to the local trie.
+   * Returns the block's changes. They are either proven complete against the state roots of both headers, or
+   * claims that the local trie must still prove.
    *
    * @returns `gap` if the node has pruned the state that the proof needs
    * @throws Fault master/client-lost, master/client-busy, and the signal's reason
@@ -38,7 +45,10 @@ export interface ChangeSource {
   ): Promise<ProvenChanges | ClaimedChanges | Unavailable | 'gap'>
 }
 
-/** Changes that are not proven yet, because the master's local trie can do that once the block's turn has come. */
+/**
+ * Changes that are not proven yet. The master's local trie can prove them once the block's parent is its
+ * head.
+ */
 export interface ClaimedChanges {
   readonly claims: readonly AccountClaim[]
   /** Proves them on the node's trie instead. Throws like `fetch`. */
@@ -63,8 +73,8 @@ export interface Unavailable {
 }
 
 /**
- * Returns the reason for which an error makes a source unavailable. That includes a timeout and an oversized response,
- * which would recur with the same block.
+ * Returns the message of an error that makes only this source unavailable. That includes a timeout and an
+ * oversized response, which would recur with the same block.
  *
  * @throws `error` if it is a bug, or would affect every other source too
  */

@@ -156,12 +156,13 @@ const FORMS = {
         quantity(key),
         { present_value: quantity(value) },
       ])
+      const statusIfPresent = isWiped ? 'DestroyedChanged' : 'Changed'
       return [
         toHex(addressOf(n)),
         {
           info: account ? { ...info, code: n % 2 === 0 ? bytecodeOf(code) : null } : null,
           original_info: null,
-          status: account === undefined ? 'Destroyed' : isWiped ? 'DestroyedChanged' : 'Changed',
+          status: account === undefined ? 'Destroyed' : statusIfPresent,
           storage: Object.fromEntries(storage),
         },
       ]

@@ -55,8 +55,11 @@ export interface ClaimSourceDeps {
 
 type FetchClaims = (block: BlockWithParent) => Promise<readonly AccountClaim[] | Unavailable>
 
-/** Returns more of the parent's trie nodes, or undefined if it has none that would change the verdict. */
-type NodeFetcher = (verdict: UnprovenClaims) => Promise<readonly Uint8Array[]> | undefined
+/**
+ * Fetches more of the parent's trie nodes. Returns undefined, without a request, if it cannot supply the kind
+ * of nodes that the proof lacks.
+ */
+type NodeFetcher = (unproven: UnprovenClaims) => Promise<readonly Uint8Array[]> | undefined
 
 type ClaimSourceName = 'notification' | 'bal' | 'outcome' | 'keys'
 
@@ -108,7 +111,11 @@ function mayListKeys({ witness }: Pick<ClientProfile, 'witness'>): boolean {
   return witness.kind === 'unknown' || (witness.kind === 'offered' && witness.hasKeys === true)
 }
 
-/** Converts an error that affects only this source into its reason. @throws any other, and the signal's reason */
+/**
+ * Converts an error that affects only this source into its reason.
+ *
+ * @throws any other error, and the signal's reason
+ */
 async function orReason<T>(work: Promise<T>, signal: AbortSignal): Promise<T | Unavailable> {
   const outcome = await orAborted(
     work.catch((error) => ({ unavailable: reasonOf(error) })),
@@ -132,12 +139,14 @@ async function proveByKeys(
   const proveOnWitness = (claims: readonly AccountClaim[]) =>
     prove(claims, block, { fetchers: [async () => nodes], slices })
 
-  // An account that is listed and empty was empty before, and the block has only read it.
+  // First claim only the accounts that are not empty. A listed account that is empty was also empty before
+  // the block, which has only read it.
   const listed = (await fetchValues(client, keys, hash)).filter(({ isEmpty }) => !isEmpty)
   const proven = await proveOnWitness(listed)
   if (!('unavailable' in proven)) return proven
 
-  // A witness lists no account that its block deletes, but a trace or the block's body names it.
+  // The proof may have failed because the block deletes an account, which a witness does not list. Look for
+  // such accounts in a trace and in the block's body, and try again.
   const existed = accountsIn(nodes, block.parent.stateRoot)
   const others = new KeySet()
   for (const address of (await fetchLikelyKeys(client, block)).keys.keys())
@@ -163,7 +172,11 @@ function accountsIn(nodes: readonly Uint8Array[], root: Uint8Array): (address: H
   }
 }
 
-/** @throws Fault master/client-error if there is no witness, and the errors of ExecutionClient.request */
+/**
+ * Fetches the trie nodes and the keys of a block's witness.
+ *
+ * @throws Fault master/client-error if there is no witness, and the errors of ExecutionClient.request
+ */
 async function fetchNodes(
   client: ExecutionClient,
   { header }: BlockWithParent,
@@ -188,14 +201,21 @@ async function prove(
   const nodes = new Preimages()
   const unused = new Set(fetchers)
   const refusals: string[] = []
+
   for (;;) {
+    // Run the proof on the trie nodes that are known so far, in time slices.
     const steps = proveClaims(claims, { before: parent.stateRoot, after: header.stateRoot }, nodes)
     let step = steps.next()
-    for (; !step.done; step = steps.next()) if (slices.isOver()) await slices.pause()
-    const verdict = step.value
-    if (verdict.kind === 'proven') return { delta: verdict.delta, before: verdict.before }
-    const fetching = verdict.kind === 'wrong' ? undefined : takeFirst(unused, verdict)
-    if (fetching === undefined) return { unavailable: [verdict.reason, ...refusals].join('; ') }
+    while (!step.done) {
+      if (slices.isOver()) await slices.pause()
+      step = steps.next()
+    }
+    const result = step.value
+    if (result.kind === 'proven') return { delta: result.delta, before: result.before }
+
+    // Fetch more trie nodes, unless the claims are wrong or no fetcher is left.
+    const fetching = result.kind === 'wrong' ? undefined : takeFirst(unused, result)
+    if (fetching === undefined) return { unavailable: [result.reason, ...refusals].join('; ') }
     try {
       for (const node of await fetching) {
         nodes.add(node)
@@ -207,9 +227,10 @@ async function prove(
   }
 }
 
-function takeFirst(unused: Set<NodeFetcher>, verdict: UnprovenClaims): ReturnType<NodeFetcher> {
+/** Starts the first fetcher that can supply the missing nodes, and removes it from `unused`. */
+function takeFirst(unused: Set<NodeFetcher>, unproven: UnprovenClaims): ReturnType<NodeFetcher> {
   for (const fetcher of unused) {
-    const fetching = fetcher(verdict)
+    const fetching = fetcher(unproven)
     if (fetching === undefined) continue
     unused.delete(fetcher)
     return fetching
@@ -217,6 +238,7 @@ function takeFirst(unused: Set<NodeFetcher>, verdict: UnprovenClaims): ReturnTyp
   return undefined
 }
 
+/** Returns the ways to fetch the parent's trie nodes from the node, in the order of preference. */
 function nodeFetchers(
   client: ExecutionClient,
   block: BlockWithParent,
@@ -224,15 +246,22 @@ function nodeFetchers(
 ): readonly NodeFetcher[] {
   const { header, parent } = block
   const witness: NodeFetcher = async () => (await fetchNodes(client, block, deps)).nodes
-  const paths: NodeFetcher = (verdict) =>
-    verdict.kind === 'missingPaths'
-      ? fetchProofs(client, verdict.keys, parent.hash).then(({ nodes }) => nodes)
-      : undefined
-  const siblings: NodeFetcher = (verdict) =>
-    verdict.kind === 'missingSiblings'
-      ? fetchProofs(client, verdict.keys, header.hash).then(({ nodes }) => nodes.flatMap(nodesBeforeCollapse))
-      : undefined
-  // A master that starts from the genesis does not probe witnesses, so its node may serve them after all.
+
+  // The paths to the changed keys come from proofs at the parent.
+  const paths: NodeFetcher = (unproven) => {
+    if (unproven.kind !== 'missingPaths') return undefined
+    return fetchProofs(client, unproven.keys, parent.hash).then(({ nodes }) => nodes)
+  }
+
+  // The siblings that a deletion merges into their parent are reconstructed from proofs at the block.
+  const siblings: NodeFetcher = (unproven) => {
+    if (unproven.kind !== 'missingSiblings') return undefined
+    return fetchProofs(client, unproven.keys, header.hash).then(({ nodes }) =>
+      nodes.flatMap(nodesBeforeCollapse),
+    )
+  }
+
+  // Try the witness last if the profile has none, but do try it, because the node may serve witnesses after all.
   const isRefused = deps.profile.now().witness.kind === 'refused'
   return isRefused ? [paths, siblings, witness] : [witness, paths, siblings]
 }

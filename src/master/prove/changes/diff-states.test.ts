@@ -56,7 +56,8 @@ test('bounded differences lead a store to a moving target, block by block or in 
       const { store, builder } = storeOf(genesisWorld)
       let world = genesisWorld
       let target = store
-      for (let [step, isHealed] = [0, false]; !isHealed; step++) {
+      let isHealed = false
+      for (let step = 0; !isHealed; step++) {
         if (step < edits.length) target = storeOf((world = after(world, edits[step] ?? []))).store
         const { accounts, isComplete } = await diff({ before: store, after: target }, leavesMax)
         const { delta } = deltaFromDiffs(accounts)

@@ -26,22 +26,27 @@ import { Fault } from '#base/lib/fault.ts'
 import type { TimeSlices } from './time-slices.ts'
 
 export interface DiffLimits {
-  /** Pairs of subtrees that are compared. Few nodes can form a vast trie, if they refer to each other repeatedly. */
+  /**
+   * The most pairs of subtrees that are compared. The byte limit does not bound this, because a few nodes
+   * that refer to each other repeatedly can form a vast trie.
+   */
   readonly pairsMax: number
-  /** Memory for the nodes and the code that are received. */
+  /** The most memory for the trie nodes and the code that are received. */
   readonly bytesMax: number
+  /** The most rounds of requests to the source. */
   readonly roundsMax: number
 }
 
 /**
- * A block of Ethereum's mainnet takes about 8,000 pairs, 10 MB and 20 rounds. An account and its slot are at most
- * 65 nodes deep each.
+ * The default limits. A block of Ethereum's mainnet takes about 8,000 pairs, 10 MB and 20 rounds. Each round
+ * descends at least one level, and an account and its slot are at most 65 nodes deep each.
  */
 const LIMITS: DiffLimits = { pairsMax: 1_000_000, bytesMax: 512 * 2 ** 20, roundsMax: 140 }
-/** Holds the nodes that several blocks of mainnet have written. */
+/** The size of the node cache, which is enough for the trie nodes that several mainnet blocks write. */
 const CACHE_BYTES_MAX = 32 * 2 ** 20
 /** Memory for a map entry, its key and its array, beyond the bytes themselves. */
 const ENTRY_BYTES = 250
+/** The number of received items between two calls of `onProgress`. */
 const PROGRESS_NODES = 10_000
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 const ZERO = new Uint8Array(0)
@@ -117,6 +122,7 @@ export class Received {
   readonly #slices: TimeSlices
   readonly #bytesMax: number
   readonly #onProgress: (() => void) | undefined
+
   #bytes = 0
   #count = 0
 
@@ -126,13 +132,19 @@ export class Received {
     this.#bytesMax = bytesMax
   }
 
-  /** @throws Fault master/changes-too-large, and the errors of TimeSlices.pause */
+  /**
+   * Adds trie nodes or code.
+   *
+   * @throws Fault master/changes-too-large, and the errors of TimeSlices.pause
+   */
   async add(all: readonly Uint8Array[]): Promise<void> {
     for (const bytes of all) {
       if (this.#slices.isOver()) await this.#slices.pause()
       this.#bytes += bytes.length + ENTRY_BYTES
       if (this.#bytes > this.#bytesMax) throw tooLarge(`${this.#bytesMax} bytes of trie nodes and code`)
-      // A view would keep the whole response in memory for as long as the node is cached.
+
+      // Copy the bytes, because a view would keep the whole response in memory for as long as the node is
+      // cached.
       this.#byHash.set(wordKey(keccak256(bytes)), new Uint8Array(bytes))
       if (++this.#count % PROGRESS_NODES === 0) this.#onProgress?.()
     }
@@ -152,6 +164,7 @@ interface Account extends AccountDiff {
   readonly slots: SlotDiff[]
 }
 
+/** The comparison of one pair of subtrees. */
 interface Task {
   readonly pair: SubtreePair
   /** The account whose storage is compared. Undefined for the state trie. */
@@ -161,13 +174,19 @@ interface Task {
   after?: Uint8Array | undefined
 }
 
+/** One comparison of two states. */
 class StateDiff {
   readonly #deps: DiffDeps
   readonly #limits: DiffLimits
   readonly #received: Received
+
+  /** The accounts that have been found to differ. */
   readonly #accounts: Account[] = []
+  /** The number of pairs of subtrees so far. */
   #pairs = 0
+  /** The number of differing leaves that may still be collected. */
   #leavesLeft: number
+  /** False if the comparison has stopped at the limit on leaves. */
   isComplete = true
 
   constructor(deps: DiffDeps, leavesMax = Number.POSITIVE_INFINITY) {
@@ -183,6 +202,7 @@ class StateDiff {
       const { blocked, missing } = await this.#advance(tasks)
       if (blocked.length === 0) return this.#withCodes()
       if (round > this.#limits.roundsMax) throw tooLarge(`${this.#limits.roundsMax} rounds of requests`)
+
       await this.#deps.source.nodes(missing, this.#received)
       const [lacking] = this.#received.lacking(missing)
       if (lacking !== undefined) throw incomplete(`the node did not return ${describeNode(lacking)}`)
@@ -190,42 +210,56 @@ class StateDiff {
     }
   }
 
-  /** Descends as far as the known trie nodes allow. It keeps the tasks in key order, which a node serves fastest. */
+  /**
+   * Descends as far as the known trie nodes allow. Returns the tasks that are blocked and the trie nodes that
+   * they need, in key order, because the execution node serves them fastest that way.
+   */
   async #advance(tasks: readonly Task[]): Promise<{ blocked: Task[]; missing: MissingNode[] }> {
     const { slices, cache } = this.#deps
     const blocked: Task[] = []
     const missing = new Map<string, MissingNode>()
+
     /** Looks up one side's node, and returns false if it is missing. */
     const resolve = (task: Task, side: Side): boolean => {
       const { path, depth, ours, theirs } = task.pair
       const hash = neededHash(side === 'before' ? ours : theirs)
       if (hash === undefined || task[side] !== undefined) return true
+
+      // Cache only the later side, because that is the earlier side of the next block.
       const key = wordKey(hash)
-      const node = (task[side] = this.#received.get(hash) ?? cache.peek(key))
+      const node = this.#received.get(hash) ?? cache.peek(key)
+      task[side] = node
       if (node === undefined) missing.set(key, { hash, side, owner: task.account?.hash, path, depth })
       else if (side === 'after') cache.set(key, node)
       return node !== undefined
     }
+
     const stack = tasks.toReversed()
     for (let task = stack.pop(); task !== undefined; task = stack.pop()) {
-      // Each blocked task leads to at least one leaf.
+      // Stop once the blocked tasks will use up the limit on leaves, since each leads to at least one.
       if (blocked.length >= this.#leavesLeft) {
         this.isComplete = false
         break
       }
       if (slices.isOver()) await slices.pause()
+
       const hasBefore = resolve(task, 'before')
       const hasAfter = resolve(task, 'after')
-      if (!hasBefore || !hasAfter) blocked.push(task)
-      else
-        for (const found of descend(task.pair, task.before, task.after).reverse())
-          stack.push(
-            ...('key' in found ? this.#addLeaf(found, task.account) : this.#tasksOf(found, task.account)),
-          )
+      if (!hasBefore || !hasAfter) {
+        blocked.push(task)
+        continue
+      }
+
+      for (const found of descend(task.pair, task.before, task.after).reverse()) {
+        const next = 'key' in found ? this.#addLeaf(found, task.account) : this.#tasksOf(found, task.account)
+        stack.push(...next)
+      }
     }
+
     return { blocked, missing: [...missing.values()] }
   }
 
+  /** Returns the task for a pair of subtrees, if there is a pair, and counts it against the limit. */
   #tasksOf(pair: SubtreePair | undefined, account: Account | undefined): Task[] {
     if (pair === undefined) return []
     if (++this.#pairs > this.#limits.pairsMax) throw tooLarge(`${this.#limits.pairsMax} trie nodes`)
@@ -239,15 +273,19 @@ class StateDiff {
       owner.slots.push({ hash, before: slotOf(ours), after: slotOf(theirs) })
       return []
     }
+
     const before = ours && accountOf(ours)
     const after = theirs && accountOf(theirs)
     const account = { hash, before, after, slots: [] }
     this.#accounts.push(account)
+
+    // Count the account as a leaf only if its storage is unchanged. Otherwise its slots are counted.
     const storage = after && rootPair(before?.storageRoot ?? EMPTY_ROOT, after.storageRoot)
     if (storage === undefined) this.#leavesLeft--
     return this.#tasksOf(storage, account)
   }
 
+  /** Fetches the code of the accounts whose code has changed, and returns all changed accounts. */
   async #withCodes(): Promise<AccountDiff[]> {
     const wanted = new Map<string, MissingCode>()
     const codeHashOf = (account: Account) => (hasNewCode(account) ? account.after?.codeHash : undefined)
@@ -255,11 +293,13 @@ class StateDiff {
       const hash = codeHashOf(account)
       if (hash !== undefined) wanted.set(wordKey(hash), { hash, owner: account.hash })
     }
+
     const missing = [...wanted.values()]
     if (missing.length > 0) await this.#deps.source.codes(missing, this.#received)
     const [lacking] = this.#received.lacking(missing)
     if (lacking !== undefined)
       throw incomplete(`the node did not return the code with hash ${toHex(lacking.hash)}`)
+
     return this.#accounts.map((account) => {
       const hash = codeHashOf(account)
       return hash === undefined ? account : { ...account, code: this.#received.get(hash) }
@@ -267,7 +307,7 @@ class StateDiff {
   }
 }
 
-/** Accepts only a leaf that a delta can reproduce. */
+/** Decodes an account's leaf. Throws if its nonce or balance is too large for a delta to reproduce it. */
 function accountOf(rlp: Uint8Array): AccountLeaf {
   const leaf = accountLeaf(rlp)
   rlpBigint(leaf.nonce, 'the nonce of an account', 8)
@@ -275,8 +315,10 @@ function accountOf(rlp: Uint8Array): AccountLeaf {
   return leaf
 }
 
+/** Decodes a slot's leaf. A missing leaf is the value zero. */
 function slotOf(rlp: Uint8Array | undefined): Uint8Array {
   if (rlp === undefined) return ZERO
+
   const value = rlpBytes(decodeRlp(rlp), 'a slot')
   if (rlpBigint(value, 'a slot') === 0n)
     throw new Fault('chain/malformed', 'storage trie has a leaf for zero')
@@ -288,12 +330,14 @@ export function pathOf({ path, depth }: MissingNode): string {
   return toHex(path).slice(0, 2 + depth)
 }
 
+/** Describes a trie node's place, for error messages. */
 export function describeNode(node: MissingNode): string {
   const trie =
     node.owner === undefined ? 'state trie' : `storage trie of the account with hash ${toHex(node.owner)}`
   return `the ${node.depth === 0 ? 'root' : `trie node at ${pathOf(node)}`} of the ${trie} ${node.side} the block`
 }
 
+/** Creates the fault for a source that has not supplied all trie nodes or code. */
 export function incomplete(message: string): Fault {
   return new Fault('master/changes-incomplete', message)
 }

@@ -12,13 +12,15 @@ import { WITNESS_METHODS } from '#master/client/fetch-witness.ts'
 import { systemKeys } from '#master/prove/proofs/static-keys.ts'
 import type { BlockWithParent } from './change-source.ts'
 
-/** Keys that are taken from one response. A gigagas of storage writes has fewer. */
+/** The most keys that are taken from one response. A gigagas of storage writes has fewer. */
 const KEYS_MAX = 250_000
+/** The most calls of system transactions that are traced for one block. */
 const INNER_CALLS_MAX = 1_000
 const ADDRESS = /^0x[\da-f]{40}$/i
 const SLOT = /^0x[\da-f]{1,64}$/i
 /** A JSON string with an address or a 32-byte word. Configs omit the `0x`. */
 const QUOTED_KEY = /"(?:0x)?([\da-f]{40}|[\da-f]{64})"/gi
+/** The leading zeros of a 32-byte word that holds an address. */
 const ADDRESS_PADDING = '0'.repeat(24)
 
 export interface LikelyKeys {
@@ -40,30 +42,38 @@ export async function fetchLikelyKeys(
   for (const { address } of body.withdrawals ?? []) keys.add(toHex(address))
   for (const { beneficiary } of body.ommers) keys.add(toHex(beneficiary))
   if (body.transactions.length === 0) return { keys, isTraced: true }
-  // geth's trace_* takes no hash. The keys of another block would only be a poor hint.
+
+  // Trace the block. The fallback names it by number, because geth's trace_* takes no hash. After a reorg it
+  // may trace another block, which only makes the hints worse.
   const traces =
     (await trace(client, header.hash, { diffMode: true })) ??
     (await ask(client, 'trace_replayBlockTransactions', `0x${header.number.toString(16)}`, ['stateDiff']))
   if (!Array.isArray(traces)) return { keys, isTraced: false }
+
   addTracedKeys(keys, traces)
   return { keys, isTraced: true }
 }
 
+/** Adds the keys from the traces of a block's transactions, in the format of `prestateTracer` or of `stateDiff`. */
 function addTracedKeys(keys: KeySet, traces: readonly unknown[]): void {
   let count = 0
   for (const traced of traces) {
     const { result, stateDiff } = fieldsOf(traced)
-    for (const state of [fieldsOf(result)['pre'], fieldsOf(result)['post'], stateDiff])
+    for (const state of [fieldsOf(result)['pre'], fieldsOf(result)['post'], stateDiff]) {
       for (const [address, account] of Object.entries(fieldsOf(state))) {
         const slots = Object.keys(fieldsOf(fieldsOf(account)['storage'])).filter((slot) => SLOT.test(slot))
-        if ((count += 1 + slots.length) > KEYS_MAX) return
-        if (!ADDRESS.test(address)) continue
-        keys.add(
-          address.toLowerCase() as Hex,
-          slots.map((slot): Hex => `0x${slot.slice(2).toLowerCase().padStart(64, '0')}`),
-        )
+        count += 1 + slots.length
+        if (count > KEYS_MAX) return
+
+        if (ADDRESS.test(address)) keys.add(address.toLowerCase() as Hex, slots.map(normalizeSlot))
       }
+    }
   }
+}
+
+/** Returns a storage key as 32 bytes in lower case. */
+function normalizeSlot(slot: string): Hex {
+  return `0x${slot.slice(2).toLowerCase().padStart(64, '0')}`
 }
 
 /**
@@ -77,23 +87,33 @@ export async function* fetchFurtherKeys(
   { header, parent, body }: BlockWithParent,
 ): AsyncGenerator<Iterable<Hex>, undefined> {
   const { hash } = header
+
   // Senders, and the addresses in logs, such as those of system transactions.
   yield keysIn(await ask(client, 'eth_getBlockReceipts', hash))
+
   // Accounts that the chain's rules name: recipients of fees, and contracts that a fork replaces.
   yield keysIn((await ask(client, 'debug_chainConfig')) ?? (await ask(client, 'admin_nodeInfo')))
+
   // The calls of system transactions, which a node may leave out of a block's trace.
   const calls = body.transactions.flatMap(({ type, raw }) => systemTypeOf(type)?.innerCalls?.(raw) ?? [])
   for (const call of calls.slice(0, INNER_CALLS_MAX)) {
     const options = { tracer: 'prestateTracer', tracerConfig: { disableCode: true } }
     yield keysIn(await ask(client, 'debug_traceCall', call, parent.hash, options))
   }
+
   // The recipients of withdrawals that have an unknown layout or root.
   if (body.withdrawals === undefined && header.withdrawalsRoot !== undefined)
     yield keysIn(fieldsOf(await ask(client, 'eth_getBlockByHash', hash, false))['withdrawals'])
-  // In diff mode, geth omits an account that was empty and that the tracer wrongly takes for destroyed.
+
+  // All state that the transactions touched. In diff mode, geth omits an account that was empty and that the
+  // tracer wrongly takes for destroyed.
   yield keysIn(await trace(client, hash, { includeEmpty: true }))
+
+  // The accounts whose leaves have changed, if the node can list them.
   yield keysIn(await ask(client, 'debug_getModifiedAccountsByHash', parent.hash, hash))
-  // Unlike a trace, a witness covers system calls. reth lists its keys, whereas geth does not.
+
+  // The keys of the witness, which unlike a trace covers system calls. reth lists them, whereas geth does
+  // not.
   const witness =
     (await ask(client, WITNESS_METHODS[0], hash)) ?? (await ask(client, WITNESS_METHODS[1], hash))
   yield keysIn(fieldsOf(witness)['keys'])
@@ -110,6 +130,7 @@ function* keysIn(json: unknown): Generator<Hex> {
   }
 }
 
+/** Traces a block with `prestateTracer`. Returns undefined like `ask`. */
 function trace(
   client: ExecutionClient,
   hash: Hex,
@@ -130,6 +151,7 @@ async function ask(client: ExecutionClient, method: string, ...params: unknown[]
   }
 }
 
+/** Returns a JSON value as an object, or an empty object if it is none. */
 function fieldsOf(json: unknown): Readonly<Record<string, unknown>> {
   return typeof json === 'object' && json !== null ? (json as Record<string, unknown>) : {}
 }

@@ -31,11 +31,15 @@ import type { TimeSlices } from './time-slices.ts'
 
 /** Accounts per batch of proofs. Both sides of eight blocks are fetched at once, and the node's queue holds 1,024. */
 const PROOF_BATCH_ACCOUNTS = 48
-/** Recent keys per generation, of which there are two. */
+/**
+ * The number of keys in each of the two generations of recent keys. When the newer one is full, the older one
+ * is dropped.
+ */
 const RECENT_KEYS_MAX = 16_384
 /**
- * Chains put their precompiles and system contracts at low addresses, or at low offsets from 0x42…00 (the OP Stack's
- * fee vaults). The fixed variables of a contract are in its first slots.
+ * The keys that system contracts usually have. Chains put their precompiles and system contracts at low
+ * addresses, or at low offsets from 0x42…00 (the OP Stack's fee vaults). The fixed variables of a contract
+ * are in its first slots.
  */
 const SYSTEM_RANGES = [
   { prefix: '', digits: 40, count: 0x1100 },
@@ -44,13 +48,17 @@ const SYSTEM_RANGES = [
 ] as const
 const ADDRESS_CHARACTERS = 42
 
-/** Addresses, and storage keys of any account. */
+/**
+ * Plain keys that may lie below a missing trie node: addresses, and storage keys that are tried for any
+ * account.
+ */
 class Candidates {
   readonly addresses = new KeyIndex()
   readonly slots = new KeyIndex()
 
   add(key: Hex, hash?: Hex): void {
-    ;(key.length === ADDRESS_CHARACTERS ? this.addresses : this.slots).add(key, hash)
+    const index = key.length === ADDRESS_CHARACTERS ? this.addresses : this.slots
+    index.add(key, hash)
   }
 }
 
@@ -61,8 +69,10 @@ export class KnownKeys {
   #system: Candidates | undefined
 
   remember(key: Hex, hash: Hex): void {
-    if (this.#recent.addresses.size + this.#recent.slots.size >= RECENT_KEYS_MAX)
-      [this.#older, this.#recent] = [this.#recent, new Candidates()]
+    if (this.#recent.addresses.size + this.#recent.slots.size >= RECENT_KEYS_MAX) {
+      this.#older = this.#recent
+      this.#recent = new Candidates()
+    }
     this.#recent.add(key, hash)
   }
 
@@ -89,14 +99,19 @@ interface HintDeps {
 export class HintedNodes implements NodeSource {
   readonly #block: BlockWithParent
   readonly #deps: HintDeps
+
+  /** The addresses that the block has probably changed. */
   readonly #likely = new KeyIndex()
-  /** By the hash of the address. */
+  /** The slots that it has probably changed, by the hash of their account's address. */
   readonly #likelySlots = new Map<Hex, KeyIndex>()
+  /** Whether the node has traced the block. Undefined until the likely keys have been fetched. */
+  #isTraced: boolean | undefined
+
+  /** The keys from the lists of further hints that have been fetched so far. */
   readonly #further = new Candidates()
   readonly #furtherLists: ReturnType<typeof fetchFurtherKeys>
+  /** All keys other than the likely ones, in the order in which they are searched. */
   readonly #candidates: readonly Candidates[]
-  /** Undefined until the likely keys have been fetched. */
-  #isTraced: boolean | undefined
 
   constructor(block: BlockWithParent, deps: HintDeps) {
     this.#block = block
@@ -108,6 +123,8 @@ export class HintedNodes implements NodeSource {
   async nodes(missing: readonly MissingNode[], received: Received): Promise<void> {
     const { slices, fallback } = this.#deps
     await this.#loadLikelyKeys()
+
+    // Find keys below each missing trie node, and fetch their proofs.
     const keys = { before: new KeySet(), after: new KeySet() }
     let keyless: MissingNode | undefined
     for (const node of missing) {
@@ -118,24 +135,29 @@ export class HintedNodes implements NodeSource {
       this.#prove(keys.before, this.#block.parent.hash, received),
       this.#prove(keys.after, this.#block.header.hash, received),
     ])
+
+    // Leave the trie nodes that are still missing to the fallback.
     const lacking = received.lacking(missing)
     if (lacking[0] === undefined) return
+    const cause = this.#isTraced ? '' : ', because the node did not trace the block (debug_traceBlockByHash)'
     const problem =
       keyless === undefined
         ? `the node's proofs lack ${describeNode(lacking[0])}`
-        : `no hint names a key below ${describeNode(keyless)}${this.#isTraced ? '' : ', because the node did not trace the block (debug_traceBlockByHash)'}`
+        : `no hint names a key below ${describeNode(keyless)}${cause}`
     await explained(fallback.nodes(lacking, received), problem)
   }
 
   async codes(missing: readonly MissingCode[], received: Received): Promise<void> {
     const { client, fallback } = this.#deps
     await this.#loadLikelyKeys()
+
     const addresses: Hex[] = []
     for (const { owner } of missing) {
       const address = await this.#search(() => this.#addressOf(toHex(owner)))
       if (address !== undefined) addresses.push(address)
     }
     await received.add(await fetchCodes(client, addresses, this.#block.header.hash))
+
     const lacking = received.lacking(missing)
     if (lacking[0] === undefined) return
     const problem = `eth_getCode did not yield the code of the account with hash ${toHex(lacking[0].owner)}`
@@ -145,11 +167,16 @@ export class HintedNodes implements NodeSource {
   /** Adds the plain keys to the changes, as far as any hint names them, and remembers them for later blocks. */
   async withPlainKeys(accounts: readonly AccountDiff[]): Promise<AccountDiff[]> {
     const { known, slices } = this.#deps
-    await this.#loadLikelyKeys() // the cache may have had every node
+
+    // Load the likely keys here too, because `nodes` is never called if the cache has every trie node.
+    await this.#loadLikelyKeys()
+
+    /** Remembers a key that was found, and returns it as bytes. */
     const plain = (key: Hex | undefined, hash: Hex): Uint8Array | undefined => {
       if (key !== undefined) known.remember(key, hash)
       return key && fromHex(key)
     }
+
     const named: AccountDiff[] = []
     for (const account of accounts) {
       const owner = toHex(account.hash)
@@ -160,6 +187,7 @@ export class HintedNodes implements NodeSource {
         const key = await this.#search(() => this.#slotOf(owner, hash))
         slots.push({ ...slot, key: plain(key, hash) })
       }
+
       const address = await this.#search(() => this.#addressOf(owner))
       named.push({ ...account, address: plain(address, owner), slots })
     }
@@ -168,9 +196,11 @@ export class HintedNodes implements NodeSource {
 
   async #loadLikelyKeys(): Promise<void> {
     if (this.#isTraced !== undefined) return
+
     const { client, slices } = this.#deps
     const { keys, isTraced } = await fetchLikelyKeys(client, this.#block)
     this.#isTraced = isTraced
+
     for (const [address, slots] of keys) {
       if (slices.isOver()) await slices.pause()
       const index = new KeyIndex()
@@ -185,21 +215,32 @@ export class HintedNodes implements NodeSource {
   /** Adds keys whose proofs include the trie node. Returns false if none is known. */
   async #addKeysBelow(node: MissingNode, keys: KeySet): Promise<boolean> {
     const path = pathOf(node)
+
+    // In the state trie, prove all likely accounts below the node together with their slots, or else one
+    // candidate.
     if (node.owner === undefined) {
       const likely = [...this.#likely.below(path)]
       for (const [hash, address] of likely) keys.add(address, this.#likelySlotsBelow(hash, '0x'))
       if (likely.length > 0) return true
+
       const address = await this.#candidateBelow('addresses', path)
       if (address !== undefined) keys.add(address)
       return address !== undefined
     }
+
+    // In a storage trie, the account's address is needed as well.
     const owner = toHex(node.owner)
     const address = await this.#search(() => this.#addressOf(owner))
     if (address === undefined) return false
-    const likely = this.#likelySlotsBelow(owner, path)
-    const slots = likely.length > 0 ? likely : [(await this.#candidateBelow('slots', path)) ?? []].flat()
-    if (slots.length > 0) keys.add(address, slots)
-    return slots.length > 0
+
+    const slots = this.#likelySlotsBelow(owner, path)
+    if (slots.length === 0) {
+      const candidate = await this.#candidateBelow('slots', path)
+      if (candidate === undefined) return false
+      slots.push(candidate)
+    }
+    keys.add(address, slots)
+    return true
   }
 
   #likelySlotsBelow(owner: Hex, path: string): Hex[] {
@@ -214,6 +255,7 @@ export class HintedNodes implements NodeSource {
     return this.#likelySlots.get(owner)?.get(hash) ?? this.#firstCandidate(({ slots }) => slots.get(hash))
   }
 
+  /** Returns one key whose hash starts with `path`, and fetches further hints if necessary. */
   #candidateBelow(kind: 'addresses' | 'slots', path: string): Promise<Hex | undefined> {
     return this.#search(() =>
       this.#firstCandidate((candidates) => candidates[kind].below(path).next().value?.[1]),
@@ -231,8 +273,10 @@ export class HintedNodes implements NodeSource {
   /** Fetches further hints until `find` succeeds or none are left. */
   async #search(find: () => Hex | undefined): Promise<Hex | undefined> {
     const { slices } = this.#deps
-    for (let key = find(); ; key = find()) {
+    for (;;) {
+      const key = find()
       if (key !== undefined) return key
+
       if (slices.isOver()) await slices.pause()
       const { value: list } = await this.#furtherLists.next()
       if (list === undefined) return undefined
@@ -243,6 +287,7 @@ export class HintedNodes implements NodeSource {
     }
   }
 
+  /** Fetches the proofs of keys at a block in batches, and adds their trie nodes to `received`. */
   async #prove(keys: StateKeys, at: BlockWithParent['header']['hash'], received: Received): Promise<void> {
     const all = [...keys]
     for (let from = 0; from < all.length; from += PROOF_BATCH_ACCOUNTS) {
@@ -252,7 +297,10 @@ export class HintedNodes implements NodeSource {
   }
 }
 
-/** Awaits the fallback. If the peer fails, the error also says why it was needed. */
+/**
+ * Awaits the fallback. If the P2P connection to the node fails, the error also includes `problem`, which is
+ * why the fallback was needed.
+ */
 async function explained(fallback: Promise<void>, problem: string): Promise<void> {
   try {
     await fallback

@@ -2,11 +2,11 @@
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 
-/** `0x` and two nibbles. */
+/** The length of the prefix of a hash that selects its bucket: `0x` and two nibbles. */
 const BUCKET_CHARACTERS = 4
 
 export class KeyIndex {
-  /** By the start of the hash, and then by the whole hash. */
+  /** The keys by the prefix of their hash, and then by the whole hash. */
   readonly #buckets = new Map<string, Map<Hex, Hex>>()
   #size = 0
 
@@ -33,6 +33,7 @@ export class KeyIndex {
       for (const [start, bucket] of this.#buckets) if (start.startsWith(path)) yield* bucket
       return
     }
+
     for (const entry of this.#buckets.get(path.slice(0, BUCKET_CHARACTERS)) ?? [])
       if (entry[0].startsWith(path)) yield entry
   }

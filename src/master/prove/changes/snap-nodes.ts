@@ -8,9 +8,12 @@ import { hexPrefix, nibblesOf } from '#ethereum/chain/trie/nibbles.ts'
 import type { SnapRequester } from '#ethereum/devp2p/peer.ts'
 import type { NodeSource, MissingNode, Received, Side } from './diff-states.ts'
 
-/** geth stops after 1,024 reads, which include the trie nodes above the requested ones. */
+/**
+ * The most items in one request. geth stops after 1,024 reads, which include the trie nodes above the
+ * requested ones.
+ */
 const ITEMS_MAX = 512
-/** geth's own limit for a response. */
+/** The response size that is requested, which is geth's own limit. */
 const RESPONSE_BYTES = rlpOf(2 * 2 ** 20)
 
 /** Creates the source for one block. It gives up on the items that remain when a response has none of them. */
@@ -19,19 +22,26 @@ export function snapNodes(
   roots: Readonly<Record<Side, Uint8Array>>,
   signal: AbortSignal,
 ): NodeSource {
+  /** Requests items in batches, and repeats those that a response has left out in the next batch. */
   async function fetchAll<T extends { readonly hash: Uint8Array }>(
     wanted: readonly T[],
     received: Received,
     request: (batch: readonly T[]) => ReturnType<SnapRequester>,
   ): Promise<void> {
-    for (let next = 0, rest: T[] = []; next < wanted.length || rest.length > 0; ) {
+    let next = 0
+    let rest: T[] = []
+    while (next < wanted.length || rest.length > 0) {
       signal.throwIfAborted()
-      const batch = [...rest, ...wanted.slice(next, (next += ITEMS_MAX - rest.length))]
+      const end = next + ITEMS_MAX - rest.length
+      const batch = [...rest, ...wanted.slice(next, end)]
+      next = end
+
       await received.add(rlpStrings((await request(batch))[0], 'the items of a response'))
       rest = received.lacking(batch)
       if (rest.length === batch.length) return
     }
   }
+
   return {
     async nodes(missing, received) {
       const fetchSide = (side: Side) =>
@@ -42,6 +52,7 @@ export function snapNodes(
         )
       await Promise.all([fetchSide('before'), fetchSide('after')])
     },
+
     codes: (missing, received) =>
       fetchAll(missing, received, (batch) =>
         sendRequest('codes', [batch.map(({ hash }) => hash), RESPONSE_BYTES]),
@@ -49,7 +60,10 @@ export function snapNodes(
   }
 }
 
-/** A path set is either one path in the state trie, or an account's hash followed by paths in its storage trie. */
+/**
+ * Encodes the paths of trie nodes for GetTrieNodes. Each path set is either one path in the state trie, or an
+ * account's hash followed by paths in its storage trie.
+ */
 function pathSetsOf(nodes: readonly MissingNode[]): RlpItem[] {
   const sets: Uint8Array[][] = []
   for (const { owner, path, depth } of nodes) {

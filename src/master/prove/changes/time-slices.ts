@@ -3,7 +3,10 @@ import type { Clock } from '#base/io/clock.ts'
 
 const SLICE_MS = 5
 
-/** A loop calls `isOver` in each iteration, and awaits `pause` if it returns true. */
+/**
+ * Divides work into slices of a few milliseconds. A loop calls `isOver` in each iteration, and awaits `pause`
+ * if it returns true.
+ */
 export class TimeSlices {
   readonly #clock: Clock
   readonly #signal: AbortSignal

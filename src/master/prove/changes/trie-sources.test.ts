@@ -228,7 +228,8 @@ test('diffStates finds the changes between random states, and needs only the pat
   const prng = createPrng('diff')
   const cache = createNodeCache()
   const counts = { before: 0, after: 0, cleared: 0 }
-  for (let [block, before] = [0, serve(new Map())]; block < 40; block++) {
+  let before = serve(new Map())
+  for (let block = 0; block < 40; block++) {
     const after = serve(nextState(before.state, prng))
     const requested: MissingNode[] = []
     const source = exactSource({ before, after }, requested)

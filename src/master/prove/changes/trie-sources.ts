@@ -1,7 +1,7 @@
 /**
  * The change sources that compare a block's tries with its parent's (diff-states.ts). They differ in how they fetch
  * trie nodes: `walk` by path from the node's P2P port, and `hints` as the proofs of keys that the node suggests.
- * Neither knows a rule of the chain.
+ * Neither needs the chain's rules.
  */
 import { type AccountDiff, deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
 import { anySignal, orAborted } from '#base/lib/abort.ts'
@@ -16,24 +16,26 @@ import { snapNodes } from './snap-nodes.ts'
 import { TimeSlices } from './time-slices.ts'
 
 /**
- * Time for one source to prove one block. It restarts while trie nodes keep arriving, or a large block would
- * never prove.
+ * The time that one source gets to prove one block. The timer restarts while trie nodes keep arriving,
+ * because a large block could otherwise never be proven.
  */
 const TIMEOUT_MS = 60_000
 
 export interface TrieSourceDeps {
   readonly clock: Clock
   readonly log: Logger
-  /** Without it, only JSON-RPC is used. */
+  /** How to reach the node's P2P port. Without it, only JSON-RPC is used. */
   readonly peer?: ClientPeerOptions | undefined
   /** A connection to share, because a node accepts only one from each peer. */
   readonly sharedPeer?: ClientPeer
 }
 
+/** What a source has at hand to derive one block's changes. */
 interface Attempt {
   readonly block: BlockWithParent
   readonly overSnap: NodeSource
   readonly slices: TimeSlices
+  /** Compares the block's tries with its parent's, on trie nodes from `source`. */
   diff(source: NodeSource): Promise<readonly AccountDiff[]>
 }
 
@@ -61,12 +63,14 @@ export function createTrieSources(
     async fetch(block, cancelled) {
       const ended = new AbortController()
       const signal = anySignal(cancelled, ended.signal)
+
       const onTimeout = () => ended.abort(incomplete(`the trie nodes did not arrive within ${TIMEOUT_MS} ms`))
       let timer = clock.after(TIMEOUT_MS, onTimeout)
       const onProgress = () => {
         timer.cancel()
         if (!signal.aborted) timer = clock.after(TIMEOUT_MS, onTimeout)
       }
+
       try {
         const roots = { before: block.parent.stateRoot, after: block.header.stateRoot }
         const slices = new TimeSlices(clock, signal)

@@ -17,8 +17,10 @@ export async function fetchAccessListKeys(
   { hash, blockAccessListHash }: Header,
 ): Promise<KeySet | undefined> {
   if (blockAccessListHash === undefined) return undefined
+
   const list = await fetchAccessList(source, hash)
   if ('refusal' in list) return undefined
+
   const keys = new KeySet()
   for (const { address, slots, reads } of list.accounts) keys.add(toHex(address), [...slots.keys(), ...reads])
   return keys

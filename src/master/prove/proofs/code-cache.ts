@@ -21,6 +21,7 @@ export function createCodeCache(bytesMax = BYTES_MAX): CodeCache {
     maxSize: bytesMax,
     sizeCalculation: (code) => Math.max(1, code.length),
   })
+
   return {
     has: (codeHash) => byHash.has(codeHash),
     add(codes) {

@@ -18,8 +18,8 @@ import { executeInRounds, type RoundDeps } from './rounds.ts'
 import type { GenesisBlock } from '#ethereum/chain/fork/genesis.ts'
 
 /**
- * Dev nodes never make the EIP-4788 system call. Marking the contract as absent makes that call a no-op here
- * too.
+ * The state that is known before anything is fetched. Dev nodes never make the EIP-4788 system call, so its
+ * contract is marked as absent, which makes that call a no-op here too.
  */
 const INITIAL_STATE: UnprovenState = {
   accounts: new Map([[BEACON_ROOTS, undefined]]),
@@ -28,19 +28,28 @@ const INITIAL_STATE: UnprovenState = {
   blockHashes: new Map(),
 }
 
-/** @param deps.genesis set if the feed starts at genesis, so that its replicas fetch no missing code */
+/**
+ * Creates the prover.
+ *
+ * @param deps.genesis set if the feed starts at genesis. Frames then carry the code of every changed account,
+ * because the replicas of such a feed do not fetch missing code.
+ */
 export function devProver(
   client: ExecutionClient,
   deps: Omit<RoundDeps, 'executor'> & { readonly genesis?: GenesisBlock | undefined },
 ): Prover {
   const initial = { ...INITIAL_STATE, publishesCodes: deps.genesis !== undefined }
   const serialClient = serializeCalls(client)
+
   return {
     source: 'trace',
     basis: 'node',
     async fetch(hash, contents) {
       const block = contents?.frame.block ?? (await fetchBlock(client, hash))
       if (block === undefined) return undefined
+
+      // Fetch the keys that are known without executing the block. Each round of `prove` adds those that are
+      // missing.
       const keys = staticKeys(block)
       keys.delete(BEACON_ROOTS)
       const first = { keys, codes: [], removed: new KeySet() }
@@ -50,6 +59,7 @@ export function devProver(
         source: 'trace',
       }
     },
+
     prove: (fetched, executor) =>
       executeInRounds(
         fetched,
@@ -79,6 +89,7 @@ function serializeCalls(client: ExecutionClient): ExecutionClient {
   }
 }
 
+/** Fetches the missing accounts, slots and block hashes at a block's parent, and adds them to `known`. */
 async function fetchMissing(
   known: UnprovenState,
   { keys, blockHash }: MissingState,
@@ -89,9 +100,11 @@ async function fetchMissing(
     fetchUnprovenState(client, { keys, known: known.accounts }, header.parentHash),
     blockHash === undefined ? [] : fetchHashes(client, blockHash, header.number),
   ])
+
   const slots = new Map(known.slots)
   for (const [address, words] of fetched.slots)
     slots.set(address, new Map([...(slots.get(address) ?? []), ...words]))
+
   return {
     ...known,
     slots,
@@ -101,6 +114,7 @@ async function fetchMissing(
   }
 }
 
+/** Fetches the hashes of the blocks from `oldest` up to, but excluding, `before`. */
 async function fetchHashes(
   client: ExecutionClient,
   oldest: number,
@@ -108,5 +122,5 @@ async function fetchHashes(
 ): Promise<[number, BlockHash][]> {
   const numbers = Array.from({ length: before - oldest }, (_, i) => oldest + i)
   const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
-  return refs.flatMap((ref) => (ref === undefined ? [] : [[ref.number, ref.hash]]))
+  return refs.filter((ref) => ref !== undefined).map(({ number, hash }) => [number, hash])
 }

@@ -9,6 +9,7 @@ import { bigintTo, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { decodeState } from '#master/client/fetch-proofs.ts'
 
+/** Offsets in an encoded account, which is `nonce 8 ‖ balance 32 ‖ code hash 32` with sizes in bytes. */
 const BALANCE_AT = 8
 const CODE_HASH_AT = 40
 
@@ -27,9 +28,11 @@ export async function fetchUnprovenState(
   const codes: Uint8Array[] = []
   const accounts = new Map(known)
   const slots = new Map<Hex, Map<Hex, Uint8Array>>()
+
   for (const [address, wanted] of keys) {
     const query = async (method: string, ...more: Hex[]): Promise<unknown> =>
       client.call(method, [address, ...more, at])
+
     if (!accounts.has(address)) {
       const nonce = await query('eth_getTransactionCount')
       const balance = await query('eth_getBalance')
@@ -40,16 +43,17 @@ export async function fetchUnprovenState(
         accounts.set(address, accountOf(jsonBigint(nonce, 'nonce'), jsonBigint(balance, 'balance'), bytes))
       })
     }
+
+    // Skip the calls for the slots of an account without code, which are taken to be zero.
     const words = new Map<Hex, Uint8Array>()
     for (const slot of wanted) {
       const value = hasCode(accounts.get(address)) ? await query('eth_getStorageAt', slot) : 0
-      words.set(
-        slot,
-        decodeState(address, () => bigintTo(jsonBigint(value, 'a slot'), 32)),
-      )
+      const word = decodeState(address, () => bigintTo(jsonBigint(value, 'a slot'), 32))
+      words.set(slot, word)
     }
     slots.set(address, words)
   }
+
   return { accounts, slots, codes }
 }
 
@@ -60,6 +64,7 @@ function hasCode(account: Uint8Array | undefined): boolean {
 /** Encodes an account. Returns undefined for an empty one, which these calls cannot tell from an absent one. */
 function accountOf(nonce: bigint, balance: bigint, code: Uint8Array): Uint8Array | undefined {
   if (nonce === 0n && balance === 0n && code.length === 0) return undefined
+
   const account = new Uint8Array(ACCOUNT_BYTES)
   account.set(bigintTo(nonce, 8))
   account.set(bigintTo(balance, 32), BALANCE_AT)

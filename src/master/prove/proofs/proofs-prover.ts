@@ -4,8 +4,8 @@
  *
  * The first proofs cover the block access list. Without one, they cover the keys that appear in the block and
  * those that each transaction reads when run alone. The executor then reports any keys that are still
- * missing, usually none. The node can fail but cannot lie: a forged trie node has a different hash and is
- * never looked up.
+ * missing, usually none. A faulty node cannot cause a wrong result, because a forged trie node has a
+ * different hash and is never looked up.
  */
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
@@ -25,12 +25,16 @@ import { fetchAccessListKeys } from './access-list-keys.ts'
 import { executeInRounds, type RoundDeps } from './rounds.ts'
 import { accessListCalls, addAccessListKeys, staticKeys } from './static-keys.ts'
 
-/** Time for all access lists of a block; the block is then proven without the rest. */
+/**
+ * The time for all `eth_createAccessList` calls of a block. The block is then proven without the unfinished
+ * ones.
+ */
 const ACCESS_LISTS_TIMEOUT_MS = 1_000
+/** The code hash that some nodes report for an account that does not exist. */
 const ZERO_HASH = `0x${'00'.repeat(32)}`
 
 export interface ProofDeps extends Omit<RoundDeps, 'executor'> {
-  /** For `eth_createAccessList`, which never completes for some transactions. */
+  /** Sends the calls of `eth_createAccessList`, which never completes for some transactions. */
   readonly bestEffortCalls: BestEffortCalls
   /** The node's Engine API, for block access lists. */
   readonly engine?: EngineClient | undefined
@@ -54,12 +58,14 @@ export function proofsProver(
       const block = contents?.frame.block ?? (await fetchBlock(client, hash))
       const parent = block && (await fetchHeader(client, block.header.parentHash))
       if (block === undefined || parent === undefined) return undefined
+
       const listed = await fetchAccessListKeys({ client, engine }, block.header)
       const first = {
         keys: listed ?? (await estimateKeys(block, bestEffortCalls)),
         codes: [],
         removed: new KeySet(),
       }
+
       const nothing = { state: [], codes: [], headers: [parent.rlp] }
       return retention.orGap(block.header, async () => ({
         block,
@@ -67,6 +73,7 @@ export function proofsProver(
         source: listed === undefined ? 'proofs' : 'bal',
       }))
     },
+
     prove: (fetched, executor) =>
       retention.orGap(fetched.block.header, () =>
         executeInRounds(fetched, { ...deps, executor }, async ({ block, witness, ...requested }, missing) => {
@@ -84,13 +91,16 @@ export function proofsProver(
 /** Estimates the keys that a block without an access list reads. */
 async function estimateKeys(block: Block, bestEffortCalls: BestEffortCalls): Promise<KeySet> {
   const keys = staticKeys(block)
-  for (const list of await bestEffortCalls.request(
-    'eth_createAccessList',
-    accessListCalls(block),
-    ACCESS_LISTS_TIMEOUT_MS,
-  ))
-    addAccessListKeys(keys, list)
+  const calls = accessListCalls(block)
+  const lists = await bestEffortCalls.request('eth_createAccessList', calls, ACCESS_LISTS_TIMEOUT_MS)
+  for (const list of lists) addAccessListKeys(keys, list)
   return keys
+}
+
+interface FetchContext {
+  readonly client: ExecutionClient
+  readonly block: Pick<Block, 'header'>
+  readonly codes: CodeCache
 }
 
 /**
@@ -101,11 +111,7 @@ async function estimateKeys(block: Block, bestEffortCalls: BestEffortCalls): Pro
 async function fetchMissing(
   known: Proofs,
   missing: MissingState,
-  {
-    client,
-    block,
-    codes,
-  }: { readonly client: ExecutionClient; readonly block: Pick<Block, 'header'>; readonly codes: CodeCache },
+  { client, block, codes }: FetchContext,
 ): Promise<Proofs> {
   const { number, parentHash, hash } = block.header
   const [before, after, headers] = await Promise.all([
@@ -113,11 +119,14 @@ async function fetchMissing(
     missing.removed.size === 0 ? undefined : fetchProofs(client, missing.removed, hash),
     fetchHeaders(client, missing.blockHash, number),
   ])
+
+  // Add the code of the proven accounts, from the cache where possible.
   const owners = [...before.codeHashes].filter(([, code]) => code !== EMPTY_CODE_HASH && code !== ZERO_HASH)
   const cached = codes.getMany(owners.map(([, code]) => code))
   const unknown = owners.filter(([, code]) => !codes.has(code)).map(([owner]) => owner)
   const fetched = await fetchCodes(client, [...unknown, ...missing.codes], parentHash)
   codes.add(fetched)
+
   return {
     state: [...known.state, ...before.nodes],
     codes: [...known.codes, ...cached, ...fetched],
@@ -136,7 +145,8 @@ async function fetchHeaders(
   number: number,
 ): Promise<readonly Uint8Array[]> {
   if (oldest === undefined) return []
+
   const numbers = Array.from({ length: Math.max(0, number - 2 - oldest) }, (_, i) => oldest + 1 + i)
-  const headers = await mapInBatches(numbers, (one) => fetchHeaderAt(client, one))
+  const headers = await mapInBatches(numbers, (ancestor) => fetchHeaderAt(client, ancestor))
   return headers.flatMap((header) => header?.rlp ?? [])
 }

@@ -1,8 +1,8 @@
 /**
- * Fills a gap from a replica: blocks whose parent state the node has pruned are executed on a
- * replica's full state. A replica has no trie, so these frames have the level `receipts`. Otherwise the feed
- * would skip the gap and every replica would lose its synced state, so a master waits some time for an
- * unreachable replica. If the blocks cannot be executed, a replica's trie serves to heal the gap (gaps/healer.ts).
+ * Fills a gap from a replica: blocks whose parent state the node has pruned are executed on a replica's full
+ * state. That state comes without proofs, so these frames have the level `receipts`. A master waits some time
+ * for an unreachable replica, because every replica would lose its synced state if the feed skipped the gap.
+ * If the blocks cannot be executed, a replica's trie serves to heal the gap (gaps/healer.ts).
  */
 import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
@@ -38,6 +38,7 @@ interface ReplicaProverDeps {
   readonly log: Logger
 }
 
+/** Creates the prover that executes blocks on a replica's state. */
 export function replicaProver(
   client: ExecutionClient,
   { fetchReplicaState, log }: ReplicaProverDeps,
@@ -50,13 +51,17 @@ export function replicaProver(
       const block = contents?.frame.block ?? (await fetchBlock(client, hash))
       return block && { block, source: 'execute' }
     },
+
     async prove(input, executor) {
       const block = withRecoveredSenders(input.block as Block)
       const unprovenState = await fetchReplicaState({ ...input, block })
       if (unprovenState === undefined) return PRUNED
+
+      // Warn only at the first block of each gap.
       const { number } = block.header
       if (number > lastNumber + 1) log.warn(FILLING_GAP, { block: number })
       lastNumber = number
+
       const outcome = await executor.request('execute', { ...input, block, unprovenState })
       if (!('missing' in outcome)) return attemptOf(outcome)
       throw new Fault(
@@ -90,9 +95,11 @@ interface CallDeps {
 export interface ReplicasOptions {
   readonly id: string
   readonly secret: string | undefined
+  /** The link addresses of the replicas to read from. */
   readonly stateFrom: readonly string[]
   /** Discovers the link addresses of replicas through gossip. Used if `stateFrom` is empty. */
   readonly findStateServers?: (() => Promise<readonly string[]>) | undefined
+  /** How long a block waits for an unreachable replica (`--state-timeout`). */
   readonly stateWaitMs: number
 }
 
@@ -106,8 +113,11 @@ export function createReplicaStateFetcher(
   signal: AbortSignal,
 ): FetchReplicaState | undefined {
   if (options.stateFrom.length === 0 && options.findStateServers === undefined) return undefined
+
   const call = createReplicaCaller(options, deps, signal)
+  /** The block that is waiting for a replica, and its deadline. */
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
+
   return async ({ block, chainConfig = '' }) => {
     const { found, reasons } = await call(async (request) => {
       const { senders } = block
@@ -115,6 +125,9 @@ export function createReplicaStateFetcher(
       return rows.length === 0 ? undefined : decodePrestate(rows)
     })
     if (found !== undefined) return found
+
+    // Make the block wait until its deadline if a replica has failed, because that replica may have the
+    // state.
     const { number } = block.header
     if (waiting?.number !== number) waiting = { number, untilMs: deps.clock.nowMs() + options.stateWaitMs }
     if (reasons.length === 0 || deps.clock.nowMs() >= waiting.untilMs) return undefined
@@ -149,37 +162,49 @@ export function createReplicaTrieReader(
   }
 }
 
-/** Creates a function that tries the replicas in turn until `read` has a result, and lists why any have failed. */
+/**
+ * Creates a function that tries one replica after another until `read` has a result. The function returns
+ * that result, and the error messages of the replicas that have failed.
+ */
 function createReplicaCaller(
   { id: name, secret, stateFrom, findStateServers }: ReplicasOptions,
   deps: CallDeps,
   signal: AbortSignal,
 ) {
-  /** The replica that responded last is tried first, because it has the preceding blocks. */
+  /** The replica that returned the last result. It is tried first, because it has the preceding blocks. */
   let last: string | undefined
-  /** A healer makes dozens of calls in a row, which must not each wait for the same dial to time out. */
+  /**
+   * The replicas that are not dialled for now, because the last dial has failed. A healer makes dozens of
+   * calls in a row, which must not each wait for the same timeout.
+   */
   const unreachable = new Map<string, { readonly error: unknown; readonly untilMs: number }>()
+
   const connect = async (address: string, replicas: number, done: AbortSignal): Promise<Exchange> => {
     const startedMs = deps.clock.nowMs()
     for (const [other, { untilMs }] of unreachable) if (untilMs <= startedMs) unreachable.delete(other)
     const failure = unreachable.get(address)
     if (failure !== undefined) throw failure.error
+
     try {
       return await openExchange({ address, role: 'master', name, secret }, deps, anySignal(signal, done))
     } catch (error) {
       const nowMs = deps.clock.nowMs()
-      // The backoff outlasts the dials of all other replicas, if they fail as slowly.
+      // Back off for long enough to dial all other replicas, even if each of them fails as slowly.
       unreachable.set(address, { error, untilMs: nowMs + replicas * (nowMs - startedMs) })
       throw error
     }
   }
+
   return async <T>(read: (request: StateRequester) => Promise<T | undefined>) => {
     const reasons: string[] = []
     const addresses = stateFrom.length > 0 ? stateFrom : ((await findStateServers?.()) ?? [])
-    for (const address of addresses.toSorted((a, b) => Number(b === last) - Number(a === last))) {
+
+    const lastFirst = addresses.toSorted((a, b) => Number(b === last) - Number(a === last))
+    for (const address of lastFirst) {
       const done = new AbortController()
       try {
-        const found = await read(createStateRequester(await connect(address, addresses.length, done.signal)))
+        const exchange = await connect(address, addresses.length, done.signal)
+        const found = await read(createStateRequester(exchange))
         if (found === undefined) continue
         last = address
         return { found, reasons }

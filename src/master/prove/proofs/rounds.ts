@@ -10,7 +10,10 @@ import type { Logger } from '#base/io/logger.ts'
 import type { ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
 import { type Attempt, attemptOf } from '#master/prove/prover.ts'
 
-/** Repeated requests for the same proofs before the block is restarted. */
+/**
+ * The number of rounds that may lack the same state as the round before, after which the block is retried
+ * from the start.
+ */
 const PROOF_RETRIES_MAX = 16
 /** Time to prove one block, after which it is retried from the start. */
 const PROOF_TIMEOUT_MS = 30_000
@@ -33,6 +36,7 @@ export async function executeInRounds(
 ): Promise<Attempt> {
   const { number } = fetched.block.header
   const endMs = clock.nowMs() + PROOF_TIMEOUT_MS
+
   let input = fetched
   let previousMissing = ''
   for (let round = 1, stalled = 0; stalled < PROOF_RETRIES_MAX && clock.nowMs() < endMs; round++) {
@@ -41,11 +45,14 @@ export async function executeInRounds(
       log.debug('fetched all state for block', { block: number, rounds: round })
       return attemptOf(outcome)
     }
+
+    // Count a round without progress, and fetch what is missing.
     const missingText = textOf(outcome.missing)
     if (missingText === previousMissing) stalled++
     previousMissing = missingText
     input = await fetchMissing(input, outcome.missing)
   }
+
   throw new Fault(
     'master/client-timeout',
     `the node did not return all state that block ${number} reads within ${PROOF_TIMEOUT_MS} ms, or in ${PROOF_RETRIES_MAX} attempts for the same keys: a witness avoids these rounds, and drover doctor shows how to enable witnesses`,
@@ -53,6 +60,7 @@ export async function executeInRounds(
   )
 }
 
+/** Serializes missing state, so that two rounds can be compared. */
 function textOf(missing: MissingState): string {
   return JSON.stringify(missing, (_, value) =>
     value instanceof Map || value instanceof Set ? [...value] : value,

@@ -9,11 +9,11 @@ import { KeySet } from '#ethereum/chain/proof/state-keys.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 
-/** EIP-4788 and EIP-2935: each block writes to the next slot of a ring buffer. */
+/** The contracts of EIP-4788 and EIP-2935. Each block writes to the next slot of their ring buffers. */
 export const BEACON_ROOTS = '0x000f3df6d732807ef1319fb7b8bb8522d0beac02'
 const BLOCK_HASHES = '0x0000f90827f1c53a10cb7a02335b175320002935'
 const RING_SLOTS = 8_191
-/** EIP-7002, EIP-7251 and EIP-8282: request queues, whose first four slots are counters. */
+/** The request queues of EIP-7002, EIP-7251 and EIP-8282, whose first four slots are counters. */
 const QUEUES = [
   '0x00000961ef480eb55e80d19ad83579a64c007002',
   '0x0000bbddc7ce488642fb579f8b00f3a590007251',
@@ -27,13 +27,15 @@ export function staticKeys({ header, transactions, senders, withdrawals = [] }: 
   const keys = systemKeys(header)
   for (const sender of senders) keys.add(toHex(sender))
   for (const { address } of withdrawals) keys.add(toHex(address))
+
   for (const transaction of transactions) {
     if (transaction.to !== undefined) keys.add(toHex(transaction.to))
-    for (const { address, storageKeys } of 'accessList' in transaction ? transaction.accessList : [])
-      keys.add(
-        toHex(address),
-        storageKeys.map((key) => toHex(key)),
-      )
+    if (!('accessList' in transaction)) continue
+
+    for (const { address, storageKeys } of transaction.accessList) {
+      const slots = storageKeys.map((key) => toHex(key))
+      keys.add(toHex(address), slots)
+    }
   }
   return keys
 }
@@ -42,8 +44,10 @@ export function staticKeys({ header, transactions, senders, withdrawals = [] }: 
 export function systemKeys(header: Header): KeySet {
   const keys = new KeySet()
   keys.add(toHex(header.beneficiary))
-  const second = header.timestamp % RING_SLOTS
-  keys.add(BEACON_ROOTS, [second, second + RING_SLOTS].map(slotAt))
+
+  // EIP-4788 stores the timestamp in one ring buffer, and the beacon root in a second one after it.
+  const ringIndex = header.timestamp % RING_SLOTS
+  keys.add(BEACON_ROOTS, [ringIndex, ringIndex + RING_SLOTS].map(slotAt))
   keys.add(BLOCK_HASHES, [slotAt((header.number - 1) % RING_SLOTS)])
   for (const queue of QUEUES) keys.add(queue, COUNTERS.map(slotAt))
   return keys
@@ -53,8 +57,11 @@ export function systemKeys(header: Header): KeySet {
  * Returns `eth_createAccessList` parameters for each transaction that may run code, against the parent state.
  */
 export function accessListCalls({ header, transactions, senders }: Block): (readonly unknown[])[] {
-  return transactions.flatMap(({ to, data, value, gasLimit }, i) => {
-    if (to !== undefined && data.length === 0) return []
+  const calls: (readonly unknown[])[] = []
+  for (const [i, { to, data, value, gasLimit }] of transactions.entries()) {
+    const isPlainTransfer = to !== undefined && data.length === 0
+    if (isPlainTransfer) continue
+
     const call = {
       from: toHex(senders[i] as Uint8Array),
       ...(to && { to: toHex(to) }),
@@ -62,8 +69,9 @@ export function accessListCalls({ header, transactions, senders }: Block): (read
       value: `0x${value.toString(16)}`,
       gas: `0x${gasLimit.toString(16)}`,
     }
-    return [[call, { blockHash: header.parentHash }]]
-  })
+    calls.push([call, { blockHash: header.parentHash }])
+  }
+  return calls
 }
 
 /**
@@ -72,6 +80,7 @@ export function accessListCalls({ header, transactions, senders }: Block): (read
  */
 export function addAccessListKeys(keys: KeySet, result: unknown): void {
   if (result === undefined) return
+
   try {
     for (const entry of jsonList(jsonObject(result, 'an access list')['accessList'] ?? [], 'accessList')) {
       const { address, storageKeys } = jsonObject(entry, 'an entry')
