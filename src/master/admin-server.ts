@@ -13,6 +13,7 @@ import { handleMaintenanceRequest, handleReadyRequest } from './maintenance/main
 export interface AdminServerDeps {
   readonly random: Random
   readonly renderMetrics: RenderMetrics
+  /** Returns the master's maintenance state, or undefined if there is no master yet. */
   readonly maintenance: () => Maintenance | undefined
 }
 

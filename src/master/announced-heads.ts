@@ -2,14 +2,16 @@
  * The recent heads that the node has announced, and their order.
  *
  * Subscribers receive a header for every block that joins the chain, unless the node is known to have skipped
- * it as a head. A master knows that only for the blocks between two consecutive announcements on one
- * connection. It does not know it for the time before it connected, or for a node that it polls.
+ * that block as a head. A master knows that a block was skipped only if it lies between two consecutive
+ * announcements on one connection. It cannot know this for the time before it connected, or for a node that
+ * it polls.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
 /**
- * How many announcements are kept for a busy master. If one is evicted, all blocks before it count as heads.
+ * How many announcements are kept while the master is busy. If an announcement is evicted, all blocks before
+ * it are treated as heads.
  */
 const ANNOUNCED_MAX = 256
 
@@ -18,7 +20,9 @@ export class AnnouncedHeads {
   readonly #unconsumed = new LRUCache<string, true>({ max: ANNOUNCED_MAX })
   /** For each announced head, the head that was announced just before it. */
   readonly #previous = new LRUCache<string, BlockHash>({ max: ANNOUNCED_MAX })
-  /** The current run of announcements, in which none was missed. */
+  /**
+   * The current run, which is a series of announcements with none missed. `last` is the newest head in it.
+   */
   #run: { last?: BlockHash } = {}
 
   /** Records an announcement. */
@@ -31,7 +35,7 @@ export class AnnouncedHeads {
     this.#run.last = hash as BlockHash
   }
 
-  /** Notes that the head may have changed without an announcement. */
+  /** Starts a new run, because the node's head may have changed without an announcement. */
   interrupt(): void {
     this.#run = {}
   }

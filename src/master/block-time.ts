@@ -15,7 +15,10 @@ export interface BlockTime {
   pauseDuring<T>(work: () => Promise<T>): Promise<T>
   /** Returns the estimate in milliseconds, or undefined until the first sample is complete. */
   ms(): number | undefined
-  /** Returns the median of the recent samples, which a pause of the chain does not raise. */
+  /**
+   * Returns the median of the recent samples, or null if there is none. Unlike `ms`, it stays the same when
+   * the chain pauses once.
+   */
   medianMs(): number | null
 }
 
@@ -27,7 +30,9 @@ interface HeadArrival {
 
 /** Weight of the newest sample. It is small so that one missed slot barely moves the average. */
 const SMOOTHING_FACTOR = 0.2
+/** The shortest time that a sample spans. */
 const SAMPLE_MS_MIN = 1_000
+/** How many samples the median is taken from. */
 const RECENT_SAMPLES = 9
 
 export function createBlockTime(): BlockTime {
@@ -66,7 +71,10 @@ export function createBlockTime(): BlockTime {
   }
 }
 
-/** Returns the interval of a task that should run twice per block, within bounds. `maxMs` wins if they conflict. */
+/**
+ * Returns the interval of a task that should run twice per block, clamped to the bounds. If they conflict,
+ * `maxMs` takes precedence.
+ */
 export function intervalMs(
   blockTime: BlockTime,
   { minMs, maxMs }: Record<'minMs' | 'maxMs', number>,

@@ -21,7 +21,7 @@ import type { MasterMetrics } from './metrics.ts'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from './limits.ts'
 
-/** When further behind than this, hashes are looked up by number. */
+/** When the master is more than this many blocks behind, it looks up hashes by number. */
 const FAR_BEHIND_BLOCKS = 256
 /**
  * How many block numbers are requested at once when far behind. Such a window ends well below the node's
@@ -30,23 +30,29 @@ const FAR_BEHIND_BLOCKS = 256
 const WINDOW_BLOCKS = 128
 /** The longest branch that is followed by parent hashes. It exceeds the depth that can be undone. */
 const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
-/** Full blocks that are prefetched while one executes. */
+/** How many full blocks are prefetched while one executes. */
 const PREFETCH_BLOCKS_MAX = 8
-/** When further behind than this, or at a gap, blocks are applied from the feed as far as it has them. */
+/**
+ * When the master is more than this many blocks behind, or at a gap, it first applies the blocks that the
+ * feed has.
+ */
 const FROM_FEED_BLOCKS = 32
 /** A head event is published at least this often while a long branch is executed. */
 const HEAD_EVENT_EVERY_BLOCKS = 32
 /**
- * A head event is also published after blocks with this many rows, about two of mainnet's. A replica does not
- * serve while it applies a head change of more than `ROWS_PER_COMMIT_MAX`, and all replicas would do so at
- * the same time.
+ * A head event is also published once the blocks since the last one have this many rows, which is about two
+ * mainnet blocks. A replica does not serve while it applies a head change of more than `ROWS_PER_COMMIT_MAX`
+ * rows, and all replicas would pause at the same time.
  */
 const HEAD_EVENT_EVERY_ROWS = ROWS_PER_COMMIT_MAX / 4
-/** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
+/**
+ * How many rejected blocks are remembered, so that they are not executed again for each new head on top of
+ * them.
+ */
 const REJECTED_BLOCKS_MAX = 64
 /**
- * Delays before a rejected block is retried. The cause may have been a single bad response from the node, and a
- * node of a fast chain keeps the block's state for less than half a minute.
+ * The delays before a rejected block is retried. They are short, because the cause may have been a single bad
+ * response from the node, and a node of a fast chain keeps the block's state for less than half a minute.
  */
 const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
 
@@ -73,6 +79,7 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
   readonly executor: ExecutorClient
   /** Fetches a block with everything needed to execute it. Resolves with undefined if the node does not have it. */
   readonly fetch: (hash: BlockHash) => Promise<Fetched | 'gap' | undefined>
+  /** Proves a fetched block on top of the local head. */
   readonly execute: (fetched: Fetched) => Promise<ProofOutcome>
   readonly clock: Clock
   readonly log: Logger
@@ -82,17 +89,20 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
    * when there is capacity for the next one.
    */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
-  /** Called before the node's head is fetched, if it is the only block to execute. */
+  /** Called before the walker fetches the node's head block, if that is the only block to execute. */
   readonly onProving?: (head: BlockRef) => void
   /** True if the feed can skip blocks. A feed that starts at the genesis cannot. */
   readonly canSkip?: boolean
   /** Heads that the node announced while this master was busy. */
   readonly announced?: { consume(hash: BlockHash): boolean }
-  /** Called with the former local head, when the node turns out to have left it. */
+  /** Called with the former local head when a reorg on the node has dropped it. */
   readonly onReorg?: (dropped: BlockHash) => Promise<void>
-  /** Returns whether a source proves the changes of this block, whatever the local head. */
+  /** Returns whether any proof source can prove this block's changes, regardless of the local head. */
   readonly hasSource?: (hash: BlockHash) => Promise<boolean>
-  /** Moves the local head along the cluster's chain, up to `upTo`, and returns it. */
+  /**
+   * Applies the feed's blocks above the local head `own`, up to number `upTo`, and returns the new local
+   * head.
+   */
   readonly fromFeed?: (own: BlockRef, upTo: number) => Promise<BlockRef>
   /**
    * Called for a new head whose frame was already passed to `onFrame`. Resolves when there is capacity for
@@ -113,12 +123,14 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   readonly #rejected = new Map<BlockHash, { readonly dueMs: number; readonly backoff: Backoff }>()
   /** The local head. */
   #own: BlockRef
-  /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
+  /**
+   * The blocks passed to `onFrame` since the last head event, and their rows. Abandoned branches count too.
+   */
   #sinceHead = { blocks: 0, rows: 0 }
 
-  /** Since when the node has failed to serve what the child of `above` needs. */
+  /** The time since which errors of the node have kept the walker at the local head `above`. */
   #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
-  /** Since when the node has reported that it lacks the blocks after `above`. */
+  /** The time since which the node has reported that it lacks the blocks after the local head `above`. */
   #pruned: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
   constructor(start: BlockRef, deps: ChainWalkerDeps<Fetched>) {
@@ -147,9 +159,10 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       const outcome = await this.#advance(target, signal)
       if (outcome !== 'left' || !(await this.#isPruned(target))) return outcome
     } catch (error) {
-      if (faultCode(error) !== 'master/client-error' || !(await this.#isPruned(target, error as Fault)))
-        throw error
+      if (faultCode(error) !== 'master/client-error') throw error
+      if (!(await this.#isPruned(target, error as Fault))) throw error
     }
+
     // The node has pruned the next blocks, so take what the feed has, and report a gap.
     await this.#applyFromFeed(target)
     return 'gap'
@@ -157,8 +170,10 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
 
   /**
    * Returns whether the node has pruned the history that follows the local head, so that retrying is
-   * pointless. The node must report that for `FOLLOW_FAILURE_TIMEOUT_MS`, because a gap costs every replica
-   * its state.
+   * pointless. The node must report that for `FOLLOW_FAILURE_TIMEOUT_MS`, because a gap makes every replica
+   * lose its state.
+   *
+   * @param refusal the error with which the node has just rejected a call, if any
    */
   async #isPruned(target: BlockRef, refusal?: Fault): Promise<boolean> {
     const { client, clock, canSkip } = this.#deps
@@ -169,12 +184,13 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       const outcome = await client.request('eth_getBlockByNumber', [`0x${wanted.toString(16)}`, false])
       if ('error' in outcome) return classifyError(outcome.error) === 'prunedHistory'
 
-      // Some execution clients return null for a pruned block. Near the head, a reorg is the likelier cause.
+      // Some nodes return null for a pruned block. Near the head, null does not count, because a reorg is the
+      // likelier cause.
       return outcome.result === null && target.number > number + FROM_FEED_BLOCKS
     }
 
-    // Also check the local head itself, unless the node has refused a call, because a search by numbers needs
-    // it.
+    // Check the next block. Unless the node has rejected a call, also check the local head's block, because a
+    // search by numbers starts there.
     const isMissing =
       refusal?.detail['kind'] === 'prunedHistory' ||
       (await lacks(number + 1)) ||
@@ -187,7 +203,8 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
 
   /** Finds and executes one branch after another, until `target` is on the local chain or a branch fails. */
   async #advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
-    // Fall back to the feed only once, because it may be on another branch, which the next round would undo.
+    // Fall back to the feed only once, because the feed may be on another branch, which the next iteration
+    // would undo.
     let hasUsedFeed = false
     const tryFeed = async (): Promise<boolean> => {
       if (hasUsedFeed) return false
@@ -223,9 +240,10 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /**
-   * Executes a branch, and falls back to the feed at a gap. A restarted node may lack even recent states,
+   * Executes a branch, and falls back to the feed at a gap: a restarted node may lack even recent states,
    * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
-   * persistent errors count as a gap too. A single error is no reason to trust another master.
+   * persistent errors count as a gap too. After a single error, the master does not yet rely on another
+   * master's blocks.
    */
   async #executeOrApply(
     branch: Branch,
@@ -326,7 +344,8 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     since.blocks++
     since.rows += rows
 
-    // An announced or large block becomes a head early, unless that would lower the head in the middle of a reorg.
+    // Publish an announced block, or one that exceeds the row limit, as a head before the branch ends. Do not
+    // do so if it would lower the head in the middle of a reorg.
     const wasAnnounced = this.#deps.announced?.consume(block.hash) === true
     const isEarlyHead = (wasAnnounced || since.rows >= HEAD_EVENT_EVERY_ROWS) && block.number >= startNumber
     const isHead = since.blocks === HEAD_EVENT_EVERY_BLOCKS || block.hash === last || isEarlyHead
@@ -336,6 +355,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     return 'head'
   }
 
+  /** Undoes the local blocks above `ancestor`, if there are any, and reports the reorg. */
   async #undoTo(ancestor: BlockRef): Promise<void> {
     const { log, metrics, executor } = this.#deps
     if (sameBlock(ancestor, this.#own)) return
@@ -375,6 +395,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
 
 type BranchSearchResult = Branch | 'left' | 'tooDeep'
 
+/** A block of the local chain, and the hashes of the node's blocks above it, oldest first. */
 interface Branch {
   readonly ancestor: BlockRef
   readonly hashes: readonly BlockHash[]
@@ -436,7 +457,7 @@ class BranchFinder {
     let cursor = target
     while (!(await this.isLocal(cursor))) {
       // Wait for another head if the branch forks below the retained chain, because a restarted node may be
-      // on a stale branch. It counts as a foreign chain only if it grows far ahead.
+      // on a stale branch. The master treats that branch as a foreign chain only if it grows far ahead.
       if (await this.isBelowRetained(cursor)) {
         this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
         return 'tooDeep'
@@ -493,7 +514,9 @@ class BranchFinder {
     return { ancestor: { number: ancestor, hash }, hashes }
   }
 
-  /** Logs that a fork below the retained chain is over, if one was reported. */
+  /**
+   * Logs that the node has left a branch that forked below the retained chain, if such a branch was reported.
+   */
   onHeadReached(): void {
     this.#deepFork.resolved()
   }

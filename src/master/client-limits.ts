@@ -1,12 +1,15 @@
 /** Limits of a master's calls to its node. */
 
-/** The master's own calls in flight to the node; further ones are queued. */
+/** How many of the master's own calls may be in flight to the node. Further calls are queued. */
 export const CALLS_IN_FLIGHT_MAX = 32
 /** The longest --request-timeout. A forwarded call that has no response by then counts as lost. */
 export const FORWARDED_CALL_MS_MAX = 300_000
-/** Queued calls. More are rejected, so that a stalled node cannot exhaust memory. */
+/** How many calls may be queued. Further calls are rejected, so that a stalled node cannot exhaust memory. */
 export const CALLS_QUEUED_MAX = 1_024
-/** Size of a message or HTTP response that is buffered whole. See ethereum/rpc/client/large-responses.ts for longer ones. */
+/**
+ * The largest message or HTTP response that is buffered whole. See ethereum/rpc/client/large-responses.ts for
+ * larger ones.
+ */
 export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 /** Timeout of one connection attempt. */
 export const CONNECT_TIMEOUT_MS = 5_000

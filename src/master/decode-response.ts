@@ -10,7 +10,7 @@ export function decodeResponse<T>(block: string, decoder: () => T): T {
   }
 }
 
-/** Wraps the fault of a decoder. */
+/** Wraps the fault of a decoder in master/client-bad-response. */
 export function badResponse(block: string, cause: Fault): Fault {
   const message = `cannot decode block ${block} from node: ${messageOf(cause)}`
   return new Fault('master/client-bad-response', message, { block }, { cause })

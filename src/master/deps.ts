@@ -31,7 +31,7 @@ export interface FollowerOptions extends MasterOptions {
   readonly partBytesMax?: number
   /** Overrides the limit `gapFillTimeoutMs`, for simulations. */
   readonly peerFillWaitMs?: number
-  /** Accounts and slots in one frame that heals a gap. Only the simulation lowers it. */
+  /** The most accounts and slots in one frame that heals a gap. Only the simulation lowers it. */
   readonly healLeavesMax?: number
   /** Peers the node with those of the other masters. If undefined, peering is left to the operator. */
   readonly peering?: PeeringOptions | undefined
@@ -47,7 +47,7 @@ export interface FollowerDeps {
   readonly executor: ExecutorClient
   /** Rejects if the executor's thread fails. */
   readonly executorFailed?: Promise<void>
-  /** Calls `identifyChain` for the node. */
+  /** Identifies the node's chain, by calling `identifyChain` of `chain/`. */
   readonly identifyChain: (signal: AbortSignal) => Promise<ChainSource>
   /** The node's Engine API, if the master may send it blocks from the feed. */
   readonly engine?: EngineClient | undefined

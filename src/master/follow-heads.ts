@@ -22,7 +22,10 @@ import type { NodeHead } from './status/node-head.ts'
 import type { RecentBlocks } from './status/recent-blocks.ts'
 import type { ReportedState } from './status/reported-state.ts'
 
-/** Delays between attempts that make no progress. The first retry is not delayed, since a reorg causes most. */
+/**
+ * Delays between attempts that make no progress. The first retry is not delayed, because most failures are
+ * due to a reorg.
+ */
 const RETRY = { minMs: 100, maxMs: 5_000 }
 
 export interface FollowHeadsParts {
@@ -41,7 +44,8 @@ export interface FollowHeadsParts {
 
 /**
  * Advances the local chain to each new head of the node and updates the master's phase, until the signal is
- * aborted. Attempts that make no progress back off: for any head after a refusal, and for the same head otherwise.
+ * aborted. Attempts that make no progress back off. If the node has rejected a call, the backoff applies to
+ * any head, and otherwise only to the same head.
  */
 export function followHeads(parts: FollowHeadsParts, signal: AbortSignal): Promise<void> {
   return new HeadLoop(parts).run(signal)
@@ -118,7 +122,8 @@ class HeadLoop {
     recentBlocks.onHead(head, clock.wallMs())
     statusChanged()
 
-    // Stop serving if the node lacks what proofs need. The block is still attempted: a change source may prove it.
+    // Stop serving if the node lacks the methods that proofs need. The block is still attempted, because a
+    // source of its state changes may prove it.
     if (conditions.has('master/client-unsupported') && !profile.isSufficient()) this.#stopServing()
   }
 
@@ -131,7 +136,8 @@ class HeadLoop {
     else this.#retries.succeeded()
 
     if (outcome === 'left') {
-      // The cause is usually a reorg, but count a failure, because a node that syncs anew does this for hours.
+      // Count a failure although the cause is usually a reorg, because a node that syncs from scratch has
+      // this outcome for hours.
       this.#onFailure(failingSinceMs)
       return
     }
@@ -189,7 +195,10 @@ class HeadLoop {
     return isRecent ? this.#failing.sinceMs : undefined
   }
 
-  /** Reports `syncing`, and forgets the processed head, so that even that head can restore `serving`. */
+  /**
+   * Reports `syncing`, and forgets the processed head, so that the master can return to `serving` without a
+   * new head.
+   */
   #stopServing(): void {
     this.#parts.nodeHead.forgetProcessed()
     this.#parts.reported.setPhase('syncing')

@@ -83,7 +83,8 @@ function heartbeatPhase({ deps, feed, reported }: HeartbeatParts, head: BlockRef
   if (maintaining && phase !== 'draining') return 'maintaining'
   if (phase !== 'serving') return phase
 
-  // Report `syncing` while the node is disconnected, or stuck far behind another, because the master cannot lead then.
+  // Report `syncing` while the node is disconnected, or stuck far behind another master's node, because this
+  // master cannot lead then.
   const cannotLead = !deps.client.connected() || feed.readBack.isHoldingUp(head)
   return cannotLead ? 'syncing' : 'serving'
 }

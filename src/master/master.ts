@@ -278,7 +278,10 @@ class StagedMaster implements Master {
     await follower.run(signal)
   }
 
-  /** Starts to watch whether the node is syncing. Until the node is identified, it does not count as a dev node. */
+  /**
+   * Starts to watch whether the node is syncing. A node is assumed not to be a dev node until it is
+   * identified.
+   */
   #watchSync(forwarding: Scope): ClientSync {
     const clientSync = new ClientSync({
       options: this.#options,
@@ -301,6 +304,7 @@ class StagedMaster implements Master {
     })
   }
 
+  /** Starts the polls of the node, which go on after the pipeline has failed. */
   #startPolling(node: WatchedNode, { readBack }: FeedReader, forwarding: Scope): void {
     const parts = {
       options: this.#options,
@@ -340,7 +344,10 @@ class StagedMaster implements Master {
     pipeline.spawn('heartbeat', (until) => sendHeartbeats({ options, deps, blockTime, sendHeartbeat }, until))
   }
 
-  /** Starts the tasks that are not on a block's path: the care of the node, and the reports on forks and mismatches. */
+  /**
+   * Starts the tasks that no block waits for: those of `client-care/`, and the reports on forks and
+   * mismatches.
+   */
   #startBackgroundTasks(node: WatchedNode, { link, readBack, rules }: JoinedFeed, pipeline: Scope): void {
     const options = this.#options
     const deps = this.#deps
@@ -411,7 +418,8 @@ class StagedMaster implements Master {
     this.maintenance.setFeed(undefined)
     pipeline.close().catch(() => {}) // it rejects with `error`, which is thrown below
 
-    // Gateways can only use a master that knows its cluster, from the feed or else from its checkpoint.
+    // Give up unless the master knows its cluster, from the feed or else from its checkpoint, because
+    // gateways could not use it.
     await checkpointOf(this.#stage)?.join()
     const masters = this.statusSource.masters()
     if (masters === undefined) throw error

@@ -16,7 +16,7 @@ export const liveMasterOptions = {
   },
 } as const satisfies OptionTable
 
-/** The longest interval between heartbeats. A master sends two per block time if that is more often. */
+/** The longest interval between heartbeats. On a fast chain, a master sends two per block time instead. */
 export const HEARTBEAT_MS = 1_000
 
 export const masterOptions = {

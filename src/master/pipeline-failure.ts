@@ -1,7 +1,7 @@
 /**
- * Delays the exit of a master that can no longer prove or publish blocks. Such a fault usually strikes all masters
- * at once, and gateways need one of them to reach a node (P9). So each goes on forwarding, and they restart one after
- * another, in the order of their ids.
+ * Delays the exit of a master that can no longer prove or publish blocks. Such a fault usually affects all
+ * masters at once, and gateways need one of them to reach a node (P9 in docs/internals/promises.md). Each
+ * master therefore goes on forwarding, and they restart one after another, in the order of their ids.
  */
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import type { FollowerDeps, FollowerOptions } from './deps.ts'
@@ -13,8 +13,8 @@ import type { ReportedState } from './status/reported-state.ts'
 /** The time between the exits of two masters. */
 const RESTART_INTERVAL_MS = masterLimits.restartTurnMs.value
 /**
- * The delay of the first exit after the feed was truncated. It lets a master that has lost power together with the
- * feed start before any other exits.
+ * The delay of the first exit after the feed was truncated. If a master has lost power together with the feed
+ * host, this lets it start before any other master exits.
  */
 const FIRST_RESTART_MS = 5_000
 /** Matches the codes of faults after which a master must not act as a member of its cluster at all. */
@@ -64,12 +64,14 @@ export function restartDelayMs(
   const order = [...new Set([id, ...masters])].sort()
   if (order.length === 1) return minMs
 
-  // All masters find a truncated feed at the same time, when it returns, so count the slots from now. That is urgent,
-  // because the nodes are pruning the states of the lost blocks until the first master has restarted.
+  // After a truncation, count the slots from now, because all masters detect it at the same time, when the
+  // feed returns. The first restart is urgent, because until then the nodes keep pruning the states of the
+  // lost blocks.
   const offsetMs = order.indexOf(id) * RESTART_INTERVAL_MS
   if (isTruncated) return minMs + FIRST_RESTART_MS + offsetMs
 
-  // Otherwise go by the wall clock, because the masters may have lost the feed, which is all that connects them.
+  // Otherwise derive the slots from the wall clock, because the masters may have lost the feed, and have no
+  // other way to coordinate.
   const roundMs = order.length * RESTART_INTERVAL_MS
   const untilSlotMs = roundMs - ((wallMs + minMs - offsetMs) % roundMs)
   return minMs + untilSlotMs

@@ -1,6 +1,7 @@
 /**
- * Polls the node for its safe and finalized blocks, which have no subscription. Each poll also reads the head, because
- * nodes do not announce every one (anvil after a reorg, a broken subscription).
+ * Polls the node for its safe and finalized blocks, which have no subscription. Each poll also reads the
+ * head, because nodes do not announce every head (for example anvil after a reorg, or any node with a broken
+ * subscription).
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { messageOf } from '#base/lib/fault.ts'
@@ -37,6 +38,7 @@ export interface PollParts {
 interface PollStart {
   /** Counts the polls. */
   readonly index: number
+  /** The node's latest head as `followHeads` has recorded it. */
   readonly latest: BlockRef | undefined
   readonly stage: Stage
 }
@@ -124,8 +126,8 @@ async function reportChain(
 }
 
 /**
- * Returns the pause between polls. There are two per heartbeat even on a slow chain, because only a call reveals a hung
- * node, which is then detected within two seconds.
+ * Returns the pause between polls. Even on a slow chain there are two polls per heartbeat, because only a
+ * call reveals a hung node. Such a node is then detected within two seconds.
  */
 function pollIntervalMs({ options: { heartbeatMs }, blockTime }: PollParts): number {
   const halfHeartbeatMs = Math.max(POLL_INTERVAL_MIN_MS, heartbeatMs / 2)

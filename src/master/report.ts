@@ -25,6 +25,7 @@ export function describeMaster(master: Master | undefined) {
 function isFeedNew(status: TrackedStatus | undefined, conditions: readonly ConditionCode[]): boolean {
   if (status !== undefined) return (status.chain?.head.number ?? 0) <= (status.chain?.startBlockNumber ?? 0)
 
-  // The master has not joined yet. It waits for its node to sync only if it is about to begin a feed.
+  // The master has not joined yet, so infer it: a master waits for its node to sync only if it is about to
+  // begin a feed.
   return conditions.includes('master/client-syncing') && !conditions.includes('feed/unreachable')
 }

@@ -24,8 +24,8 @@ const REASON = 'trie flush'
 /** The long interval, as a multiple of `--trie-flush-interval`. */
 const LONG_INTERVAL_FACTOR = 2
 /**
- * Heads to wait for. geth flushes at the first block that it imports after the interval is set, and the first
- * new head may have been imported earlier.
+ * How many new heads show that a flush has completed. geth flushes at the first block that it imports after
+ * the interval is set, but the first new head may have been imported earlier.
  */
 const HEADS_AFTER = 2
 /** How often the node's flush interval is checked, because a restart resets it. */
@@ -36,8 +36,10 @@ const UNSUPPORTED_MS_MAX = 300_000
 const RETRY_MS = 2_000
 /** Duration of a flush after which masters raise the maintenance alarm. */
 const ALARM_AFTER_MS = 3_600_000
+/** The interval that makes geth flush at its next block. */
 const NOW = '0s'
 
+/** Whether the node now has the long interval (`kept`), or why it has not. */
 type IntervalResult = { readonly kind: 'kept' } | { readonly kind: 'rejected'; readonly reason: string }
 
 interface FlushParts {
@@ -49,95 +51,120 @@ interface FlushParts {
 }
 
 /** Schedules flushes until the signal is aborted. Returns immediately without `--trie-flush-interval`. */
-export async function controlFlushes(
-  { options, deps, maintenance, reported, clientCare }: FlushParts,
-  signal: AbortSignal,
-): Promise<void> {
-  const { flushEveryMs: everyMs, heartbeatMs } = options
+export async function controlFlushes(parts: FlushParts, signal: AbortSignal): Promise<void> {
+  const { options, deps, maintenance, reported, clientCare } = parts
+  const everyMs = options.flushEveryMs
   if (everyMs === undefined) return
+
   const { client, clock, random, log, metrics } = deps
-  const long = `${LONG_INTERVAL_FACTOR * everyMs}ms`
-  const isLong = (interval: unknown): boolean =>
-    goDurationMs(String(interval)) === LONG_INTERVAL_FACTOR * everyMs
+  const longMs = LONG_INTERVAL_FACTOR * everyMs
+  const reportOn = (): void => clientCare.report('flush control', 'on', 'info', { every: `${longMs}ms` })
   const unsupported = new Backoff({ minMs: CHECK_INTERVAL_MS, maxMs: UNSUPPORTED_MS_MAX })
+  let isFirst = true
 
-  /**
-   * Sets the long interval unless the node already has it.
-   *
-   * @throws the errors of ExecutionClient.request
-   */
-  const ensureLongInterval = async (): Promise<IntervalResult> => {
-    const found = await client.request('debug_getTrieFlushInterval', [])
-    if ('error' in found) return { kind: 'rejected', reason: describeRpcError(found.error) }
-    if (isLong(found.result)) return { kind: 'kept' }
-    const set = await client.request('debug_setTrieFlushInterval', [long])
-    if ('error' in set) return { kind: 'rejected', reason: describeRpcError(set.error) }
-    // Some execution clients accept the call and do nothing.
-    const now = await client.request('debug_getTrieFlushInterval', [])
-    return 'result' in now && isLong(now.result)
-      ? { kind: 'kept' }
-      : { kind: 'rejected', reason: 'it ignores debug_setTrieFlushInterval' }
-  }
-
-  /** Triggers a flush while the lease is held, and returns whether it completed. */
-  const flush = async (lease: bigint): Promise<boolean> => {
-    const from = await fetchRef(client, 'latest')
-    await client.call('debug_setTrieFlushInterval', [NOW])
-    if (from === undefined) return false
-    for (;;) {
-      await clock.sleep(heartbeatMs, signal)
-      // Each status call confirms the lease, which keeps it open.
-      if (!maintenance.status(lease).open.some((one) => BigInt(`0x${one.lease}`) === lease)) return false
-      const head = await fetchRef(client, 'latest').catch(ignoreClientError)
-      if (head !== undefined && head.number >= from.number + HEADS_AFTER) return true
-    }
-  }
-
-  /** Acquires a lease, flushes and ends the lease. Returns whether the flush completed. */
-  const flushUnderLease = async (): Promise<boolean> => {
-    const request = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
-    const decision = await maintenance.begin(request, signal)
-    if (decision.kind === 'rejected') {
-      clientCare.report('flush control', `waiting: ${decision.reason}`, 'info')
-      return false
-    }
-    try {
-      return await flush(decision.lease)
-    } finally {
-      await ensureLongInterval().catch(ignoreClientError) // the next check retries a failure
-      if (!signal.aborted) maintenance.end(decision.lease)
-    }
-  }
-
-  // Jitter, so that masters that started together do not request their leases together.
+  // Add jitter to the first flush, so that masters that started together do not request their leases together.
   let dueMs = clock.nowMs() + everyMs * (0.5 + random.unit() / 2)
-  for (let isFirst = true; ; ) {
+
+  for (;;) {
     try {
-      const result = await ensureLongInterval()
+      const result = await ensureLongInterval(client, longMs)
       if (result.kind === 'rejected') {
         clientCare.report('flush control', `not supported by the node: ${result.reason}`, 'warn')
         await clock.sleep(unsupported.nextMs(), signal)
         continue
       }
       unsupported.reset()
+
       if (isFirst) endStaleLease(options.id, maintenance)
       isFirst = false
-      if (clock.nowMs() < dueMs || reported.phase !== 'serving') {
-        if (clock.nowMs() < dueMs) clientCare.report('flush control', 'on', 'info', { every: long })
-      } else if (await flushUnderLease()) {
+
+      // Flush if it is due, but only while the master is serving.
+      if (clock.nowMs() < dueMs) {
+        reportOn()
+      } else if (reported.phase === 'serving') {
+        if (!(await flushUnderLease(parts, longMs, signal))) {
+          await clock.sleep(RETRY_MS, signal)
+          continue
+        }
+
         dueMs = clock.nowMs() + everyMs
-        clientCare.report('flush control', 'on', 'info', { every: long })
+        reportOn()
         metrics.trieFlushes.add(1)
         log.info('node flushed its trie')
-      } else {
-        await clock.sleep(RETRY_MS, signal)
-        continue
       }
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot check trie flush interval of node', { reason: messageOf(error) })
     }
+
     await clock.sleep(Math.min(CHECK_INTERVAL_MS, Math.max(dueMs - clock.nowMs(), RETRY_MS)), signal)
+  }
+}
+
+/**
+ * Sets the node's flush interval to `longMs`, unless it already has that interval.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
+async function ensureLongInterval(
+  client: FlushParts['deps']['client'],
+  longMs: number,
+): Promise<IntervalResult> {
+  const isLong = (interval: unknown): boolean => goDurationMs(String(interval)) === longMs
+
+  const found = await client.request('debug_getTrieFlushInterval', [])
+  if ('error' in found) return { kind: 'rejected', reason: describeRpcError(found.error) }
+  if (isLong(found.result)) return { kind: 'kept' }
+
+  const set = await client.request('debug_setTrieFlushInterval', [`${longMs}ms`])
+  if ('error' in set) return { kind: 'rejected', reason: describeRpcError(set.error) }
+
+  // Read the interval back, because some nodes accept the call and do nothing.
+  const now = await client.request('debug_getTrieFlushInterval', [])
+  if ('result' in now && isLong(now.result)) return { kind: 'kept' }
+  return { kind: 'rejected', reason: 'it ignores debug_setTrieFlushInterval' }
+}
+
+/** Acquires a lease, flushes, restores the long interval and ends the lease. Returns whether the flush completed. */
+async function flushUnderLease(parts: FlushParts, longMs: number, signal: AbortSignal): Promise<boolean> {
+  const { deps, maintenance, clientCare } = parts
+
+  const request = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
+  const decision = await maintenance.begin(request, signal)
+  if (decision.kind === 'rejected') {
+    clientCare.report('flush control', `waiting: ${decision.reason}`, 'info')
+    return false
+  }
+
+  try {
+    return await flush(parts, decision.lease, signal)
+  } finally {
+    await ensureLongInterval(deps.client, longMs).catch(ignoreClientError) // the next check retries a failure
+    if (!signal.aborted) maintenance.end(decision.lease)
+  }
+}
+
+/** Triggers a flush while the lease is held, and returns whether it completed. */
+async function flush(
+  { options, deps, maintenance }: FlushParts,
+  lease: bigint,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { client, clock } = deps
+
+  const from = await fetchRef(client, 'latest')
+  await client.call('debug_setTrieFlushInterval', [NOW])
+  if (from === undefined) return false
+
+  for (;;) {
+    await clock.sleep(options.heartbeatMs, signal)
+
+    // Give up if the lease has ended. Requesting its status also confirms the lease, which keeps it open.
+    const isOpen = maintenance.status(lease).open.some((one) => BigInt(`0x${one.lease}`) === lease)
+    if (!isOpen) return false
+
+    const head = await fetchRef(client, 'latest').catch(ignoreClientError)
+    if (head !== undefined && head.number >= from.number + HEADS_AFTER) return true
   }
 }
 
@@ -152,6 +179,7 @@ function endStaleLease(masterId: string, maintenance: Maintenance): void {
   if (isOurs) maintenance.end()
 }
 
+/** Swallows a transient error of the node, and rethrows any other error. */
 function ignoreClientError(error: unknown): undefined {
   if (!isTransientClientError(error)) throw error
   return undefined
@@ -169,6 +197,7 @@ const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, us: 1e-3, µs: 1e-3
 export function goDurationMs(text: string): number {
   const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(h|ms|us|µs|μs|ns|m|s)/g)]
   if (parts.length === 0 || parts.map(([part]) => part).join('') !== text.replace(/^-/, '')) return Number.NaN
+
   const ms = parts.reduce((sum, [, count, unit]) => sum + Number(count) * UNITS_MS[unit as 's'], 0)
   return text.startsWith('-') ? -ms : ms
 }

@@ -22,7 +22,10 @@ import type { ReportedState } from '#master/status/reported-state.ts'
 export const PEER_CHECK_INTERVAL_MS = 2_000
 /** Cap of the backoff between checks of a node that refuses them. */
 const REFUSED_MS_MAX = 60_000
-/** Captures the public key, the host and the ports. Only enodes of this form are passed from the feed to the node. */
+/**
+ * Matches an enode URL, and captures its public key, host and ports. Only enodes of this form are passed from
+ * the feed to the node.
+ */
 const ENODE =
   /^enode:\/\/([0-9a-f]{128})@(\[[0-9a-f:.]{2,60}\]|[a-z0-9._-]{1,253})(:[0-9]{1,5}(?:\?discport=[0-9]{1,5})?)$/i
 
@@ -33,8 +36,8 @@ interface AddedPeer {
 }
 
 /**
- * Two nodes that dial each other simultaneously reject each other, and geth redials only after 30 s. So one
- * side dials first, and the other only after this many checks.
+ * After how many checks without a connection both nodes dial. At first only one side dials, because two nodes
+ * that dial each other simultaneously reject each other, and geth redials only after 30 s.
  */
 const MISSED_BEFORE_BOTH_DIAL = 5
 
@@ -52,10 +55,12 @@ export interface PeeringParts {
 export async function peerClients(parts: PeeringParts, signal: AbortSignal): Promise<void> {
   const { peering } = parts.options
   if (peering === undefined) return
+
   const { clock, log } = parts.deps
   const addedPeers = new Map<string, AddedPeer>()
   const dialed = new Set<string>()
   const backoff = new Backoff({ minMs: PEER_CHECK_INTERVAL_MS, maxMs: REFUSED_MS_MAX })
+
   while (!signal.aborted) {
     try {
       if (await checkPeers(parts, peering, parts.clients(), { addedPeers, dialed })) backoff.reset()
@@ -69,10 +74,11 @@ export async function peerClients(parts: PeeringParts, signal: AbortSignal): Pro
 }
 
 /**
- * Checks the node's peers once and adds the missing ones. Returns false if the node refuses.
+ * Checks the node's peers once and adds the missing ones. Returns false if the node rejects a call.
  *
- * @param addedPeers the enodes wanted so far, by master
- * @param dialed those passed to `admin_addPeer`. Any other may be a peer that the operator has configured.
+ * @param addedPeers the peer that earlier checks wanted for each other master
+ * @param dialed the enodes passed to `admin_addPeer`. Only these are removed, because any other may be a peer
+ * that the operator has configured.
  */
 async function checkPeers(
   { options, deps, profile, reported, clientCare }: PeeringParts,
@@ -81,6 +87,8 @@ async function checkPeers(
   { addedPeers, dialed }: { readonly addedPeers: Map<string, AddedPeer>; readonly dialed: Set<string> },
 ): Promise<boolean> {
   const { client, log } = deps
+
+  // Advertise the node's own enode.
   const info = await client.request('admin_nodeInfo', [])
   const own = 'result' in info ? (info.result as { enode?: unknown } | null)?.enode : undefined
   if (typeof own !== 'string' || keyOf(own) === undefined) {
@@ -93,31 +101,40 @@ async function checkPeers(
     return false
   }
   reported.setEnode(advertisedEnode(own, peering))
+
   const peers = await peerKeys(client)
   const wanted = othersIn(clients, options.clientId, own)
   const remove = async (enode: string): Promise<void> => {
     if (dialed.has(enode)) await client.request('admin_removePeer', [enode])
     dialed.delete(enode)
   }
+
+  // Remove the peers of forgotten masters, unless a master with a new ID now runs beside the same node.
   for (const [master, { enode }] of addedPeers) {
     if (clients.has(master)) continue
-    // A master with a new ID may run beside the same node.
     const isWanted = [...clients.values()].some((other) => keyOf(other.enode ?? '') === keyOf(enode))
     if (!isWanted) await remove(enode)
     addedPeers.delete(master)
   }
+
+  // Dial each wanted peer that is not connected.
   for (const [master, enode] of wanted) {
     const before = addedPeers.get(master)
     const isConnected = peers.has(keyOf(enode) as string)
+
+    // If the peer has moved, remove its old enode. Wait with that while the peer is connected under the same
+    // key, because geth removes peers by key, and would also close the connection that the moved node has
+    // opened.
     if (before !== undefined && before.enode !== enode) {
-      // geth removes peers by key, so this would also close the connection that the moved node has opened.
       if (isConnected && keyOf(before.enode) === keyOf(enode)) continue
       await remove(before.enode)
     }
     if (before?.enode !== enode) log.info('adding peer to node', { master, enode })
+
     const missedBefore = before?.enode === enode ? before.missed : 0
     const missed = isConnected ? 0 : missedBefore + 1
     addedPeers.set(master, { enode, missed })
+
     if (missed >= (dialsFirst(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
       dialed.add(enode)
       const outcome = await client.request('admin_addPeer', [enode])
@@ -127,11 +144,13 @@ async function checkPeers(
       }
     }
   }
+
   const connectedCount = [...wanted.values()].filter((enode) => peers.has(keyOf(enode) as string)).length
   clientCare.report('peering', `on: connected to ${connectedCount} of ${wanted.size} other nodes`, 'info')
   return true
 }
 
+/** Returns the public keys of the node's connected peers. */
 async function peerKeys(client: ExecutionClient): Promise<ReadonlySet<string>> {
   const found = await client.request('admin_peers', [])
   const peers =
@@ -146,9 +165,10 @@ function othersIn(
   ownEnode: string,
 ): Map<string, string> {
   const others = new Map<string, string>()
-  for (const [master, { id, enode = '' }] of clients)
-    if (id !== ownId && keyOf(enode) !== undefined && keyOf(enode) !== keyOf(ownEnode))
-      others.set(master, enode)
+  for (const [master, { id, enode = '' }] of clients) {
+    const key = keyOf(enode)
+    if (id !== ownId && key !== undefined && key !== keyOf(ownEnode)) others.set(master, enode)
+  }
   return others
 }
 
@@ -166,7 +186,8 @@ function keyOf(enode: string): string | undefined {
 export function advertisedEnode(enode: string, { clientHost }: PeeringOptions): string {
   const [, key, reportedHost = '', ports] = ENODE.exec(enode) ?? []
   const isLocalOnly = reportedHost === 'localhost' || /^(127\.|0\.0\.0\.0|\[::1?\])/.test(reportedHost)
-  const reached = isLocalOnly ? clientHost : reportedHost
-  const written = reached.includes(':') && !reached.startsWith('[') ? `[${reached}]` : reached
-  return `enode://${key}@${written}${ports}`
+  const host = isLocalOnly ? clientHost : reportedHost
+
+  const isBareIpv6 = host.includes(':') && !host.startsWith('[')
+  return `enode://${key}@${isBareIpv6 ? `[${host}]` : host}${ports}`
 }

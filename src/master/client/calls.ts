@@ -15,10 +15,14 @@ export interface RpcError {
   readonly message: string
   readonly data?: unknown
 }
+
 export type RpcOutcome =
   | {
       readonly result: unknown
-      /** The result for JSON.stringify, if `result` has rounded an integer. */
+      /**
+       * A copy of `result` in which `JSON.stringify` keeps all digits. It is set if parsing has rounded a
+       * large integer.
+       */
       readonly exact?: unknown
     }
   | { readonly error: RpcError }
@@ -27,7 +31,8 @@ export interface CallTracker {
   /**
    * Sends a call and resolves with its result or JSON-RPC error.
    *
-   * @param batchCalls if set, the call is padded to a batch of this many with notifications, which get no response
+   * @param batchCalls if set, the call is sent in a batch of this size, padded with notifications, which get
+   * no response
    * @throws Fault master/client-timeout, master/client-busy, or the error from `send` or `failAll`
    */
   request(method: string, params: readonly unknown[], batchCalls?: number): Promise<RpcOutcome>
@@ -50,6 +55,7 @@ export interface CallLimits {
   readonly pacer?: ResponsePacer | undefined
 }
 
+/** Creates the tracker of one connection. It transmits each call with `send`. */
 export function createCallTracker(
   { timeoutMs, pacer }: CallLimits,
   clock: Clock,
@@ -60,18 +66,21 @@ export function createCallTracker(
   let lastId = 0
   let failed = new AbortController()
 
+  /** Completes the call that a response belongs to, unless that call has already ended. */
   const settle = (text: string, id: number | undefined, response = parseMessage(text)): void => {
     const pendingCall = pending.get(id ?? response?.id ?? 0)
     if (pendingCall === undefined) return
-    if (response === undefined)
+
+    if (response === undefined) {
       pendingCall.fail(
         new Fault('master/client-bad-response', `invalid JSON-RPC response from node: ${text.slice(0, 200)}`),
       )
-    // Some proxies send `"error":null` alongside a result.
-    else
-      pendingCall.settle(
-        response.error ? { error: response.error } : { result: response.result, ...exactResult(text) },
-      )
+      return
+    }
+
+    // Test the error's value and not its presence, because some proxies send `"error":null` alongside a result.
+    if (response.error) pendingCall.settle({ error: response.error })
+    else pendingCall.settle({ result: response.result, ...exactResult(text) })
   }
 
   return {
@@ -79,6 +88,8 @@ export function createCallTracker(
       if (semaphore.waiting >= CALLS_QUEUED_MAX)
         throw new Fault('master/client-busy', `${CALLS_QUEUED_MAX} calls are already queued for the node`)
       await semaphore.acquire()
+
+      // Register the call, and start its timeout.
       const id = ++lastId
       const { promise, resolve, reject } = Promise.withResolvers<RpcOutcome>()
       pending.set(id, { settle: resolve, fail: reject })
@@ -89,9 +100,11 @@ export function createCallTracker(
           }),
         )
       const timer = afterGrace(clock, timeoutMs, onTimeout)
+
       const call = { jsonrpc: '2.0', id, method, params }
       const body = batchCalls ? [call, ...Array(batchCalls - 1).fill({ jsonrpc: '2.0', method })] : call
       send(JSON.stringify(body), id).catch(reject)
+
       try {
         return await promise
       } finally {
@@ -100,11 +113,14 @@ export function createCallTracker(
         semaphore.release()
       }
     },
+
     receive(text, id) {
       if (pacer === undefined) settle(text, id)
       else pacer(text.length, () => settle(text, id), failed.signal)
     },
+
     accept: (response, id) => settle('', id, response as Message),
+
     failAll(fault) {
       failed.abort()
       failed = new AbortController()
@@ -122,6 +138,7 @@ export function rejectionFault(method: string, error: RpcError): Fault {
   )
 }
 
+/** Returns whether a JSON-RPC error means that the node is overloaded or limits the rate of requests. */
 export function isOverloaded(error: RpcError): boolean {
   return classifyError(error) === 'overloaded'
 }
@@ -143,18 +160,19 @@ export function isResponseTooLarge(error: unknown): boolean {
  * Parses an `eth_subscription` notification, or returns undefined for any other message. A substring search
  * is not enough, because a response may quote arbitrary text from a caller.
  *
- * @param charactersMax a longer message is taken for a response, which saves parsing it twice
+ * @param charactersMax a longer message is assumed to be a response, which saves parsing it twice
  */
 export function parseNotification(
   text: string,
   charactersMax = NOTIFICATION_CHARACTERS_MAX,
 ): { readonly result: unknown } | undefined {
   if (text.length > charactersMax || !text.includes('"eth_subscription"')) return undefined
+
   const { method, params } = parseMessage(text) ?? {}
   return method === 'eth_subscription' ? { result: params?.result } : undefined
 }
 
-/** Enough for a notification that carries a header or a hash. */
+/** The default length limit of a notification. It is enough for one that carries a header or a hash. */
 const NOTIFICATION_CHARACTERS_MAX = 16_384
 
 interface Message {
@@ -169,19 +187,26 @@ interface Message {
 export function parseMessage(text: string): Message | undefined {
   try {
     const parsed: unknown = JSON.parse(text)
-    const value: unknown = Array.isArray(parsed) ? parsed[0] : parsed // see `batchCalls`
+    const value: unknown = Array.isArray(parsed) ? parsed[0] : parsed // a padded batch has one response
     return typeof value === 'object' && value !== null ? value : undefined
   } catch {
     return undefined // not JSON: the caller reports it if it belongs to a call
   }
 }
 
-/** Parsing with a reviver is slow. Configs, which are what has such integers, are far shorter. */
+/**
+ * The longest response that is parsed again to keep large integers, which is slow. Only chain configs have
+ * such integers, and they are far shorter.
+ */
 const EXACT_CHARACTERS_MAX = 65_536
 
-/** Keeps the digits of integers above 2^53, such as mainnet's terminal total difficulty. */
+/**
+ * Parses a response again, and keeps the digits of integers above 2^53, such as mainnet's terminal total
+ * difficulty. Returns undefined if it has no such integer, or is too long.
+ */
 function exactResult(text: string): { readonly exact: unknown } | undefined {
   if (text.length > EXACT_CHARACTERS_MAX || !/[:,[]\d{16,}[,}\]]/.test(text)) return undefined
+
   const { rawJSON } = JSON as unknown as { rawJSON(text: string): unknown }
   const revive = (_: string, value: unknown, { source }: { readonly source: string }): unknown =>
     typeof value === 'number' && !Number.isSafeInteger(value) ? rawJSON(source) : value

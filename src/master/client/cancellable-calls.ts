@@ -33,9 +33,11 @@ export function createBestEffortCalls(
   return {
     async request(method, calls, timeMaxMs) {
       if (calls.length === 0) return []
+
       const stop = new AbortController()
       const timer = clock.after(timeMaxMs, () => stop.abort())
       const ended = new Promise<void>((end) => stop.signal.addEventListener('abort', () => end()))
+
       const client = connect()
       const results: unknown[] = calls.map(() => undefined)
       const requestAll = async (): Promise<void> => {
@@ -45,8 +47,10 @@ export function createBestEffortCalls(
           }),
         )
       }
+
       const running = isPersistent ? openConnection(client, stop.signal) : undefined
       await Promise.race([ended, (running?.connected ?? Promise.resolve()).then(requestAll)])
+
       timer.cancel()
       stop.abort()
       await running?.ended
@@ -55,6 +59,7 @@ export function createBestEffortCalls(
   }
 }
 
+/** Runs a connection until the signal is aborted. Returns promises of when it first connects, and when it ends. */
 function openConnection(
   client: ExecutionClient,
   signal: AbortSignal,
@@ -63,6 +68,7 @@ function openConnection(
   return { connected, ended: client.run(() => resolve(), signal) }
 }
 
+/** Returns the result of a call, or undefined if the node rejects it or the connection fails. */
 async function resultOrUndefined(
   client: ExecutionClient,
   method: string,

@@ -1,10 +1,12 @@
 /**
- * Receives reth's chain notifications (`reth_subscribeChainNotifications`), which carry the execution outcome of each
- * block that the node imports, so that it need not execute the block again. They are only decoded here.
+ * Receives reth's chain notifications (`reth_subscribeChainNotifications`). They carry the execution outcome
+ * of each block that the node imports, so the node need not execute the block again. They are only decoded
+ * here.
  *
- * They have a connection of their own, because one can have megabytes. It opens when a block's changes are first needed,
- * and closes once none have been for a while, so a master that executes its blocks costs the node nothing for them.
- * A notification that was missed cannot be requested again.
+ * Notifications use a dedicated connection, because a single one can be megabytes long. The connection opens
+ * when a block's changes are first needed, and closes when none have been needed for a while, so the node
+ * sends no notifications to a master that executes blocks itself. A missed notification cannot be requested
+ * again.
  */
 import { LRUCache } from 'lru-cache'
 import { jsonFixed, jsonHash, jsonNumber, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -18,6 +20,7 @@ import { parseMessage } from './calls.ts'
 import { decodeOutcome, type OutcomeAccount } from './fetch-outcome.ts'
 
 const METHOD = 'reth_subscribeChainNotifications'
+/** The JSON-RPC ids of the two calls on the connection. */
 const SUBSCRIBE_ID = 1
 const HEAD_ID = 2
 
@@ -25,12 +28,20 @@ const HEAD_ID = 2
 const WAIT_MS = 2_000
 /** The connection closes after this time without a request for a block. */
 const IDLE_MS = 60_000
-/** The pause before the next attempt to subscribe. A node that has refused may be restarted with other flags. */
+/**
+ * The pause before the next attempt to subscribe. A refusal is retried too, because the node may restart with
+ * other flags.
+ */
 const RETRY_MS = { lost: 1_000, refused: 60_000 }
-/** The blocks that a master may be behind its node without missing one, and their accounts and slots in all. */
+/**
+ * The cache's limits: how many blocks it keeps for a master that is behind its node, and their total of
+ * accounts and slots.
+ */
 const KEPT_MAX = { blocks: 256, changes: 250_000 }
 
-/** The fields by which a notification is matched to its block. It does not have the block's hash. */
+/**
+ * The fields by which a notification is matched to its block, since a notification lacks the block's hash.
+ */
 type NotifiedHeader = Pick<Header, 'number' | 'parentHash' | 'stateRoot'>
 
 export interface NotificationDeps {
@@ -42,28 +53,38 @@ export interface NotificationDeps {
 export class ChainNotifications {
   readonly #url: string
   readonly #deps: NotificationDeps
+
   readonly #blocks = new LRUCache<string, readonly OutcomeAccount[]>({
     max: KEPT_MAX.blocks,
     maxSize: KEPT_MAX.changes,
     sizeCalculation: (accounts) => accounts.reduce((sum, { claim }) => sum + 1 + claim.slots.size, 1),
   })
+
+  /** The latest attempt to subscribe. It resolves with the reason if it has failed. */
   #subscribing: Promise<string | undefined> | undefined
   #connection: WebSocketConnection | undefined
   #retryAtMs = Number.NEGATIVE_INFINITY
   #idleTimer: Timer | undefined
-  /** No block up to this number is waited for, because its notification has arrived or was sent too early. */
+
+  /**
+   * The highest block number for which `accountsOf` does not wait, because its notification has arrived or
+   * predates the subscription. Infinity means that it waits for no block.
+   */
   #newest = Number.POSITIVE_INFINITY
   /** Resolves with the next notification, or when the connection ends. */
   #changed = Promise.withResolvers<void>()
   #isClosed = false
 
-  /** @param url that of the node, as in `--client` */
+  /** @param url the node's URL, as in `--client` */
   constructor(url: string, deps: NotificationDeps) {
     this.#url = url.replace(/^http/, 'ws')
     this.#deps = deps
   }
 
-  /** Subscribes unless that has been done or has failed lately. Resolves with the reason if there is no subscription. */
+  /**
+   * Subscribes, unless a subscription exists or an attempt has failed recently. Resolves with undefined if
+   * there is a subscription, and otherwise with the reason.
+   */
   subscribe(): Promise<string | undefined> {
     const { clock } = this.#deps
     if (this.#isClosed) return Promise.resolve('the master is stopping')
@@ -83,7 +104,8 @@ export class ChainNotifications {
     const refusal = await this.subscribe()
     const key = keyOf(header)
 
-    // A node that sends nothing delays only one block, because no later one is waited for until it does.
+    // Wait for the block's notification. After a timeout, stop waiting for later blocks too until a
+    // notification arrives, so that a silent node delays only one block.
     const timer = this.#deps.clock.after(WAIT_MS, () => this.#advance(Number.POSITIVE_INFINITY))
     while (header.number > this.#newest && !this.#blocks.has(key)) await this.#changed.promise
     timer.cancel()
@@ -91,7 +113,7 @@ export class ChainNotifications {
     return this.#blocks.get(key) ?? refusal ?? 'the node has sent none for this block alone'
   }
 
-  /** Ends the subscription for good. */
+  /** Ends the subscription permanently. */
   close(): void {
     this.#isClosed = true
     this.#idleTimer?.cancel()
@@ -110,13 +132,18 @@ export class ChainNotifications {
       return refusal
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      // Beside an HTTP port there may be no WebSocket at all.
+
+      // Treat the failure as a refusal if no block has ever arrived, because a node with an HTTP port may
+      // have no WebSocket.
       this.#disconnect(this.#blocks.size > 0 ? RETRY_MS.lost : RETRY_MS.refused)
       return `cannot connect: ${messageOf(error)}`
     }
   }
 
-  /** Subscribes, and then asks for the head, above which notifications will come. Resolves with any refusal. */
+  /**
+   * Subscribes, and then requests the head's number, above which notifications will arrive. Resolves with the
+   * reason if either call fails.
+   */
   async #listen(connection: WebSocketConnection): Promise<string | undefined> {
     const { promise, resolve } = Promise.withResolvers<string | undefined>()
     const timer = this.#deps.clock.after(CONNECT_TIMEOUT_MS, () => resolve(`${METHOD} has timed out`))
@@ -141,18 +168,20 @@ export class ChainNotifications {
     return promise.finally(() => timer.cancel())
   }
 
+  /** Caches the outcome in a notification, and wakes the waiting requests. A malformed one ends all waits. */
   #receive(notification: unknown): void {
     try {
       const { Commit, Reorg } = jsonObject(notification, 'a notification')
       const chain = jsonObject(jsonObject(Commit ?? Reorg, 'a notification')['new'], 'new')
       const headers = Object.values(jsonObject(chain['blocks'], 'blocks')).map(headerOf)
 
-      // The outcome of several blocks is merged, so those are left to the other sources.
+      // Cache the outcome only if it is that of a single block, because reth merges the outcomes of several.
+      // Other sources then prove those blocks.
       const [only, second] = headers
       if (only !== undefined && second === undefined)
         this.#blocks.set(keyOf(only), decodeOutcome(chain['execution_outcome']))
 
-      // A reorg to an ancestor has no new block.
+      // Wake the requests for these blocks. A reorg to an ancestor has no new block.
       if (only !== undefined) this.#advance(Math.max(...headers.map(({ number }) => number)))
     } catch (error) {
       if (!(error instanceof Fault)) throw error
@@ -160,13 +189,14 @@ export class ChainNotifications {
     }
   }
 
-  /** Sets the number up to which no block is waited for, and wakes those that wait. */
+  /** Sets `#newest`, and wakes the requests that wait for a notification. */
   #advance(newest: number): void {
     this.#newest = newest
     this.#changed.resolve()
     this.#changed = Promise.withResolvers()
   }
 
+  /** Closes the connection, ends all waits, and allows the next attempt to subscribe after `pauseMs`. */
   #disconnect(pauseMs: number): void {
     const connection = this.#connection
     this.#connection = undefined
@@ -177,6 +207,7 @@ export class ChainNotifications {
   }
 }
 
+/** Decodes the header in the JSON of reth's `RecoveredBlock`. */
 function headerOf(recovered: unknown): NotifiedHeader {
   const { header: sealed } = jsonObject(jsonObject(recovered, 'a block')['block'], 'block')
   const header = jsonObject(jsonObject(sealed, 'a header')['header'], 'header')
@@ -187,7 +218,10 @@ function headerOf(recovered: unknown): NotifiedHeader {
   }
 }
 
-/** Two children of one parent with the same state root have the same changes. */
+/**
+ * Returns a block's cache key. It suffices, because two children of one parent with the same state root have
+ * the same changes.
+ */
 function keyOf({ parentHash, stateRoot }: NotifiedHeader): string {
   return parentHash + toHex(stateRoot)
 }

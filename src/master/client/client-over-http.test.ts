@@ -38,7 +38,8 @@ class HttpOnly implements AsyncDisposable {
           if (this.proxyPage !== undefined)
             return { status: this.proxyStatus, headers: {}, body: new TextEncoder().encode(this.proxyPage) }
           const number = `0x${Math.floor(this.clock.nowMs() / BLOCK_MS).toString(16)}`
-          const result = method !== 'eth_blockNumber' ? { number } : this.hasBlockNumber ? number : null
+          const blockNumber = this.hasBlockNumber ? number : null
+          const result = method === 'eth_blockNumber' ? blockNumber : { number }
           return {
             status: 200,
             headers: {},

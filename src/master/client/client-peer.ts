@@ -16,13 +16,15 @@ import type { Logger } from '#base/io/logger.ts'
 import type { PeerDialer } from '#base/io/net/peer.ts'
 import type { ExecutionClient } from './client.ts'
 
+/** The connection closes after this time without a request. */
 const IDLE_MS = 120_000
 /**
- * After a failed dial, requests fail at once for this long. geth accepts one connection in 30 s from a public address,
- * and the attempts that it rejects do not prolong that.
+ * The backoff after a failed dial, during which requests fail at once. geth accepts one connection in 30 s
+ * from a public address, but rejected attempts do not extend that time, so the backoff can be shorter.
  */
 const REDIAL = { minMs: 500, maxMs: 8_000 }
 
+/** The advice that is appended to an error's message. `OPEN_THE_PORT` is the default. */
 const REMEDIES: Readonly<Partial<Record<FaultCode, string>>> = {
   'peer/address': 'Run a node that has a P2P port, and connect to it over IPC or enable its admin API',
   'peer/full': 'Free a peer slot, or let the master call admin_addTrustedPeer',
@@ -46,7 +48,7 @@ interface ClientPeerDeps {
 interface Connection {
   readonly opened: Promise<SnapRequester>
   readonly closed: AbortController
-  /** Whether it has answered a request. */
+  /** Whether a request on this connection has received a response. */
   hasWorked: boolean
 }
 
@@ -56,7 +58,9 @@ export class ClientPeer {
   readonly #deps: ClientPeerDeps
   readonly #lifetime: AbortSignal
   readonly #backoff = new Backoff(REDIAL)
+
   #connection: Connection | undefined
+  /** The last failure, which requests throw again until `untilMs`. */
   #failure: { readonly fault: Fault; readonly untilMs: number } | undefined
   #idle: Timer | undefined
 
@@ -89,8 +93,11 @@ export class ClientPeer {
         const isCurrent = this.#connection === connection
         if (isCurrent) this.#connection = undefined
         connection.closed.abort()
+
         if (!(error instanceof Fault) || !/^(peer|chain)\//.test(error.code)) throw error
         if (connection.hasWorked && attempt === 1) continue
+
+        // Remember the failure, so that further requests do not dial until the backoff has passed.
         const fault = withRemedy(error)
         if (isCurrent) this.#failure = { fault, untilMs: this.#deps.clock.nowMs() + this.#backoff.nextMs() }
         throw fault
@@ -98,16 +105,20 @@ export class ClientPeer {
     }
   }
 
+  /** Returns the current connection, or dials a new one, and restarts the idle timer. */
   #connect(header: OwnChain['header']): Connection {
     const { clock } = this.#deps
     this.#lifetime.throwIfAborted()
+
     if (this.#connection === undefined) {
       if (this.#failure !== undefined && clock.nowMs() < this.#failure.untilMs) throw this.#failure.fault
+
       const closed = new AbortController()
       const signal = anySignal(this.#lifetime, closed.signal)
       signal.addEventListener('abort', () => this.#idle?.cancel())
       this.#connection = { opened: this.#dial(header, signal), closed, hasWorked: false }
     }
+
     this.#idle?.cancel()
     this.#idle = clock.after(IDLE_MS, () => {
       this.#connection?.closed.abort()
@@ -118,17 +129,20 @@ export class ClientPeer {
 
   async #dial(header: OwnChain['header'], signal: AbortSignal): Promise<SnapRequester> {
     const { clock, log, peer } = this.#deps
+
     const info = peer && (await this.#client.request('admin_nodeInfo', []))
     const enode =
       info && 'result' in info ? (info.result as { readonly enode?: unknown } | null)?.enode : undefined
+
     if (peer === undefined || typeof enode !== 'string')
       throw new Fault(
         'peer/address',
         'its address is unknown, because the node does not serve admin_nodeInfo',
       )
+
     return dialClient(enode, peer.clientHost, {
       dial: async (address) => {
-        // The node's key identifies it, so its genesis need not be compared.
+        // Do not compare the genesis, because the node's key already identifies it.
         const sendRequest = await dialSnap(address, { dialer: peer.dialer, clock, chain: { header } }, signal)
         log.info('connected to P2P port of node', { address: `${address.host}:${address.port}` })
         return sendRequest
@@ -141,6 +155,7 @@ export class ClientPeer {
             'peer/full',
             `it has no free peer slot, and rejects admin_addTrustedPeer (${outcome.error.message})`,
           )
+
         log.info('node has no free peer slot; added this master as a trusted peer', {
           enode: own,
         })
@@ -149,6 +164,7 @@ export class ClientPeer {
   }
 }
 
+/** Wraps a fault in a `peer/` fault whose message says what the operator should do. */
 function withRemedy(cause: Fault): Fault {
   const code: FaultCode = cause.code.startsWith('peer/') ? cause.code : 'peer/protocol'
   const message = `the node's P2P port is not available: ${cause.message}. ${REMEDIES[code] ?? OPEN_THE_PORT}`

@@ -56,7 +56,10 @@ export interface ExecutionClient {
   connected(): boolean
   /** Returns why the last connection ended, or undefined while connected. */
   disconnectReason?(): string | undefined
-  /** Returns for how long a call has waited with no response to any call, if that is measured. */
+  /**
+   * Returns for how long a call has been waiting while the node has responded to no call, if that is
+   * measured.
+   */
   silentMs?(): number
   /** Describes the current or last connection. Its `id` changes with each reconnect. */
   connection?(): { readonly id: number; readonly heads: 'subscription' | 'polling' }
@@ -70,7 +73,7 @@ export interface ExecutionClient {
 export interface ClientOptions extends CallLimits {
   /** ws(s)://, http(s):// or ipc:PATH. */
   readonly url: string
-  /** Without them, a response must fit the buffer. */
+  /** The limits of responses that are parsed as they arrive. Without them, a response must fit the buffer. */
   readonly sizeLimits?: SizeLimits
 }
 
@@ -92,7 +95,8 @@ const ADDRESS = /^((http|ws)s?:\/\/|ipc:.)/
  */
 export function createExecutionClient(options: ClientOptions, deps: ExecutionClientDeps): ExecutionClient {
   const client = new ReconnectingClient(options, deps)
-  // A plain object, because wrappers copy the methods that they do not change.
+
+  // Return a plain object, because wrappers spread it to copy the methods that they do not change.
   return {
     call: (method, params) => client.call(method, params),
     request: (method, params) => client.request(method, params),
@@ -113,36 +117,47 @@ class ReconnectingClient implements ExecutionClient {
   /** The URLs for calls and for heads, with credentials redacted. */
   readonly #redactedUrl: string
   readonly #redactedHeadsUrl: string
+
+  readonly #calls: CallTracker
+
   #socket: WebSocketConnection | undefined
-  /** Set from the moment an oversized response closes the connection until the next attempt to connect ends. */
+  /** The error of an oversized response that has closed the connection. It is kept until the next dial ends. */
   #oversized: unknown
   /** True while heads are polled and the last poll succeeded. */
   #polled = false
-  readonly #calls: CallTracker
+  #isSubscribed = false
+  /** While heads are polled, the time at which the WebSocket is tried again. */
   #redialAtMs = Number.NEGATIVE_INFINITY
   #disconnectReason: string | undefined
+  /** The number of connections so far, which is also the ID of the current one. */
   #connections = 0
-  #isSubscribed = false
 
   constructor(options: ClientOptions, deps: ExecutionClientDeps) {
     this.#options = options
     this.#deps = deps
+
     this.#overHttp = /^https?:/.test(options.url)
     this.#overIpc = options.url.startsWith('ipc:')
     this.#headsUrl = options.url.replace(/^http/, 'ws')
     this.#redactedUrl = redactUrl(options.url)
     this.#redactedHeadsUrl = redactUrl(this.#headsUrl)
+
     if (!ADDRESS.test(options.url))
       throw new Fault(
         'master/client-url',
         `invalid node URL ${this.#redactedUrl}: use ipc:PATH, ws://… or http://…`,
         { client: this.#redactedUrl },
       )
+
     this.#calls = createCallTracker(options, deps.clock, async (text, id) => {
-      if (this.#overHttp)
-        this.#calls.receive(await post(deps.http, { ...options, overflow: this.#overflow(id) }, text), id)
-      else if (this.#socket === undefined) throw lost(this.#redactedUrl, this.#oversized)
-      else this.#socket.send(text)
+      if (this.#overHttp) {
+        const response = await post(deps.http, { ...options, overflow: this.#overflow(id) }, text)
+        this.#calls.receive(response, id)
+        return
+      }
+
+      if (this.#socket === undefined) throw lost(this.#redactedUrl, this.#oversized)
+      this.#socket.send(text)
     })
   }
 
@@ -179,7 +194,10 @@ class ReconnectingClient implements ExecutionClient {
     return redial(connect, { ...this.#deps, onFailure: ({ message }) => this.#onLost(message) }, signal)
   }
 
-  /** Parses a witness, a block or its receipts as they arrive, if they are too large for the buffer. */
+  /**
+   * Returns the handler of responses that are too large for the buffer, such as a witness, a block or its
+   * receipts. It parses them as they arrive.
+   */
   #overflow(id?: number): Overflow | undefined {
     const { sizeLimits } = this.#options
     const accept = (response: unknown): void => this.#calls.accept(response, id)
@@ -194,11 +212,15 @@ class ReconnectingClient implements ExecutionClient {
         messageBytesMax: limits.RESPONSE_BYTES_MAX,
       })
       .finally(() => (this.#oversized = undefined))
+
     try {
       if (signal.aborted) return
       this.#socket = connection
-      // Polling stays in charge until the subscription works, so that a refused one interrupts nothing.
+
+      // Over HTTP, count the connection only once the subscription works, so that a refusal does not
+      // interrupt the polling.
       if (!this.#overHttp) this.#onConnected()
+
       const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls
       const onSubscribed = (refusal: string | undefined): void => this.#onSubscribed(refusal)
       await listen(connection, calls, {
@@ -230,17 +252,22 @@ class ReconnectingClient implements ExecutionClient {
   }
 
   /**
-   * Without a subscription, the connection stays open for calls, and the follower's own poll finds new heads.
+   * Handles the node's response to `eth_subscribe`. If the node refuses on a connection that also carries
+   * calls, the connection stays open, and the follower's own poll finds new heads.
    *
-   * @throws Fault master/no-heads if polling over HTTP can take over
+   * @throws Fault master/no-heads if the node refuses and polling over HTTP can take over
    */
   #onSubscribed(refusal: string | undefined): void {
     this.#isSubscribed = refusal === undefined
-    if (refusal === undefined && this.#overHttp) this.#onConnected()
-    if (refusal === undefined) return
+    if (refusal === undefined) {
+      if (this.#overHttp) this.#onConnected()
+      return
+    }
+
     const client = this.#redactedHeadsUrl
     if (this.#overHttp)
       throw new Fault('master/no-heads', `cannot subscribe to newHeads at ${client}: ${refusal}`, {})
+
     this.#deps.log.info('node refuses to announce heads; polling for them', {
       client,
       reason: refusal,
@@ -250,10 +277,13 @@ class ReconnectingClient implements ExecutionClient {
   /** Subscribes to heads if possible. Otherwise polls, and retries the WebSocket periodically. */
   async #subscribeOrPoll(onHead: OnHead, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
+
     const subscribeError =
       clock.nowMs() < this.#redialAtMs
         ? undefined
         : await trySubscribe((onHeads) => this.#subscribeHeads(onHeads, signal), onHead)
+
+    // The subscription has failed or is not due, so poll. Its next attempt is scheduled at the first response.
     let hasResponded = false
     const onResponse = (): void => {
       if (subscribeError !== undefined && !hasResponded) {
@@ -264,16 +294,19 @@ class ReconnectingClient implements ExecutionClient {
             reason: subscribeError,
           })
       }
+
       if (!this.#polled) this.#connections++
       hasResponded = true
       this.#polled = true
     }
+
     try {
       const call: ExecutionClient['call'] = (method, params) => this.call(method, params)
       const shouldContinue = (): boolean => clock.nowMs() < this.#redialAtMs
       await pollHeads({ call, onResponse, onHead, shouldContinue }, clock, signal)
     } catch (error) {
-      // A node that responds with refusals never gets connected, so the follower must find out why.
+      // If the node has rejected every poll so far, wake the follower anyway, so that it diagnoses the cause.
+      // Such a node would never count as connected.
       if (this.#connections === 0 && isRefusedPoll(error)) onHead()
       this.#polled = false
       throw error
@@ -310,13 +343,16 @@ async function listen(
 ): Promise<void> {
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
+
   const onText = (text: string): void => {
     const notification = parseNotification(text)
     if (notification === undefined) return calls.receive(text)
+
     const hash = (notification.result as { readonly hash?: unknown } | null | undefined)?.hash
     onHead(typeof hash === 'string' ? hash : undefined)
   }
   connection.onMessage(onText, undefined, overflow)
+
   const subscribed = await orAborted(
     Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
     signal,
@@ -324,6 +360,8 @@ async function listen(
   if (subscribed === undefined) return
   if ('error' in subscribed) onSubscribed(subscribed.error.message)
   else onSubscribed(subscribed.result === null ? 'it returned null' : undefined)
+
+  // Report a new head now, because heads may have been missed while there was no connection.
   onHead()
   await orAborted(ended, signal)
 }
@@ -351,7 +389,10 @@ async function trySubscribe(
   }
 }
 
-/** Creates the call tracker for an HTTP client's WebSocket, which carries only the `eth_subscribe` call. */
+/**
+ * Creates the call tracker for the WebSocket of a node whose calls use HTTP. It carries only the
+ * `eth_subscribe` call.
+ */
 function headCalls(
   connection: WebSocketConnection,
   options: ClientOptions,
@@ -384,13 +425,17 @@ export async function post(
     throttle: options.throttle,
     overflow: options.overflow,
   })
+
   const body = new TextDecoder().decode(response.body)
   const { status } = response
   if (status === 429)
     throw new Fault('master/client-busy', 'the node limits the rate of requests (HTTP status 429)')
-  // A proxy's error page says nothing about a block. Do not quote it: it may echo an API key from the URL.
+
+  // Treat a proxy's error page as a lost connection, because it is no response of the node. Do not quote the
+  // page, which may echo an API key from the URL.
   if (status !== 200 && !body.includes('"jsonrpc"'))
     throw lost(redactUrl(options.url), `HTTP status ${status}`, { status })
+
   return body
 }
 

@@ -2,8 +2,9 @@
  * The connections for forwarded calls. Each carries one call at a time, as in HTTP/1.1, so that a call can be paused
  * or cancelled, or can fail for its size, without affecting another. The cap on forwarded calls bounds their number.
  *
- * Closing its connection ends a search or a call in geth, but not a trace. So a trace is awaited even if its caller
- * has given up, and keeps its permit for as long as the node works on it.
+ * In geth, closing the connection ends a log search or an `eth_call`, but not a trace. The pool therefore
+ * awaits a trace even if its caller has given up, so that the trace keeps its permit for as long as the node
+ * works on it.
  */
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { Timer } from '#base/io/clock.ts'
@@ -16,21 +17,32 @@ import { assertIpcMethod } from './ipc-allowlist.ts'
 import type { RequestCause } from './request-count.ts'
 import { STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 
+/** An idle connection closes after this time. */
 const IDLE_MS = 30_000
-/** An unwanted response is read up to this length, to keep its connection. */
+/** How much of an abandoned call's response is still read, so that its connection can be reused. */
 const DRAINED_BYTES_MAX = 64 * 1024
-/** geth stops writing a response after 10 s, and may leave the connection open. */
+/**
+ * How long a response may be paused or stalled. geth stops writing a response after 10 s, and may leave the
+ * connection open.
+ */
 const PAUSED_MS_MAX = 9_000
 
 export interface PooledCall {
-  /** Default: `check`. */
+  /** The cause under which the request is counted. Defaults to `check`. */
   readonly cause?: RequestCause
-  /** Aborted when nobody wants the response any more. */
+  /** Aborted when the caller has abandoned the call. */
   readonly signal?: AbortSignal
-  /** Set if the node stops working on the call when its connection closes: how long an unwanted call may run. */
+  /**
+   * How long after its start an abandoned call is cancelled. Set it only if the node stops working on the
+   * call when its connection closes.
+   */
   readonly cancelAfterMs?: number | undefined
+  /** Called for each piece of a response that is buffered. It may pause the reading. */
   readonly throttle?: Throttle
-  /** Opens the sink for a large response, which ends by reporting the call's result. Without it, such a call fails. */
+  /**
+   * Opens the sink for a large response. The sink calls `onResult` when it ends. Without a sink, a call with
+   * a large response fails.
+   */
   readonly overflow?: ((onResult: (result: unknown) => void) => MessageSink) | undefined
   /** While that sink is behind, returns a promise that resolves once it has caught up. Reading pauses until then. */
   readonly drained?: (() => Promise<void> | undefined) | undefined
@@ -41,7 +53,7 @@ interface Connection {
   close(): void
   throttle?: Throttle | undefined
   overflow?: PooledCall['overflow']
-  /** The id of its call. */
+  /** The JSON-RPC id of the call that the connection carries. */
   id?: number
   idleTimer?: Timer
 }
@@ -54,8 +66,12 @@ type Deps = Pick<ExecutionClientDeps, 'clock' | 'http' | 'webSocket'> & {
 export class ConnectionPool {
   readonly #options: ClientOptions
   readonly #deps: Deps
+
   readonly #open = new Set<Connection>()
-  /** The most recently used is last, so that the others can expire. */
+  /**
+   * The idle connections. The most recently used one is last and is reused first, so that the others can
+   * expire.
+   */
   #idle: Connection[] = []
   #isClosed = false
 
@@ -74,32 +90,48 @@ export class ConnectionPool {
     const { clock } = this.#deps
     const { signal, cancelAfterMs, throttle } = call
     if (this.#options.url.startsWith('ipc:')) assertIpcMethod(method)
+
     const connection = this.#idle.pop() ?? (await this.#connect())
+    connection.idleTimer?.cancel()
+
     const cancel = (): void => this.#drop(connection, this.#lost('the call was cancelled'))
     const giveUp = (): void =>
       this.#drop(connection, new Fault('master/response-dropped', 'too many large responses are waiting'))
+
+    // Apply backpressure to the response, with a timeout for each pause.
     let received = 0
-    let isReusable = false
     let paused: Timer | undefined
     let stalled: Timer | undefined
-    connection.idleTimer?.cancel()
     connection.overflow = call.overflow
     connection.throttle = (bytes) => {
-      // Once a response arrives, the node's work on it is done.
-      if ((received += bytes) > DRAINED_BYTES_MAX && signal?.aborted) cancel()
+      // Stop reading a long response to an abandoned call. This suits traces too, because the node has finished its
+      // work once the response arrives.
+      received += bytes
+      if (received > DRAINED_BYTES_MAX && signal?.aborted) cancel()
+
+      // A streamed response waits only for its sink. Restart the timeout at each piece, because geth may silently
+      // stop writing, as it does after a pause.
       if (received > STREAMED_BYTES_MIN) {
-        // The rest waits only for its sink. geth may give up on it in silence, as after a pause.
-        ;(stalled ?? paused)?.cancel()
+        const previous = stalled ?? paused
+        previous?.cancel()
         stalled = clock.after(PAUSED_MS_MAX, () => this.#drop(connection, this.#lost('a response broke off')))
         return call.drained?.()
       }
+
       const resumed = throttle?.(bytes)
       if (resumed !== undefined) paused ??= clock.after(PAUSED_MS_MAX, giveUp)
       return resumed
     }
-    const cancelIfUnwanted = (): void =>
-      signal?.aborted ? cancel() : signal?.addEventListener('abort', cancel)
-    const patience = cancelAfterMs === undefined ? undefined : clock.after(cancelAfterMs, cancelIfUnwanted)
+
+    // After `cancelAfterMs`, cancel the call as soon as its caller abandons it.
+    const cancelIfAbandoned = (): void => {
+      if (signal?.aborted) cancel()
+      else signal?.addEventListener('abort', cancel)
+    }
+    const cancelTimer =
+      cancelAfterMs === undefined ? undefined : clock.after(cancelAfterMs, cancelIfAbandoned)
+
+    let isReusable = false
     try {
       if (this.#isClosed) throw notSent('the master is stopping')
       this.#deps.onRequest?.(call.cause ?? 'check')
@@ -108,13 +140,17 @@ export class ConnectionPool {
       return outcome
     } catch (error) {
       if (isResponseTooLarge(error)) throw new Fault('net/response-too-large', messageOf(error))
-      throw (error as { cause?: { syscall?: unknown } }).cause?.syscall === 'connect' ? notSent(error) : error
+
+      const failedToConnect = (error as { cause?: { syscall?: unknown } }).cause?.syscall === 'connect'
+      throw failedToConnect ? notSent(error) : error
     } finally {
       signal?.removeEventListener('abort', cancel)
       paused?.cancel()
       stalled?.cancel()
-      patience?.cancel()
-      connection.overflow = connection.throttle = undefined
+      cancelTimer?.cancel()
+      connection.throttle = undefined
+      connection.overflow = undefined
+
       if (isReusable && this.#open.has(connection)) this.#keep(connection)
       else this.#drop(connection)
     }
@@ -132,10 +168,13 @@ export class ConnectionPool {
     return connection
   }
 
-  /** The HTTP client pools the sockets itself. */
+  /**
+   * Creates a connection over HTTP. It has no socket of its own, because the HTTP client pools the sockets.
+   */
   #overHttp(): Connection {
     const closed = new AbortController()
     const throttle: Throttle = (bytes) => connection.throttle?.(bytes)
+
     const calls = createCallTracker(this.#options, this.#deps.clock, async (text, id) => {
       connection.id = id
       const options = {
@@ -146,10 +185,12 @@ export class ConnectionPool {
       }
       calls.receive(await post(this.#deps.http, options, text), id)
     })
+
     const connection: Connection = { calls, close: () => closed.abort(this.#lost()) }
     return connection
   }
 
+  /** Opens a connection over WebSocket or IPC. */
   async #overSocket(): Promise<Connection> {
     const socket = await this.#deps.webSocket
       .connect(this.#options.url, {
@@ -157,22 +198,28 @@ export class ConnectionPool {
         messageBytesMax: STREAMED_BYTES_MIN,
       })
       .catch((cause: unknown) => Promise.reject(notSent(cause)))
+
     const calls = createCallTracker(this.#options, this.#deps.clock, async (text, id) => {
       connection.id = id
       if (!this.#open.has(connection)) throw notSent('the connection has closed')
       socket.send(text)
     })
+
     const connection: Connection = { calls, close: () => socket.close() }
     socket.onLost((cause) => this.#drop(connection, this.#lost(cause)))
     socket.onMessage(calls.receive, (bytes) => connection.throttle?.(bytes), this.#overflow(connection))
     return connection
   }
 
-  /** If the sink fails, the call gets its error, and the rest of the response is not read. */
+  /**
+   * Returns the handler that passes a large response to the sink of the connection's current call. If the
+   * sink fails, the call gets its error, and the rest of the response is not read.
+   */
   #overflow(connection: Connection): Overflow {
     return () => {
       const sink = connection.overflow?.((result) => connection.calls.accept({ result }, connection.id))
       if (sink === undefined) throw new Fault('net/response-too-large', 'response too large')
+
       const attempt = (step: () => void): void => {
         try {
           if (this.#open.has(connection)) step()
@@ -184,13 +231,16 @@ export class ConnectionPool {
     }
   }
 
+  /** Returns a connection to the pool, and starts its idle timer. */
   #keep(connection: Connection): void {
     connection.idleTimer = this.#deps.clock.after(IDLE_MS, () => this.#drop(connection))
     this.#idle.push(connection)
   }
 
+  /** Closes a connection, and fails its call with `fault`. */
   #drop(connection: Connection, fault: unknown = this.#lost()): void {
     if (!this.#open.delete(connection)) return
+
     this.#idle = this.#idle.filter((other) => other !== connection)
     connection.idleTimer?.cancel()
     connection.calls.failAll(fault)

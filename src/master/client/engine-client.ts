@@ -33,6 +33,7 @@ export function createEngineClient(
   { http, clock }: { readonly http: HttpClient; readonly clock: Clock },
 ): EngineClient {
   let lastId = 0
+
   return {
     async request(method, params) {
       const token = options.token(Math.floor(clock.wallMs() / 1_000))
@@ -43,6 +44,7 @@ export function createEngineClient(
         timeoutMs: options.timeoutMs,
         responseBytesMax: RESPONSE_BYTES_MAX,
       })
+
       const text = decodeUtf8Lossy(response.body)
       if (response.status !== 200)
         return {

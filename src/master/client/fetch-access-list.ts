@@ -1,7 +1,7 @@
 /**
  * Fetches a block access list (EIP-7928), which has every key that the block reads and every value that it writes.
- * Most execution clients serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the
- * Engine API. The list is only decoded here.
+ * Most nodes serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the Engine
+ * API. The list is only decoded here.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -38,20 +38,24 @@ export async function fetchAccessList(
   { client, engine }: AccessListSource,
   hash: BlockHash,
 ): Promise<{ readonly accounts: readonly AccessedAccount[] } | { readonly refusal: string }> {
-  const reasons: string[] = []
-  for (const [server, method, param, decode] of [
+  const attempts = [
     [client, 'eth_getBlockAccessList', hash, listFromJson],
     [client, 'debug_getRawBlockAccessList', hash, listFromRlp],
     [engine, 'engine_getPayloadBodiesByHashV2', [hash], listFromBodies],
-  ] as const) {
+  ] as const
+  const reasons: string[] = []
+
+  for (const [server, method, param, decode] of attempts) {
     const outcome = await server?.request(method, [param]).catch((error: unknown) => {
-      // The Engine API has its own port, which may be unreachable while the node serves everything else.
+      // Tolerate a failure of the Engine API, whose own port may be unreachable while the node serves
+      // everything else.
       if (server === client || !(error instanceof Fault)) throw error
       reasons.push(`${method}: ${error.message}`)
       return undefined
     })
     if (outcome === undefined) continue
     if ('error' in outcome && isOverloaded(outcome.error)) throw rejectionFault(method, outcome.error)
+
     try {
       if ('result' in outcome) return { accounts: decode(outcome.result) }
       reasons.push(`${method}: ${outcome.error.message}`)
@@ -60,6 +64,7 @@ export async function fetchAccessList(
       reasons.push(`${method}: ${error.message}`)
     }
   }
+
   return { refusal: reasons.join('; ') }
 }
 
@@ -68,18 +73,23 @@ export function isWritten({ nonce, balance, code, slots }: AccessedAccount): boo
   return nonce !== undefined || balance !== undefined || code !== undefined || slots.size > 0
 }
 
-/** Execution clients follow different drafts of the specification, which name the same fields differently. */
+/**
+ * Decodes an access list from JSON. Nodes follow different drafts of the specification, which name the same
+ * fields differently.
+ */
 function listFromJson(list: unknown): AccessedAccount[] {
   return jsonList(list, 'the access list').map((item) => {
     const entry = jsonObject(item, 'an entry')
     const nonce = lastInJson(entry['nonceChanges'], ['value', 'postNonce', 'newNonce'])
     const balance = lastInJson(entry['balanceChanges'], ['value', 'postBalance'])
     const code = lastInJson(entry['codeChanges'], ['code', 'newCode'])
+
     const writes = jsonList(entry['storageChanges'] ?? [], 'storageChanges').map((written) => {
       const slot = jsonObject(written, 'a slot')
       const value = lastInJson(slot['changes'] ?? slot['slotChanges'], ['value', 'postValue', 'newValue'])
       return slotWrite(jsonBigint(slot['key'] ?? slot['slot'], 'a key'), jsonBigint(value, 'a value'))
     })
+
     return {
       address: jsonFixed(entry['address'], 20, 'an address'),
       nonce: nonce === undefined ? undefined : checkNonce(jsonBigint(nonce, 'a nonce')),
@@ -93,9 +103,14 @@ function listFromJson(list: unknown): AccessedAccount[] {
   })
 }
 
+/**
+ * Returns the value of the last change in a list, under whichever of `names` it has. Returns undefined for an empty
+ * list, and null if the change has none of the names, so that decoding fails.
+ */
 function lastInJson(changes: unknown, names: readonly string[]): unknown {
   const last = jsonList(changes ?? [], 'a list of changes').at(-1)
   if (last === undefined) return undefined
+
   const change = jsonObject(last, 'a change')
   return names.map((name) => change[name]).find((value) => value !== undefined) ?? null
 }
@@ -114,10 +129,12 @@ function listFromRlp(raw: unknown): AccessedAccount[] {
   return rlpList(decodeRlp(jsonBytes(raw, 'the access list')), 'the access list').map((entry) => {
     const [address, written, read, ...fields] = rlpList(entry, 'an entry')
     const [balance, nonce, code] = fields.slice(0, 3).map(lastInRlp)
+
     const writes = rlpList(written, 'storage changes').map((slot) => {
       const [key, changes] = rlpList(slot, 'a slot')
       return slotWrite(rlpBigint(key, 'a key'), rlpBigint(lastInRlp(changes), 'a value'))
     })
+
     return {
       address: rlpFixed(address, 20, 'an address'),
       nonce: nonce && rlpBigint(nonce, 'a nonce', 8),
@@ -129,7 +146,10 @@ function listFromRlp(raw: unknown): AccessedAccount[] {
   })
 }
 
-/** Changes are pairs of an index in the block and a value, by ascending index. */
+/**
+ * Returns the value of the last change, or undefined if there is none. Changes are pairs of an index in the
+ * block and a value, by ascending index.
+ */
 function lastInRlp(changes: RlpItem | undefined): RlpItem | undefined {
   const last = rlpList(changes, 'a list of changes').at(-1)
   return last && rlpList(last, 'a change')[1]

@@ -18,11 +18,12 @@ import { bigintTo, concatBytes, toHex } from '#base/lib/bytes.ts'
 import type { ExecutionClient } from './client.ts'
 import { decodeState, fetchCodes } from './fetch-proofs.ts'
 
-/** EIP-7702. */
+/** The prefix of a delegation's code (EIP-7702). */
 const DELEGATION_PREFIX = Uint8Array.of(0xef, 0x01, 0x00)
+/** The values of revm's `AccountStatus` that mean that the account's storage was wiped. */
 const WIPED_STATUSES: readonly unknown[] = ['Destroyed', 'DestroyedChanged', 'DestroyedAgain']
 
-/** An account of an outcome. With `needsCode`, it has new code that the outcome omits. */
+/** An account of an outcome. `needsCode` is true if it has new code that the outcome omits. */
 export interface OutcomeAccount {
   readonly claim: AccountClaim
   readonly needsCode: boolean
@@ -46,7 +47,7 @@ export async function fetchOutcome(
 }
 
 /**
- * Decodes the accounts of an outcome, as the method and chain notifications have it.
+ * Decodes the accounts of an outcome, from `reth_getBlockExecutionOutcome` or from a chain notification.
  *
  * @throws Fault chain/malformed
  */
@@ -78,23 +79,29 @@ export async function withNewCode(
   return [...complete, ...lacking.map((claim, i) => ({ ...claim, code: codes[i] }))]
 }
 
+/** Decodes one of revm's `BundleAccount`s. `contracts` has the bundle's code by hash. */
 function claimOf(text: string, account: JsonObject, contracts: JsonObject): OutcomeAccount {
   const address = jsonFixed(text, 20, 'an address')
   if (account['info'] === null)
     return { claim: { address, exists: false, slots: new Map() }, needsCode: false }
+
   const info = jsonObject(account['info'], 'info')
   const codeHash = jsonFixed(info['code_hash'], 32, 'code_hash')
   const original = jsonObject(account['original_info'] ?? {}, 'original_info')
-  // The outcome also has the code of every written contract, which is not worth decoding.
+
+  // Decode the code only if it is new, because the outcome also has the code of every written contract.
   const isNewCode = info['code_hash'] !== original['code_hash'] && toHex(codeHash) !== EMPTY_CODE_HASH
   const code = isNewCode ? codeOf(info['code'] ?? contracts[toHex(codeHash)]) : undefined
+
   const slots = Object.entries(jsonObject(account['storage'], 'storage')).map(
     ([key, slot]) => [toHex(wordOf(key)), wordOf(jsonObject(slot, 'a slot')['present_value'])] as const,
   )
+
   const claim = {
     address,
     exists: true,
-    // A nonce is a JSON number, which is rounded above 2^53. Only a genesis sets one that high.
+    // Decode the nonce only if it has changed, because this JSON number is rounded above 2^53. Only a genesis
+    // sets a nonce that high.
     nonce: info['nonce'] === original['nonce'] ? undefined : BigInt(jsonNumber(info['nonce'], 'nonce')),
     balance: jsonBigint(info['balance'], 'balance'),
     codeHash,
@@ -105,13 +112,18 @@ function claimOf(text: string, account: JsonObject, contracts: JsonObject): Outc
   return { claim, needsCode: isNewCode && code === undefined }
 }
 
-/** Returns undefined for a form of revm's `Bytecode` that is not known here. Analysed code is padded at its end. */
+/**
+ * Decodes revm's `Bytecode`, without the padding at the end of analysed code. Returns undefined for an
+ * unknown form.
+ */
 function codeOf(bytecode: unknown): Uint8Array | undefined {
   const { LegacyAnalyzed: analysed, Eip7702: delegation } = jsonObject(bytecode ?? {}, 'code')
+
   if (delegation !== undefined) {
     const target = jsonObject(delegation, 'a delegation')['delegated_address']
     return concatBytes(DELEGATION_PREFIX, jsonFixed(target, 20, 'delegated_address'))
   }
+
   if (analysed === undefined) return undefined
   const { bytecode: padded, original_len: length } = jsonObject(analysed, 'code')
   return jsonBytes(padded, 'bytecode').subarray(0, jsonNumber(length, 'original_len'))

@@ -11,7 +11,10 @@ import type { ExecutionClient } from './client.ts'
 
 /** Slots per eth_getProof call; geth rejects more. */
 const SLOTS_MAX = 1_024
-/** Concurrent calls per block. Eight blocks are fetched at once, and the node's queue holds 1,024. */
+/**
+ * Concurrent calls per block. The calls of the eight blocks that are fetched at once must fit
+ * `CALLS_QUEUED_MAX`.
+ */
 const CALLS_MAX = 96
 
 export interface FetchedProofs {
@@ -34,22 +37,30 @@ export async function fetchProofs(
   const calls = [...keys].flatMap(([address, slots]) =>
     toChunks([...slots], SLOTS_MAX).map((chunk) => [address, chunk, { blockHash }] as const),
   )
-  // Proofs share the nodes near the root. Keeping them as hex makes deduplication cheap.
+
+  // Deduplicate the trie nodes while they are still hex strings. Proofs share the nodes near the root.
   const nodes = new Set<string>()
   const codeHashes = new Map<Hex, Hex>()
+
   await mapInBatches(calls, async (params) => {
+    const [address] = params
     const proof = await client.call('eth_getProof', params)
-    decodeState(params[0], () => {
+
+    decodeState(address, () => {
       const json = jsonObject(proof, 'a proof')
       const storage = jsonList(json['storageProof'] ?? [], 'storageProof')
       const lists = [
         json['accountProof'],
         ...storage.map((slot) => jsonObject(slot, 'storageProof')['proof']),
       ]
-      for (const list of lists) for (const node of jsonList(list ?? [], 'proof')) nodes.add(String(node))
-      codeHashes.set(params[0], jsonHash(json['codeHash'], 'codeHash') as Hex)
+
+      for (const list of lists) {
+        for (const node of jsonList(list ?? [], 'proof')) nodes.add(String(node))
+      }
+      codeHashes.set(address, jsonHash(json['codeHash'], 'codeHash') as Hex)
     })
   })
+
   return {
     nodes: decodeState(blockHash, () => [...nodes].map((node) => jsonBytes(node, 'proof'))),
     codeHashes,
@@ -85,6 +96,11 @@ function toChunks<T>(all: readonly T[], max: number): readonly (readonly T[])[] 
   return Array.from({ length: count }, (_, i) => all.slice(i * max, (i + 1) * max))
 }
 
+/**
+ * Runs a decoder on state that the node has returned for `what`, such as an address.
+ *
+ * @throws Fault master/client-bad-response if the decoder throws a Fault
+ */
 export function decodeState<T>(what: string, decode: () => T): T {
   try {
     return decode()

@@ -15,7 +15,7 @@ import { decodeState, mapInBatches } from './fetch-proofs.ts'
 export type ReadAccount = AccountClaim & { readonly isEmpty: boolean }
 
 /**
- * Reads these keys after a block. It costs a call for each account and each slot.
+ * Reads the values of `keys` after a block. It costs a call for each account and each slot.
  *
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
@@ -44,7 +44,7 @@ export async function fetchValues(
   return accounts.map((account) => ({ ...account, address: fromHex(account.address) }))
 }
 
-/** Reads an account in one call where the node has one for that, and otherwise in three. */
+/** Reads an account with `eth_getAccountInfo`, or with three calls if the node lacks that method. */
 async function fetchAccountInfo(client: ExecutionClient, address: Hex, at: object): Promise<unknown> {
   const outcome = await client.request('eth_getAccountInfo', [address, at])
   if ('result' in outcome && outcome.result !== null) return outcome.result

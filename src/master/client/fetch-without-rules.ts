@@ -7,13 +7,15 @@ import { fetchOpaqueBlock, type OpaqueBlock } from '#ethereum/rpc/client/fetch-o
 import type { ExecutionClient } from './client.ts'
 import { fetchOptional } from './fetch.ts'
 
+/** How a node lets a raw method select its block. `none` means that it lacks the method. */
 type Selector = 'hash' | 'number' | 'none'
 
 /**
  * Fetches a block and its receipts, and proves them against the header's roots without applying any rule.
  *
  * @returns undefined if the node does not have the block
- * @throws Fault master/client-bad-response if it does not prove, and the errors of ExecutionClient.call
+ * @throws Fault master/client-bad-response if they do not match the roots, and the errors of
+ * ExecutionClient.call
  */
 export async function fetchBlockWithoutRules(
   client: ExecutionClient,
@@ -26,19 +28,26 @@ export async function fetchBlockWithoutRules(
     debug_getRawBlock: profile.rawBlocks,
     debug_getRawReceipts: profile.rawReceipts,
   }
+
+  // Adapt the calls of `fetchOpaqueBlock` to what this node supports.
   const call = async (method: string, params: readonly unknown[]): Promise<unknown> => {
     if (method === 'eth_getBlockByHash') return block
     if (method === 'eth_getBlockReceipts') {
       const receipts = client.call(method, params)
-      // Some execution clients return an error for the receipts of a block that they do not have.
+      // Ignore the error if the block is missing too. Some nodes return one for the receipts of a block that
+      // they lack.
       return receipts.catch(async (error) => ((await block) === null ? null : Promise.reject(error)))
     }
+
     if (selectors[method] === 'none') return undefined
     if (selectors[method] !== 'number') return fetchOptional(client, method, params)
-    // The roots expose a block of another branch.
+
+    // Select the block by number. If the node returns one of another branch, the check of the roots detects
+    // it.
     const number = ((await block) as { readonly number?: unknown } | null)?.number
     return number && fetchOptional(client, method, [number])
   }
+
   try {
     return await fetchOpaqueBlock(hash, { call, clock })
   } catch (error) {

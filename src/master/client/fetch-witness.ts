@@ -13,7 +13,7 @@ import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { isResponseTooLarge, type RpcError } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
-/** Some execution clients accept a hash only under the second name. */
+/** The methods that return a witness. Some nodes accept a block hash only with the second one. */
 export const WITNESS_METHODS = ['debug_executionWitness', 'debug_executionWitnessByBlockHash'] as const
 export type WitnessMethod = (typeof WITNESS_METHODS)[number]
 
@@ -23,7 +23,8 @@ const SLOT = /^0x[\da-f]{64}$/
 export type WitnessOutcome<T = Witness> = { readonly witness: T } | { readonly error: RpcError }
 
 /**
- * Fetches the witness of a block, or the node's JSON-RPC error. A witness that cannot be decoded counts as one.
+ * Fetches the witness of a block, or the node's JSON-RPC error. A witness that cannot be decoded is returned
+ * as an error too.
  *
  * @throws the errors of ExecutionClient.request
  */
@@ -38,7 +39,10 @@ export function fetchWitness(
 /** The parts of a witness whose form does not depend on the block's fork. */
 export interface WitnessNodes {
   readonly nodes: readonly Uint8Array[]
-  /** The accounts and slots that the block has used. geth lists none, and reth no account that is absent afterwards. */
+  /**
+   * The accounts and slots that the block has used. geth lists none, and reth omits accounts that do not
+   * exist after the block.
+   */
   readonly keys: StateKeys
 }
 
@@ -63,8 +67,12 @@ export function keysOfWitness(json: unknown): StateKeys {
   let address: Hex | undefined
   for (const item of Array.isArray(listed) ? listed : []) {
     const key = String(item).toLowerCase() as Hex
-    if (ADDRESS.test(key)) keys.add((address = key))
-    else if (SLOT.test(key) && address !== undefined) keys.add(address, [key])
+    if (ADDRESS.test(key)) {
+      address = key
+      keys.add(address)
+    } else if (SLOT.test(key) && address !== undefined) {
+      keys.add(address, [key])
+    }
   }
   return keys
 }
@@ -78,16 +86,20 @@ async function requestWitness<T>(
   }: { readonly method: WitnessMethod | undefined; readonly decode: (json: unknown) => T },
 ): Promise<WitnessOutcome<T>> {
   const outcome = await client.request(method, [hash]).catch((error) => {
-    // This includes the other witnesses on a WebSocket that an oversized one has closed. Retrying them together
-    // would close it again, so they all fall back to proofs.
+    // Turn an oversized response into a JSON-RPC error, so that the block falls back to proofs. The same
+    // happens to the other witnesses on the WebSocket that it has closed, because retrying them together
+    // would close it again.
     if (!isResponseTooLarge(error)) throw error
     return { error: { code: CODE.tooLarge, message: messageOf(error) }, isOurLimit: true }
   })
+
   if ('error' in outcome) {
-    // Execution clients use the code for an oversized response for other errors too.
+    // Replace the node's error code, because nodes use the code for an oversized response for other errors
+    // too.
     const isTooLarge = 'isOurLimit' in outcome || classifyError(outcome.error) === 'tooLarge'
     return { error: { ...outcome.error, code: isTooLarge ? CODE.tooLarge : CODE.server } }
   }
+
   if (outcome.result === null) return { error: { code: CODE.server, message: 'it returned null' } }
   try {
     return { witness: decode(outcome.result) }

@@ -17,6 +17,7 @@ import { Fault, faultCode, messageOf, unlessFault } from '#base/lib/fault.ts'
 import { badResponse, decodeResponse } from '#master/decode-response.ts'
 import type { ExecutionClient } from './client.ts'
 
+/** The RLP encoding of an empty string, and of zero. */
 const RLP_EMPTY = 0x80
 
 /**
@@ -38,20 +39,22 @@ export async function fetchChainId(client: ExecutionClient): Promise<bigint> {
 export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Promise<Block | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, true])
   if (json === null) return undefined
+
   const raw = decodeResponse(hash, () => needsRawBlock(json))
     ? await fetchRlpOf(client, hash, json)
     : undefined
   const block = decodeResponse(hash, () => blockFromJson(json, hash, raw))
-  const ommers = decodeResponse(
+
+  const ommerCount = decodeResponse(
     hash,
     () => jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').length,
   )
-  return ommers === 0 ? block : { ...block, ommers: await fetchOmmers(client, hash, ommers) }
+  return ommerCount === 0 ? block : { ...block, ommers: await fetchOmmers(client, hash, ommerCount) }
 }
 
 /**
- * Fetches a block as RLP, or as JSON if the node does not serve it that way. For JSON, geth first recovers all
- * senders, whereas the executor recovers those of a raw block while it executes.
+ * Fetches a block as RLP, or as JSON if the node does not serve RLP. RLP is faster: for JSON, geth first
+ * recovers all senders, whereas the executor recovers those of a raw block while it executes.
  *
  * @throws the errors of `fetchBlock`
  */
@@ -60,8 +63,9 @@ export async function fetchBlockToExecute(
   hash: BlockHash,
   profile: { readonly rawBlocks: string | undefined; readonly isDev: boolean },
 ): Promise<Block | RawBlock | undefined> {
-  // A dev node's impersonated senders are only in its JSON.
+  // Use JSON for a dev node too, because only JSON has the senders of impersonated transactions.
   if (profile.rawBlocks !== 'hash' || profile.isDev) return fetchBlock(client, hash)
+
   const outcome = await client.request('debug_getRawBlock', [hash])
   const block = 'result' in outcome ? signedBlockIn(outcome.result) : undefined
   return block?.header.hash === hash ? block : fetchBlock(client, hash)
@@ -87,7 +91,10 @@ function isUnsigned(transaction: RlpItem): boolean {
     : transaction.at(-1)?.length === 0
 }
 
-/** Some execution clients serve a raw block only by number. The transactions root exposes one from another branch. */
+/**
+ * Fetches a raw block by hash, or else by number, which is all that some nodes support. If that returns a
+ * block of another branch, the check of the transactions root detects it.
+ */
 async function fetchRlpOf(client: ExecutionClient, hash: BlockHash, json: unknown): Promise<unknown> {
   const outcome = await client.request('debug_getRawBlock', [hash])
   if ('result' in outcome && outcome.result !== null) return outcome.result
@@ -101,24 +108,28 @@ export async function fetchHeader(client: ExecutionClient, hash: BlockHash): Pro
 }
 
 /**
- * Rebuilds a header from JSON. One of an unknown layout may not have its hash then, and is fetched as RLP.
+ * Rebuilds a header from JSON. If the result does not have the expected hash, as with a header of an unknown
+ * layout, fetches the header as RLP instead.
  *
  * @param wanted the requested hash; by default, the one in the JSON
  */
 async function headerOf(client: ExecutionClient, json: unknown, wanted?: BlockHash): Promise<Header> {
   const { number, hash: claimed } = decodeResponse(wanted ?? 'header', () => refIn(jsonObject(json, 'block')))
   const hash = wanted ?? claimed
+
   try {
     return checkedHeaderFromJson(json, hash)
   } catch (error) {
     if (!(error instanceof Fault)) throw error
-    // Some execution clients serve raw forms only by number.
-    for (const selector of [hash, `0x${number.toString(16)}`])
+
+    // Try the number too, because some nodes serve raw headers and blocks only by number.
+    for (const selector of [hash, `0x${number.toString(16)}`]) {
       for (const method of ['debug_getRawHeader', 'debug_getRawBlock']) {
         const raw = await fetchOptional(client, method, [selector])
         const header = unlessFault(() => headerIn(decodeRlp(jsonBytes(raw, method))))
         if (header?.hash === hash) return header
       }
+    }
     throw badResponse(wanted ?? String(number), error)
   }
 }
@@ -166,6 +177,7 @@ export async function fetchHead(client: ExecutionClient, number?: number): Promi
   const selector = number === undefined ? 'latest' : `0x${number.toString(16)}`
   const outcome = await client.request('eth_getBlockByNumber', [selector, false])
   if ('error' in outcome || outcome.result === null) return undefined
+
   return decodeResponse(selector, () => {
     const json = jsonObject(outcome.result, 'block')
     return {
@@ -187,8 +199,9 @@ export async function fetchHeaderAt(client: ExecutionClient, number: number): Pr
  * Fetches the header of block 0. geth prunes that block's body with the rest of its old history (EIP-4444),
  * and then serves only the header.
  *
- * The hash names the chain, and is the node's even if the header does not have it: op-reth lacks the genesis state
- * of OP Mainnet, and reports that block with another state root.
+ * The returned hash, which identifies the chain, is the one that the node reports, even if the header does
+ * not hash to it. op-reth lacks the genesis state of OP Mainnet, and reports that block with another state
+ * root.
  *
  * @throws Fault master/client-error, master/client-bad-response, and the errors of ExecutionClient.call
  */
@@ -201,12 +214,14 @@ export async function fetchGenesisHeader(client: ExecutionClient): Promise<Heade
     if (faultCode(error) !== 'master/client-error') throw error
     reason = messageOf(error)
   }
+
   const outcome = await client.request('eth_getHeaderByNumber', ['0x0'])
   if ('error' in outcome || outcome.result === null)
     throw new Fault('master/client-error', `the node has no block 0: ${reason}`)
   return genesisHeaderOf(client, outcome.result)
 }
 
+/** Like `headerOf`, but accepts the node's hash if no form of the header hashes to it. */
 function genesisHeaderOf(client: ExecutionClient, json: unknown): Promise<Header> {
   return headerOf(client, json).catch((error: unknown) => {
     if (faultCode(error) !== 'master/client-bad-response') throw error

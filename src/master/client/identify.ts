@@ -21,6 +21,7 @@ export async function identify(
 ): Promise<Header> {
   const chainId = await fetchChainId(client)
   const baseHeader = await fetchGenesisHeader(client)
+
   if (chainId !== genesis.config.chainId || !matchesGenesis(baseHeader, genesis.header, isDev))
     throw new Fault(
       'master/foreign-client',
@@ -32,7 +33,9 @@ export async function identify(
         genesis: genesis.header.hash,
       },
     )
-  // The node's header may only claim that hash.
+
+  // Prefer the file's header if the hashes are equal, because the node's header may not really hash to that
+  // value.
   return baseHeader.hash === genesis.header.hash ? genesis.header : baseHeader
 }
 

@@ -28,7 +28,10 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'admin_removePeer',
 ])
 
-/** Drover answers these for callers, but replicas and gateways build their answers from the node's. */
+/**
+ * Methods that are not passed through for callers, but that replicas and gateways call to build their own
+ * responses.
+ */
 const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'rpc_modules', 'web3_clientVersion', 'web3_sha3']
 
 /** Returns true if a gateway or a replica may have the master call this method. */

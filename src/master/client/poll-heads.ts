@@ -9,7 +9,7 @@ import { createBlockTime } from '#master/block-time.ts'
 
 /** Polls per block time. On average, a head is seen half an interval late. */
 const POLLS_PER_BLOCK = 10
-/** Bounds of the poll interval. The maximum also applies if the block time is unknown and nothing moves. */
+/** The bounds of the poll interval. The maximum is also the pause after a rate limit. */
 const HEAD_POLL_MS_MIN = 20
 const HEAD_POLL_MS_MAX = 1_000
 /** The interval until the block time is known. */
@@ -36,6 +36,7 @@ export async function pollHeads(
   signal: AbortSignal,
 ): Promise<void> {
   const blockTime = createBlockTime()
+
   let hasBlockNumber = true
   const fetchNumber = async (): Promise<number> => {
     try {
@@ -44,26 +45,31 @@ export async function pollHeads(
       if (!isRefusedPoll(error)) throw error
       hasBlockNumber = false
     }
+
     const block = await call('eth_getBlockByNumber', ['latest', false])
     return blockNumber((block as { readonly number?: unknown } | null)?.number)
   }
+
   let last: number | undefined
   while (!signal.aborted) {
     let number: number
     try {
       number = await fetchNumber()
     } catch (error) {
-      // A rate limit must not count as a lost connection, because each new one makes the master probe the node.
+      // Wait out a rate limit instead of failing the connection, because each new connection makes the master
+      // probe the node.
       if (faultCode(error) !== 'master/client-busy' || last === undefined) throw error
       await clock.sleep(HEAD_POLL_MS_MAX, signal)
       continue
     }
+
     onResponse()
     if (number !== last) {
       blockTime.recordHead(clock.nowMs(), { number })
       last = number
       onHead()
     }
+
     if (!shouldContinue()) return
     await clock.sleep(pauseMs(blockTime.ms()), signal)
   }

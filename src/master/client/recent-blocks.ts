@@ -4,7 +4,10 @@ import { type ClientChain, hasBlock, RECENT_BLOCKS } from '#ethereum/chain/block
 import type { ExecutionClient } from './client.ts'
 import { type ClientHead, fetchHead } from './fetch.ts'
 
-/** The most blocks that are read to connect a head to the known ones. A syncing node costs no reads. */
+/**
+ * The most blocks that are read to connect a head to the known blocks. None is read for a head that is
+ * further ahead, as on a syncing node.
+ */
 const ANCESTOR_READS = 8
 const HASH = /^0x[\da-f]{64}$/
 
@@ -22,14 +25,20 @@ export async function recentBlocks(
   known?: Blocks,
 ): Promise<Blocks> {
   const blocks: [BlockRef, ...BlockRef[]] = [{ number: head.number, hash: head.hash }]
+
   for (let parent = parentOf(head); parent !== undefined; ) {
     const { number, hash } = parent
+
+    // Once an ancestor is known, take the remaining blocks from the previous result.
     if (known !== undefined && hasBlock({ blocks: known }, parent)) {
       blocks.push(...known.slice(known[0].number - number).slice(0, RECENT_BLOCKS - blocks.length))
       break
     }
+
+    blocks.push(parent)
     const isNear = known !== undefined && head.number - known[0].number <= ANCESTOR_READS
-    if (blocks.push(parent) > ANCESTOR_READS || !isNear) break
+    if (blocks.length > ANCESTOR_READS || !isNear) break
+
     const fetched = await fetchHead(client, number)
     parent = fetched?.hash === hash ? parentOf(fetched) : undefined
   }
@@ -37,12 +46,14 @@ export async function recentBlocks(
 }
 
 /**
- * Like {@link recentBlocks}, but reads no ancestors. A head that is among the `known` blocks may be an older one. One
- * that skips blocks waits for the next poll, because gateways join consecutive reports.
+ * Like {@link recentBlocks}, but reads no ancestors. It ignores a head that is among the `known` blocks,
+ * which may be outdated. It also leaves a head that skips blocks to the next poll, because gateways join
+ * consecutive reports into one chain.
  */
 export function extendBlocks(known: Blocks, head: ClientHead | undefined): Blocks {
   if (head === undefined || head.number > known[0].number + 1 || hasBlock({ blocks: known }, head))
     return known
+
   const own = { number: head.number, hash: head.hash }
   const parent = parentOf(head)
   if (parent === undefined) return [own]

@@ -1,6 +1,6 @@
 /**
- * Distinguishes a node that lacks a method without which nothing works from one that is still
- * starting. Both may respond with any error or with `null`, so the evidence is what else the node serves.
+ * Distinguishes a node that lacks an essential method from a node that is still starting. Both may respond
+ * with any error or with `null`, so the check looks at what else the node serves.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -29,6 +29,7 @@ export async function requireMethods(client: Client, clock: Clock): Promise<void
     missing = await findMissing(client)
   }
   if (missing === undefined) return
+
   const { method, outcome } = missing
   const reason = 'error' in outcome ? String(outcome.error.message) : `it returned ${outcome.result}`
   throw new Fault(
@@ -38,6 +39,7 @@ export async function requireMethods(client: Client, clock: Clock): Promise<void
   )
 }
 
+/** Returns the first essential method that the node lacks, with its response, or undefined if none is known to be missing. */
 async function findMissing(client: Client): Promise<{ method: string; outcome: RpcOutcome } | undefined> {
   try {
     const [chainId, block, number, balance, syncing] = await Promise.all([
@@ -47,12 +49,17 @@ async function findMissing(client: Client): Promise<{ method: string; outcome: R
       client.request('eth_getBalance', [ZERO_ADDRESS, 'latest']),
       client.request('eth_syncing', []),
     ])
+
+    // A node has finished starting if it is not syncing and shows a head in any of these responses.
     const hasHead = resultOf(block) || (resultOf(number) ? Number(resultOf(number)) > 0 : resultOf(balance))
     const isUp = Boolean(hasHead) && !resultOf(syncing)
+
+    // An empty result or an unknown error proves that a method is missing only if the node has finished starting.
     const isMissing = (outcome: RpcOutcome): boolean => {
       if ('result' in outcome) return isUp && !outcome.result
       return classifyError(outcome.error) === 'unsupported' || (isUp && hasUnknownMessage(outcome.error))
     }
+
     if (isMissing(chainId)) return { method: 'eth_chainId', outcome: chainId }
     return isMissing(block) ? { method: 'eth_getBlockByNumber', outcome: block } : undefined
   } catch (error) {

@@ -6,7 +6,7 @@
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Clock } from '#base/io/clock.ts'
 
-/** A shorter response is handled on arrival. */
+/** The length from which a response is paced. A shorter response is handled on arrival. */
 const LARGE_CHARACTERS = 1024 * 1024
 /**
  * The pause after a response, as a multiple of the time to parse it. Encoding and garbage collection fall into the
@@ -14,19 +14,24 @@ const LARGE_CHARACTERS = 1024 * 1024
  */
 const PAUSE_FACTOR = 4
 
-/** Calls `handle` when a response of this length has its turn, or never if the signal is aborted first. */
+/**
+ * Calls `handle` when a response of this length may be processed, or never if the signal is aborted first.
+ */
 export type ResponsePacer = (characters: number, handle: () => void, signal: AbortSignal) => void
 
 /** Creates a pacer that handles one large response at a time. The budget for responses bounds how many wait. */
 export function createResponsePacer(clock: Pick<Clock, 'nowMs' | 'after'>): ResponsePacer {
-  const turn = new Semaphore(1)
+  const lock = new Semaphore(1)
+
   return (characters, handle, signal) => {
     if (characters < LARGE_CHARACTERS) return handle()
-    void turn.acquire({ signal }).then((outcome) => {
+
+    void lock.acquire({ signal }).then((outcome) => {
       if (outcome !== 'acquired') return
+
       const startMs = clock.nowMs()
       handle()
-      clock.after(PAUSE_FACTOR * (clock.nowMs() - startMs), () => turn.release())
+      clock.after(PAUSE_FACTOR * (clock.nowMs() - startMs), () => lock.release())
     })
   }
 }

@@ -1,6 +1,7 @@
 /**
- * Separates a node's refusals from failures that say nothing about the call. A master draws lasting
- * conclusions from a refusal: that a method is missing, that a fork is not active, or that a state is pruned.
+ * Separates a node's refusals from failures that are unrelated to the call. The difference matters because a
+ * master draws lasting conclusions from a refusal: that a method is missing, that a fork is not active, or
+ * that a state is pruned.
  *
  * A call that hits a rate limit is repeated after a pause, and never returned as an error. An HTTP error status
  * counts as the call's error only if other calls succeed, as behind a proxy that allows some methods.
@@ -13,7 +14,10 @@ import type { ExecutionClient } from './client.ts'
 
 /** The pause before each further attempt of a call that the node was too busy for. */
 const PAUSES_MS = [100, 400, 1_600]
-/** Attempts of a call that fails with HTTP 5xx. A load balancer may have a single broken backend. */
+/**
+ * How often a call that fails with HTTP 5xx is attempted, since a load balancer may have a single broken
+ * backend.
+ */
 const SERVER_ERROR_ATTEMPTS_MAX = 3
 const GATEWAY_TIMEOUT = 504
 
@@ -35,6 +39,7 @@ export function retryingClient(client: ExecutionClient, clock: Clock): Execution
       }
     }
   }
+
   return {
     ...client,
     request,
@@ -46,6 +51,10 @@ export function retryingClient(client: ExecutionClient, clock: Clock): Execution
   }
 }
 
+/**
+ * Sends a call, and turns an HTTP error status into a JSON-RPC error if the endpoint serves other calls. A 5xx status
+ * is retried first.
+ */
 async function requestThroughProxy(
   client: ExecutionClient,
   method: string,
@@ -57,9 +66,11 @@ async function requestThroughProxy(
     } catch (error) {
       const status = faultCode(error) === 'master/client-lost' && (error as Fault).detail['status']
       if (typeof status !== 'number') throw error
+
       const message = `HTTP status ${status}`
       if (status === GATEWAY_TIMEOUT)
         throw new Fault('master/client-timeout', `${method} timed out with ${message}`, { method })
+
       await client.request('eth_chainId', []) // throws if the whole endpoint is down
       if (status < 500 || attempts === SERVER_ERROR_ATTEMPTS_MAX)
         return { error: { code: CODE.server, message } }

@@ -9,6 +9,7 @@ import type { FaultCode } from '#base/lib/fault-codes.ts'
 export function isTransientClientError(error: unknown): boolean {
   return hasFaultCode(error, TRANSIENT_CLIENT_ERRORS)
 }
+
 const TRANSIENT_CLIENT_ERRORS: readonly FaultCode[] = [
   'master/client-lost',
   'master/client-timeout',

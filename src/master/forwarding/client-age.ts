@@ -5,8 +5,8 @@
 import type { Clock } from '#base/io/clock.ts'
 
 /**
- * Returns a function that gives the age in whole milliseconds, or 0 while the node is unavailable. It notices a change
- * only when it is called, so call it with every status too.
+ * Returns a function that gives the age in whole milliseconds, or 0 while the node is unavailable. That
+ * function notices a change only when it is called, so call it at every change of status too.
  */
 export function trackClientAge(isAvailable: () => boolean, clock: Clock): () => number {
   let sinceMs: number | undefined

@@ -1,6 +1,7 @@
 /**
- * Finds out whether a call failed because the node lacks its block, if the error's message is not in
- * the table. A gateway holds such a read until the served head has followed, and a replica asks another master.
+ * Finds out whether a call failed because the node lacks its block, if the error's message is not one that
+ * Drover knows. The cause matters: a gateway then delays the read until the served head has changed, and a
+ * replica asks another master.
  */
 import { hasUnknownMessage, isIndependentOfHead, withKind } from '#ethereum/rpc/dialect/client-errors.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
@@ -19,10 +20,12 @@ const NO_STATE: RpcOutcome = {
 }
 
 /**
- * Replaces an unknown error of a call that names a block by its hash, if the node turns out to have left that
- * block or pruned its state. An error of the call itself costs one trivial read, and is returned unchanged.
+ * Replaces an unknown error of a call that names a block by its hash, if the node turns out to have dropped
+ * that block in a reorg, or to have pruned its state. An error of the call itself costs one trivial read, and
+ * is returned unchanged.
  *
- * @param call.hasProofs whether the node serves `eth_getProof` at all. Its proofs may end before its state does.
+ * @param call.hasProofs whether the node serves `eth_getProof` at all. If so, that method is diagnosed with a
+ * proof, because the node may keep proofs for fewer blocks than state.
  * @throws the errors of ExecutionClient.request
  */
 export async function diagnoseError(
@@ -35,10 +38,13 @@ export async function diagnoseError(
   }: { readonly method: string; readonly params: readonly unknown[]; readonly hasProofs: boolean },
 ): Promise<RpcOutcome> {
   if (!('error' in outcome) || !hasUnknownMessage(outcome.error)) return outcome
-  // The node has rejected the parameters. Only the message counts, since the code alone is weak evidence.
+
+  // Keep an error that rejects the parameters. Judge by its message alone, since the code is weak evidence.
   if (isIndependentOfHead({ ...outcome.error, code: CODE.server })) return outcome
+
   const { named, blocks } = needOf({ method, params })
   if (named?.by !== 'block') return outcome
+
   const blockHash = named.hash
   const hasState = async (block: unknown): Promise<boolean> => {
     const found = await (method === 'eth_getProof' && hasProofs
@@ -46,12 +52,16 @@ export async function diagnoseError(
       : client.request('eth_getBalance', [ZERO_ADDRESS, block]))
     return 'result' in found && found.result !== null
   }
+
+  // Keep the error if the node has the block's state, or fails at its own head too, which is a different problem.
   if (await hasState({ blockHash })) return outcome
-  // A node that fails at its own head too has another problem.
   if (!(await hasState('latest'))) return outcome
+
+  // Report a block that is not canonical as unknown. For a pass-through method, keep the node's message, which callers
+  // expect because no replica serves that method.
   if ((await canonicalNumberOf(client.request, blockHash)) === undefined)
-    // No replica has such a method, so callers expect the node's words.
     return PASS_THROUGH.has(method) ? { error: withKind(outcome.error, 'unknownBlock') } : UNKNOWN_BLOCK
-  // Only the methods that read state have their block after other parameters.
+
+  // Report pruned state only for a method that reads state. Only those have their block after other parameters.
   return blocks[0]?.param.index === 0 ? outcome : NO_STATE
 }

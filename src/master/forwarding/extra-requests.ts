@@ -1,33 +1,40 @@
 /**
- * The budget of the requests that a node gets because of a caller's call, but in addition to it (P12 in
- * docs/internals/promises.md). It is the master's, so it does not grow with the number of replicas and gateways.
+ * The budget for extra requests, which a node gets because of a caller's call, but in addition to it (P12 in
+ * docs/internals/promises.md). The master enforces it, so it does not grow with the number of replicas and
+ * gateways.
  *
- * Each kind has a token bucket, which refills at a fixed rate and by a share of the callers' own calls. A request
- * waits for its token, and callers take turns. Meanwhile, a replica merges further keys into its next proof, and calls
- * share their checks.
+ * Each kind of request has a token bucket, which refills at a fixed rate and by a share of the callers' own
+ * calls. A request waits for its token, in a queue that is fair between callers. Meanwhile, a replica merges
+ * further keys into its next proof, and calls share their checks.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
 import { TokenBucket } from '#base/lib/token-bucket.ts'
 
-/** The shares add up to the 15 % of P12. docs/reference/forwarding.md lists these figures. */
+/**
+ * The limits of each kind. The shares add up to the 15 % of P12. docs/reference/forwarding.md lists these
+ * figures.
+ */
 export const EXTRA_REQUESTS = {
-  /** State for later calls. The call that has missed it is forwarded. */
+  /**
+   * Reads of state for later calls. The call that lacked this state does not wait for it, but is forwarded.
+   */
   prefetch: { share: 0.1, perSecond: 10, burst: 128, waitMsMax: 1_000 },
   /** State that a call waits for, because the node cannot serve it as a replica does. */
   fetch: { share: 0, perSecond: 100, burst: 1_024, waitMsMax: 2_000 },
   /** Reads of the node's chain and head around a forwarded call. Concurrent calls share them. */
   chain: { share: 0.05, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
   /**
-   * All others: a gateway's retries, hedges, lookups and rebroadcasts (gateway/routing/own-calls.ts), and the master's
-   * own reads for one call, such as the diagnosis of an error. The links and the permits bound how many wait.
+   * All other requests: a gateway's retries, hedges, lookups and rebroadcasts (gateway/routing/own-calls.ts),
+   * and the master's own reads for one call, such as the diagnosis of an error. The links and the permits
+   * limit how many can wait.
    */
   check: { share: 0, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
 } as const
 export type ExtraKind = keyof typeof EXTRA_REQUESTS
 
-/** On whose behalf a request waits. */
+/** The caller for whom a request waits, and the signal that ends the wait. */
 export interface Waiter {
   readonly callerKey?: CallerKey
   readonly signal?: AbortSignal | undefined
@@ -35,8 +42,8 @@ export interface Waiter {
 
 interface Budget {
   readonly tokens: TokenBucket
-  /** Held by the request that gets the next token, so that one which leaves the queue has taken none. */
-  readonly turn: Semaphore
+  /** Held by the request that gets the next token, so that a request that leaves the queue has not taken one. */
+  readonly lock: Semaphore
 }
 
 /** Paces the extra requests to one node. */
@@ -59,10 +66,10 @@ export class ExtraRequests {
       tokens.earn(EXTRA_REQUESTS[kind as ExtraKind].share)
   }
 
-  /** Returns whether a request may be sent now, ahead of none that is waiting. */
+  /** Takes a token and returns true if a request may be sent now, without overtaking one that is waiting. */
   tryAdmit(kind: ExtraKind): boolean {
-    const { tokens, turn } = this.#budgets[kind]
-    return turn.held === 0 && tokens.reserve(1, this.#clock.nowMs()) !== undefined
+    const { tokens, lock } = this.#budgets[kind]
+    return lock.held === 0 && tokens.reserve(1, this.#clock.nowMs()) !== undefined
   }
 
   /** Waits until a request may be sent. Resolves to false if that takes too long, or if the signal ends the wait. */
@@ -70,18 +77,18 @@ export class ExtraRequests {
     if (this.tryAdmit(kind)) return true
 
     const clock = this.#clock
-    const { tokens, turn } = this.#budgets[kind]
+    const { tokens, lock } = this.#budgets[kind]
     const { waitMsMax } = EXTRA_REQUESTS[kind]
     const deadline = Number.isFinite(waitMsMax) ? { clock, untilMs: clock.nowMs() + waitMsMax } : undefined
-    if ((await turn.acquire({ caller, signal, deadline })) !== 'acquired') return false
+    if ((await lock.acquire({ caller, signal, deadline })) !== 'acquired') return false
 
     const waitMs = tokens.reserve(1, clock.nowMs(), Number.POSITIVE_INFINITY) ?? 0
     if (waitMs > 0) await clock.sleep(waitMs)
-    turn.release(caller)
+    lock.release(caller)
     return true
   }
 }
 
 function createBudget(kind: ExtraKind): Budget {
-  return { tokens: new TokenBucket(EXTRA_REQUESTS[kind]), turn: new Semaphore(1) }
+  return { tokens: new TokenBucket(EXTRA_REQUESTS[kind]), lock: new Semaphore(1) }
 }

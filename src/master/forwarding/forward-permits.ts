@@ -1,10 +1,14 @@
 /**
  * The concurrency cap on the calls that a master forwards to its node, for all gateways and replicas
- * together. An eighth of it is reserved for transactions, and another for proofs, nonces and receipts, so that other
- * reads delay neither wallets nor replicas.
- * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits with slow
- * calls. Its light reads take their own turns, so that they do not wait behind those. The bulk calls of backfill use
- * a quarter of the cap at most, and only permits that nobody is waiting for. Heavy calls share half of it by weight.
+ * together.
+ *
+ * An eighth of the permits is reserved for transactions, and another eighth for proofs, nonces and receipts,
+ * so that other reads delay neither wallets nor replicas. The remaining permits are open to every call, and
+ * are shared fairly, so that one caller cannot hold all of them with slow calls. A caller's light reads queue
+ * separately, so that they do not wait behind its slow calls.
+ *
+ * The bulk calls of backfill use at most a quarter of the cap, and only permits that no other call is waiting
+ * for. Heavy calls share half of the cap by weight.
  */
 import { anySignal } from '#base/lib/abort.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -45,14 +49,19 @@ export class ForwardPermits {
     signal: AbortSignal,
   ): Promise<(() => void) | undefined> {
     if (weight === 0) return this.#acquireOne(method, caller, signal)
+
+    // A heavy call needs its weight from the heavy calls' share, and an ordinary permit as well.
     if ((await this.#heavy.acquire({ caller, weight, signal })) !== 'acquired') return undefined
     const releaseOne = await this.#acquireOne(method, caller, signal)
-    const release = (): void => {
-      releaseOne?.()
+    if (releaseOne === undefined) {
+      this.#heavy.release(caller, weight)
+      return undefined
+    }
+
+    return () => {
+      releaseOne()
       this.#heavy.release(caller, weight)
     }
-    if (releaseOne === undefined) release()
-    return releaseOne && release
   }
 
   async #acquireOne(
@@ -61,8 +70,12 @@ export class ForwardPermits {
     signal: AbortSignal,
   ): Promise<(() => void) | undefined> {
     const pools = this.#poolsFor(method)
+
+    // Queue a light read under the complement of its caller's key, so that it does not wait behind that
+    // caller's slow calls.
     const isLight = pools.length === 1 && methodOf(method)?.costClass === 'light'
     const caller = isLight && callerKey !== undefined ? ~callerKey >>> 0 : callerKey
+
     const pool = pools.find((each) => each.tryAcquire(caller)) ?? (await acquireAny(pools, caller, signal))
     return pool && (() => pool.release(caller))
   }
@@ -70,23 +83,29 @@ export class ForwardPermits {
   /** Like `acquire`, for a bulk call. It waits only behind other bulk calls, and also returns undefined if no permit is spare. */
   async acquireBulk(signal: AbortSignal): Promise<(() => void) | undefined> {
     if ((await this.#bulk.acquire({ signal })) !== 'acquired') return undefined
+
     if (this.#open.waiting > 0 || !this.#open.tryAcquire()) {
       this.#bulk.release()
       return undefined
     }
+
     return () => {
       this.#open.release()
       this.#bulk.release()
     }
   }
 
+  /** Returns the pools from which a method may take its permit, in order of preference. */
   #poolsFor(method: string): readonly Semaphore[] {
     if (isSend(method)) return [this.#transactions, this.#open]
     return URGENT_READS.test(method) ? [this.#urgentReads, this.#open] : [this.#open]
   }
 }
 
-/** Queues at every pool, and keeps the first permit. */
+/**
+ * Queues at every pool, keeps the first permit, and returns its pool. Returns undefined if the signal ends
+ * the wait.
+ */
 async function acquireAny(
   pools: readonly Semaphore[],
   caller: CallerKey,
@@ -95,6 +114,7 @@ async function acquireAny(
   const granted = new AbortController()
   const claim = { caller, signal: anySignal(signal, granted.signal) }
   const outcomes = await Promise.all(pools.map((pool) => pool.acquire(claim).finally(() => granted.abort())))
+
   const [first, ...surplus] = pools.filter((_, i) => outcomes[i] === 'acquired')
   for (const pool of surplus) pool.release(caller)
   return first

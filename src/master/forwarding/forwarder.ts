@@ -1,15 +1,18 @@
 /**
- * Forwards JSON-RPC calls from gateways and replicas to the node. The node has no protection of its own,
- * so the forwarder rejects the methods that sign, control the node or write files, limits concurrency, and passes each
- * call through the gate (node-gate.ts). Errors and results are translated into geth's.
+ * Forwards JSON-RPC calls from gateways and replicas to the node. The node has no protection of its own, so
+ * the forwarder rejects the methods that sign, control the node or write files, limits concurrency, and
+ * passes each call through the gate (node-gate.ts). Errors and results are translated into geth's.
  *
- * A call has its caller's time. If the caller gives up, the call keeps its permit for as long as the node still
- * works on it, so the cap also holds for calls that have timed out.
+ * The forwarder sets no deadline beyond the caller's. If the caller gives up, the call keeps its permit for
+ * as long as the node still works on it, so the concurrency limit also covers calls that have timed out.
  *
- * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be canonical on
- * the node before and after the call, or the gateway retries on another master. A call that is not pinned at all
- * asks for the node's head (`reportHeadFrom`), which becomes the block of the response. A call about finalized
- * blocks needs neither, and may be served from the cache (history-cache.ts).
+ * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be
+ * canonical on the node before and after the call, or the gateway retries on another master. A call that is
+ * not pinned at all asks for the node's head (`reportHeadFrom`), which becomes the block of the response. A
+ * call about finalized blocks needs neither, and may be served from the cache (history-cache.ts).
+ *
+ * A call passes through these methods of `Forwarder`: `handle` validates it, `#send` acquires a permit,
+ * `#respond` checks the node's chain, and `#execute` sends it to the node.
  */
 import { LRUCache } from 'lru-cache'
 import { orAborted } from '#base/lib/abort.ts'
@@ -74,22 +77,29 @@ import { ResponseSpool } from './response-spool.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 
-/** A replica requests a proof for every cold read. A node that serves none gets one in this many. */
+/**
+ * Replicas request a proof for every cold read. While the node refuses proofs, only one request in this many
+ * is passed on to it.
+ */
 const REFUSED_PROOFS_PER_RETRY = 256
 
 /**
- * How long a call may run once its caller has gone, counted from its start. geth has no timeout for searches and
- * estimates. Other execution clients may finish a cancelled call, so the delay keeps a caller who hangs up from
- * piling them up.
+ * How long a call may run, counted from its start, if its caller has abandoned it. geth has no timeout for
+ * searches and estimates, so they must be cancelled. Other nodes may finish a call even after it is
+ * cancelled, so the delay keeps a caller who disconnects at once from piling calls up.
  */
 const CANCEL_AFTER_MS: Readonly<Partial<Record<Workload, number>>> = { search: 1_000, call: 5_000 }
 
-/** The pause between two reads for `CLIENT_HEAD`, which bounds what polls for the next block cost the node. */
+/** The pause between two reads for `CLIENT_HEAD`. It limits the load that polls for the next block put on the node. */
 const HEAD_CHECK_PAUSE_MS = 20
+/** For how many block numbers `createChainCheck` keeps a shared read. */
 const CHECKED_HEIGHTS_MAX = 256
 
-/** Who pays for a request. Backfill and the self-check have budgets of their own at their senders. */
-const PAYERS = {
+/**
+ * How a request is accounted for, by its cause. Backfill and the self-check (`sample`) need no budget here, because
+ * their senders limit them.
+ */
+const ACCOUNTING = {
   forwarded: { label: 'forwarded' },
   prefetch: { label: 'fetch', budget: 'prefetch' },
   fetch: { label: 'fetch', budget: 'fetch' },
@@ -97,18 +107,24 @@ const PAYERS = {
   hedge: { label: 'check', budget: 'check' },
   sample: { label: 'sample' },
   backfill: { label: 'backfill' },
-} satisfies Record<string, Payer>
+} satisfies Record<string, Accounting>
 
-interface Payer {
+interface Accounting {
+  /** The label under which the metrics count the request. */
   readonly label: RequestCause
+  /** The budget of extra requests that it is charged to, if any. */
   readonly budget?: ExtraKind
 }
 
+/** The JSON body of a request on the link: a JSON-RPC call, and instructions for the master. */
 interface Body {
   readonly method?: unknown
   readonly params?: unknown
+  /** A block that must be canonical on the node before and after the call. */
   readonly at?: { readonly number?: unknown; readonly hash?: unknown }
+  /** A block number. If the response may depend on that block or a later one, the node's head is added to it. */
   readonly reportHeadFrom?: unknown
+  /** The transaction that the call sends, if any. */
   readonly transaction?: SentTransaction
   /** The caller's finalized block. Without it, a call bypasses the history cache. */
   readonly finalized?: unknown
@@ -122,15 +138,16 @@ interface Body {
   readonly hasRun?: unknown
   /** The format in which the caller needs trace_*. */
   readonly traceFormat?: unknown
-  /** Set if the node would not get the call without Drover. See `PAYERS`. */
+  /** Set if the node would not get the call without Drover. See `ACCOUNTING`. */
   readonly cause?: unknown
 }
 
+/** A validated call, with the state that it has while it is forwarded. */
 interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
   readonly callerKey: Caller['callerKey']
   readonly throttle: Throttle
   readonly spool: ResponseSpool | undefined
-  /** False while only the calls that prepare it have been made. */
+  /** False until the call itself is sent. Probes and checks may precede it. */
   isSent: boolean
   /** Set if the call sends a transaction. */
   readonly delivery?: Delivery
@@ -138,291 +155,153 @@ interface Call extends Omit<Body, keyof GatedCall>, GatedCall {
   readonly repeatedAt?: BlockRef
 }
 
-export function createForwarder(
-  deps: GateDeps & {
-    readonly callsMax: number
-    readonly permits?: ForwardPermits
-    readonly portable?: PortableCalls
-    /** Paces the reads for `CLIENT_HEAD`, and the extra requests. */
-    readonly clock?: Clock
-    /** Without it, calls use `client`. So do light ones while the node accepts no further connection. */
-    readonly pool?: Pick<ConnectionPool, 'request'> | undefined
-    readonly spools?: Spools | undefined
-    readonly clientState: () => ClientState
-    readonly profile?: () => ClientProfile | undefined
-    readonly isProfileStale?: () => boolean
-    readonly chain?: () => ChainView | undefined
-    readonly history?: HistoryCache
-    /** Receives the node's own message. */
-    readonly onTransactionRejected?: (message: string) => void
-    readonly metrics: MasterMetrics
-  },
-): LinkHandler<undefined> {
-  const { pool, clientState, history, metrics } = deps
-  const client = {
-    request: (method: string, params: readonly unknown[], options?: PooledCall): Promise<RpcOutcome> =>
-      pool?.request(method, params, options).catch((error: unknown) => {
-        if (!isUnsent(error) || isHeavy({ method, params })) throw error
-        return deps.client.request(method, params)
-      }) ?? deps.client.request(method, params),
-  }
-  const extras = deps.clock && new ExtraRequests(deps.clock)
-  const paidFrom = (kind: 'chain' | 'check', waiter?: Waiter): typeof client => ({
-    async request(...call) {
-      if ((await extras?.admit(kind, waiter)) === false)
-        throw new Fault('master/call-unsent', 'the call was cancelled')
-      return client.request(...call)
-    },
-  })
-  const checkerFor = ({ callerKey }: Call, signal: AbortSignal) => paidFrom('check', { callerKey, signal })
-  const isOnChain = createChainCheck(paidFrom('chain'))
-  const gate = new NodeGate({
-    ...deps,
-    client: paidFrom('check'),
-    responseBytesMax: deps.spools?.responseBytesMax,
-  })
-  const memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
-  const { permits = new ForwardPermits(deps.callsMax) } = deps
-  /** The proofs requested since the node last refused one, while its profile has none. */
-  let sinceRefusedProof: number | undefined
-  /** The proof that is in flight while the profile has none. */
-  let proofProbe: Promise<Outcome> | undefined
-  const requestAdapted = createCallAdapter()
-  const readHead = shareFreshRead(() => requestHead(paidFrom('chain').request))
-  const checkHead = shareFreshRead(
-    () =>
-      readHead().then(
-        (block) => ({ ...verdict(true), ...(block && { block }) }),
-        (error: unknown) => responseToFailure(error, { weight: 0, isSent: true }),
-      ),
-    async () => deps.clock?.sleep(HEAD_CHECK_PAUSE_MS),
-  )
-  const sent = new SentTransactions({
-    chain: () => deps.chain?.(),
-    connectionId: deps.connectionId,
-    async request(method, params, caller) {
-      await extras?.admit('check', { callerKey: caller })
+interface ForwarderDeps extends GateDeps {
+  readonly callsMax: number
+  readonly permits?: ForwardPermits
+  readonly portable?: PortableCalls
+  /** Paces the reads for `CLIENT_HEAD`, and the extra requests. */
+  readonly clock?: Clock
+  /** The connections for calls. `client` is used without a pool, and for light calls if no connection can be opened. */
+  readonly pool?: Pick<ConnectionPool, 'request'> | undefined
+  readonly spools?: Spools | undefined
+  readonly clientState: () => ClientState
+  readonly profile?: () => ClientProfile | undefined
+  readonly isProfileStale?: () => boolean
+  readonly chain?: () => ChainView | undefined
+  readonly history?: HistoryCache
+  /** Called with the node's untranslated message when it rejects a transaction. */
+  readonly onTransactionRejected?: (message: string) => void
+  readonly metrics: MasterMetrics
+}
 
-      const release = await permits.acquire({ method }, caller, new AbortController().signal)
-      try {
-        return clientState() === 'connected' ? await client.request(method, params) : undefined
-      } catch (error) {
-        if (faultCode(error) === undefined) throw error
-        return undefined // the node is unreachable or slow
-      } finally {
-        release?.()
-      }
-    },
-  })
-  const isDoubtedProof = (method: string): boolean =>
-    method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
+/** What the link knows of a request: its caller, its signal, and where to register what it holds. */
+type RequestContext = Parameters<LinkHandler<undefined>>[1]
 
-  /** Makes one call, and translates its outcome into geth's. */
-  const execute = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
-    const { method, params, throttle, spool } = call
-    const options = {
-      cause: payerOf(call).label,
-      signal,
-      throttle,
-      overflow: spool?.open,
-      drained: spool?.drained,
-      cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)],
-    }
+/** The outcome of a call whose response must carry the node's head. */
+interface UnpinnedOutcome {
+  readonly response: () => RpcResponse
+  readonly result: unknown
+  /** The node's head before the call, if it is known. */
+  readonly before: BlockRef | undefined
+}
 
-    // Only the first request is the call itself. A method that the node lacks may be derived from several others,
-    // and a call is repeated after a reorg.
-    let requests = call.isSent ? 1 : 0
-    const checker = checkerFor(call, signal)
-    const request: ExecutionClient['request'] = (name, values) =>
-      requests++ === 0
-        ? client.request(name, values, options)
-        : checker.request(name, values, { ...options, cause: 'check' })
+/** Creates the link's handler of forwarded calls. */
+export function createForwarder(deps: ForwarderDeps): LinkHandler<undefined> {
+  const forwarder = new Forwarder(deps)
+  return (body, context) => forwarder.handle(body, context)
+}
 
-    const hasProofs = !isDoubtedProof(method)
-    const own = await gate.pass(call, (limited) => {
-      call.isSent = true
-      return requestAdapted(request, deps.profile?.(), [method, limited])
-    })
-    const outcome =
-      call.traceFormat === 'geth' ? own : await diagnoseError(checker, own, { method, params, hasProofs })
-    // The diagnosis shows only that the block is missing too, and not that the node has the method.
-    if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
-    if ('result' in outcome && outcome.result instanceof ResponseSpool) {
-      await outcome.result.flush()
-      return outcome
-    }
-    if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
-    if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
-    return { error: toGethError(method, outcome.error, params, call.traceFormat) }
-  }
+class Forwarder {
+  readonly #deps: ForwarderDeps
 
-  /** Like `execute`, but concurrent proofs wait for the first, and share its refusal. */
-  const executeDoubtedProof = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
-    if (proofProbe === undefined) {
-      proofProbe = execute(call, signal).finally(() => (proofProbe = undefined))
-      return proofProbe
-    }
-    await Promise.allSettled([proofProbe])
-    return sinceRefusedProof === undefined ? execute(call, signal) : { error: methodNotFound(call.method) }
-  }
+  readonly #extras: ExtraRequests | undefined
+  readonly #permits: ForwardPermits
+  readonly #gate: NodeGate
+  readonly #memory = new ResponseMemory(masterLimits.forwardedBytesMax.value)
+  readonly #sent: SentTransactions
+  readonly #requestAdapted = createCallAdapter()
 
-  /** Makes a call with the checks of the node's chain that it needs. */
-  const respond = async (call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> => {
-    const { method, params, at, reportHeadFrom: from } = call
-    const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
-    const before = typeof from === 'number' ? (call.repeatedAt ?? deps.polledHead?.()) : undefined
-    const wasLocated = read?.location !== undefined
-    if (!isUnchecked && !(await isOnChain(at))) return retryLater('left')
-    const outcome = await (isDoubtedProof(method) ? executeDoubtedProof : execute)(call, signal)
-    const { error } = outcome
-    if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
-      return retryLater('refused', error.message)
-    if (error === undefined || classifyError(error) === 'alreadyKnown') call.delivery?.onAccepted()
-    const request = onceEach(checkerFor(call, signal))
-    // The lookup would otherwise follow in `mayRevealBlock`.
-    const find = typeof from === 'number' ? (named: NamedHash) => lookUp(named, request) : undefined
-    if (read !== undefined) await history?.locate(read, outcome, find)
-    const own = {
-      kind: error ? 'error' : 'result',
-      json: JSON.stringify(error ?? outcome.result),
-      errorKind: error && classifyError(error),
-    } as const
-    const spooled = outcome.result instanceof ResponseSpool ? outcome.result : undefined
-    const settled = read && history?.settle(read, outcome, spooled ? undefined : own)
-    const isDuplicate = (error && call.delivery?.isDuplicate) || undefined
-    const response = () =>
-      spooled?.toResponse(settled?.mark) ?? toLinkResponse({ ...own, history: settled?.mark, isDuplicate })
-    if (settled?.isFinal) return response()
-    // The hash has turned out not to be in a finalized block, so the call needs both checks after all.
-    if (isUnchecked && !wasLocated && at !== undefined) return respond(call, signal, undefined)
-    if (!(await isOnChain(at))) return retryLater('left')
-    if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
-      return response()
-    return withHead(call, { response, result: outcome.result, before }, signal)
-  }
+  /** Returns whether a block is canonical on the node. */
+  readonly #isOnChain: (at: Call['at']) => Promise<boolean>
+  /** Reads the node's head. Concurrent calls share a read. */
+  readonly #readHead: () => Promise<BlockRef | undefined>
+  /** Responds to `CLIENT_HEAD`. */
+  readonly #checkHead: () => Promise<RpcResponse>
 
   /**
-   * Adds the node's head to a response. During a reorg, geth's head passes through each block of the new branch, so a
-   * read at that head may be of a lower block than the node had before and has afterwards. It is repeated once.
+   * While the node's profile lists proofs as refused: how many have been requested since the node last refused one.
+   * Undefined before the first attempt, and after one that the node did not refuse.
    */
-  const withHead = async (
-    call: Call,
-    {
-      response,
-      result,
-      before,
-    }: Outcome & { readonly response: () => RpcResponse; readonly before: BlockRef | undefined },
-    signal: AbortSignal,
-  ): Promise<RpcResponse> => {
-    const block = await readHead()
-    const method = methodOf(call.method)
-    if (block === undefined)
-      return retryLater(call.weight > 0 && method ? 'refused' : 'lost', 'it reports no head')
-    const hasMoved = before !== undefined && before.hash !== block.hash
-    if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block }
-    if (call.repeatedAt !== undefined) return retryLater('deferred', 'it is in a reorg')
-    const isKept = async ({ number, hash }: BlockRef) =>
-      hash === block.hash || isOnChain({ number: quantityText(number), hash })
-    // The node may also have added a block and replaced it, in which case the feed need never carry that one.
-    const named = blockNamedBy(call.method, result, block.number) ?? block
-    if (block.number > before.number && (await isKept(before)) && (await isKept(named)))
-      return { ...response(), block }
-    if (call.weight > 0) return retryLater('deferred', 'it has had a reorg')
-    return respond({ ...call, repeatedAt: block }, signal, undefined)
-  }
+  #sinceRefusedProof: number | undefined
+  /** The proof request in flight that tests whether such a node serves proofs after all. */
+  #proofProbe: Promise<Outcome> | undefined
 
-  const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
-    const { callerKey: key, signal } = caller
-    const payer = payerOf(call)
-    if (payer === PAYERS.forwarded) extras?.countOwnCall()
-    // Defer a hedge instead of queueing it, so that the gateway sends it as its own call once the other node is away.
-    const isHedge = payer === PAYERS.hedge
-    const isAdmitted =
-      payer.budget && (isHedge ? extras?.tryAdmit(payer.budget) : await extras?.admit(payer.budget, caller))
-    if (isAdmitted === false)
-      return retryLater(isHedge ? 'deferred' : 'refused', 'the budget for extra requests is used up')
+  constructor(deps: ForwarderDeps) {
+    this.#deps = deps
 
-    const release = await (call.bulk ? permits.acquireBulk(signal) : permits.acquire(call, key, signal))
-    if (release === undefined)
-      return retryLater('refused', signal.aborted ? 'the call was cancelled' : 'too many calls are queued')
-    try {
-      // The node may have stalled while the call was queued. Another master can still take it.
-      const state = clientState()
-      if (state !== 'connected') return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
-      metrics.forwardedCalls.add(1)
-      return await respond(call, caller.signal, read)
-    } catch (error) {
-      return responseToFailure(error, call)
-    } finally {
-      release()
-    }
-  }
+    this.#extras = deps.clock && new ExtraRequests(deps.clock)
+    this.#permits = deps.permits ?? new ForwardPermits(deps.callsMax)
+    this.#gate = new NodeGate({
+      ...deps,
+      client: this.#withBudget('check'),
+      responseBytesMax: deps.spools?.responseBytesMax,
+    })
+    this.#sent = new SentTransactions({
+      chain: () => deps.chain?.(),
+      connectionId: deps.connectionId,
+      request: (method, params, caller) => this.#requestForSent(method, params, caller),
+    })
 
-  /** Like `send`, but a node that has had a transaction gets it again only from a caller. */
-  const sendOrDeliver = (call: Call, caller: Caller): Promise<RpcResponse> => {
-    const { transaction } = call
-    if (transaction === undefined) return send(call, caller)
-    return sent.deliver(transaction, caller.callerKey, async (delivery) =>
-      transaction.isRebroadcast && delivery.isDuplicate
-        ? toLinkResponse({ kind: 'result', json: JSON.stringify(transaction.hash) })
-        : send({ ...call, delivery }, caller),
+    const chainReader = this.#withBudget('chain')
+    this.#isOnChain = createChainCheck(chainReader)
+    this.#readHead = shareFreshRead(() => requestHead(chainReader.request))
+    this.#checkHead = shareFreshRead(
+      () =>
+        this.#readHead().then(
+          (block) => ({ ...booleanResponse(true), ...(block && { block }) }),
+          (error: unknown) => responseToFailure(error, { weight: 0, isSent: true }),
+        ),
+      async () => deps.clock?.sleep(HEAD_CHECK_PAUSE_MS),
     )
   }
 
-  /** A simulation's size is up to its caller, and a gateway would not stream it. */
-  const spoolFor = (method: string, caller: Caller['callerKey'], onWritten: () => void) =>
-    deps.spools && method !== 'eth_simulateV1' ? new ResponseSpool(deps.spools, caller, onWritten) : undefined
+  /** Validates a request, and serves it from the master's own state, from the history cache, or from the node. */
+  async handle(body: Uint8Array, context: RequestContext): Promise<RpcResponse> {
+    const { portable, history } = this.#deps
+    const { callerKey } = context
 
-  return async (body, work) => {
     const given = parse(body)
     if (given === undefined) return failure({ code: -32600, message: 'invalid request' })
+
     const { method, finalized } = given
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
-    if (deps.portable && method.startsWith('portable.')) return servePortable(deps.portable, given)
+    if (portable && method.startsWith('portable.')) return servePortable(portable, given)
     if (!isForwardable(method)) return failure(methodNotFound(method))
-    const list = given.params ?? []
-    // Use geth's message, because other execution clients word this error differently.
-    if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
-    if (hasForbiddenParams(method, list)) return failure({ code: -32602, message: 'too many arguments' })
-    const checkSent = given.transaction && sent.record(given.transaction, work.callerKey)
+
+    // Reject malformed parameters here with geth's message, because other nodes word this error differently.
+    const params = given.params ?? []
+    if (!Array.isArray(params)) return failure({ code: -32602, message: 'non-array args' })
+    if (hasForbiddenParams(method, params)) return failure({ code: -32602, message: 'too many arguments' })
+
+    // Serve the methods about sent transactions, which work even while the node is unavailable.
+    const checkSent = given.transaction && this.#sent.record(given.transaction, callerKey)
     if (method === PROVE_ABSENCE)
-      return verdict(await orAborted(sent.provesAbsence(list[0] as AbsenceQuery), work.signal))
+      return booleanResponse(
+        await orAborted(this.#sent.provesAbsence(params[0] as AbsenceQuery), context.signal),
+      )
     if (method === RECORD_TRANSACTION) {
       checkSent?.()
-      return verdict(true)
+      return booleanResponse(true)
     }
-    const state = clientState()
-    if (state !== 'connected') return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
-    if (method === CLIENT_HEAD) return checkHead()
-    const traceFormat = hasTraceFormat(method) ? deps.profile?.()?.traceFormat : undefined
-    if (given.traceFormat !== undefined && hasTraceFormat(method)) {
-      if (given.traceFormat !== traceFormat) return failure(methodNotFound(method))
-      if (deps.isProfileStale?.())
-        return retryLater('deferred', 'it has not been probed since it reconnected')
-    }
-    if (
-      isDoubtedProof(method) &&
-      sinceRefusedProof !== undefined &&
-      ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY
-    )
-      return failure(methodNotFound(method))
-    const { throttle, beforeSending, release } = memory.reserve()
-    work.holdPermit(release)
-    const spool = spoolFor(method, work.callerKey, release)
+
+    const unavailable = this.#retryIfUnavailable()
+    if (unavailable !== undefined) return unavailable
+    if (method === CLIENT_HEAD) return this.#checkHead()
+
+    const traceFormat = hasTraceFormat(method) ? this.#deps.profile?.()?.traceFormat : undefined
+    const unsupported = this.#rejectByProfile(method, given.traceFormat, traceFormat)
+    if (unsupported !== undefined) return unsupported
+
+    // Account for the response's memory until the link has sent it, or it has been written to a spool.
+    const { throttle, beforeSending, release } = this.#memory.reserve()
+    context.holdPermit(release)
+    const spool = this.#spoolFor(method, callerKey, release)
+
     try {
-      const gated = gate.classify(method, list, {
+      const gated = this.#gate.classify(method, params, {
         ...given,
         isTrusted: given.isTrusted === true,
         traceFormat,
       })
-      const { callerKey } = work
       const call = { ...given, ...gated, callerKey, traceFormat, throttle, spool, isSent: false }
+
       const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
       const response = await (history && read
-        ? history.serve(read, work, (caller) => send(call, caller, read))
-        : sendOrDeliver(call, work))
+        ? history.serve(read, context, (caller) => this.#send(call, caller, read))
+        : this.#sendOrDeliver(call, context))
+
       const [item] = response.items
-      if (item?.kind === 'responded') await beforeSending(item.json.length, work.signal)
+      if (item?.kind === 'responded') await beforeSending(item.json.length, context.signal)
       return response
     } catch (error) {
       if (error instanceof RpcFailure) return failure(error.error)
@@ -431,8 +310,292 @@ export function createForwarder(
       spool?.drop()
     }
   }
+
+  /** Returns a response that sends the caller to another master, or undefined if the node is available. */
+  #retryIfUnavailable(): RpcResponse | undefined {
+    const state = this.#deps.clientState()
+    if (state === 'connected') return undefined
+    return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
+  }
+
+  /** Returns the response to a call that the node's profile rules out, or undefined if the call may proceed. */
+  #rejectByProfile(
+    method: string,
+    wantedFormat: Body['traceFormat'],
+    nodeFormat: Call['traceFormat'],
+  ): RpcResponse | undefined {
+    // Serve a trace only if the node is known to return the format that the caller needs.
+    if (wantedFormat !== undefined && hasTraceFormat(method)) {
+      if (wantedFormat !== nodeFormat) return failure(methodNotFound(method))
+      if (this.#deps.isProfileStale?.())
+        return retryLater('deferred', 'it has not been probed since it reconnected')
+    }
+
+    // Pass only an occasional proof request to a node that refuses them.
+    if (this.#isUnofferedProof(method) && this.#sinceRefusedProof !== undefined) {
+      this.#sinceRefusedProof++
+      if (this.#sinceRefusedProof < REFUSED_PROOFS_PER_RETRY) return failure(methodNotFound(method))
+    }
+    return undefined
+  }
+
+  /** Returns true for `eth_getProof` if the node's profile lists proofs as refused. */
+  #isUnofferedProof(method: string): boolean {
+    return method === 'eth_getProof' && this.#deps.profile?.()?.stateproofs.kind === 'refused'
+  }
+
+  /**
+   * Creates the spool for a call's response, in case it is large. `eth_simulateV1` gets none, because its caller
+   * controls the size, and a gateway would not stream it.
+   */
+  #spoolFor(
+    method: string,
+    callerKey: Caller['callerKey'],
+    onWritten: () => void,
+  ): ResponseSpool | undefined {
+    const { spools } = this.#deps
+    return spools && method !== 'eth_simulateV1' ? new ResponseSpool(spools, callerKey, onWritten) : undefined
+  }
+
+  /** Like `#send`, but tracks the delivery of a transaction, and skips a rebroadcast that the node has already received. */
+  #sendOrDeliver(call: Call, caller: Caller): Promise<RpcResponse> {
+    const { transaction } = call
+    if (transaction === undefined) return this.#send(call, caller)
+
+    return this.#sent.deliver(transaction, caller.callerKey, async (delivery) => {
+      if (transaction.isRebroadcast && delivery.isDuplicate)
+        return toLinkResponse({ kind: 'result', json: JSON.stringify(transaction.hash) })
+      return this.#send({ ...call, delivery }, caller)
+    })
+  }
+
+  /** Charges a call to its budget, waits for a permit, and makes the call. */
+  async #send(call: Call, caller: Caller, read?: Read): Promise<RpcResponse> {
+    const { callerKey, signal } = caller
+    const extras = this.#extras
+    const permits = this.#permits
+
+    const accounting = accountingOf(call)
+    const { budget } = accounting
+    if (accounting === ACCOUNTING.forwarded) extras?.countOwnCall()
+    if (budget !== undefined) {
+      // Defer a hedge instead of queueing it, so that the gateway can send it as an ordinary call if the other node
+      // becomes unavailable.
+      const isHedge = accounting === ACCOUNTING.hedge
+      const isAdmitted = isHedge ? extras?.tryAdmit(budget) : await extras?.admit(budget, caller)
+      if (isAdmitted === false)
+        return retryLater(isHedge ? 'deferred' : 'refused', 'the budget for extra requests is used up')
+    }
+
+    const release = await (call.bulk ? permits.acquireBulk(signal) : permits.acquire(call, callerKey, signal))
+    if (release === undefined)
+      return retryLater('refused', signal.aborted ? 'the call was cancelled' : 'too many calls are queued')
+
+    try {
+      // Check the node again, because it may have stalled while the call was queued.
+      const unavailable = this.#retryIfUnavailable()
+      if (unavailable !== undefined) return unavailable
+
+      this.#deps.metrics.forwardedCalls.add(1)
+      return await this.#respond(call, caller.signal, read)
+    } catch (error) {
+      return responseToFailure(error, call)
+    } finally {
+      release()
+    }
+  }
+
+  /**
+   * Makes a call with the checks of the node's chain that it needs.
+   *
+   * @param read the call's state in the history cache, unless it bypasses the cache
+   */
+  async #respond(call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> {
+    const { history } = this.#deps
+    const { method, params, at, reportHeadFrom: from } = call
+    const wantsHead = typeof from === 'number'
+    const mayBeFinal = read !== undefined && history?.mayBeFinal(read) === true
+    const before = wantsHead ? (call.repeatedAt ?? this.#deps.polledHead?.()) : undefined
+    const wasLocated = read?.location !== undefined
+
+    // Check the node's chain before the call, unless the call may be about finalized blocks.
+    if (!mayBeFinal && !(await this.#isOnChain(at))) return retryLater('left')
+
+    const outcome = await (this.#isUnofferedProof(method)
+      ? this.#executeUnofferedProof(call, signal)
+      : this.#execute(call, signal))
+    const { error } = outcome
+    const errorKind = error && classifyError(error)
+    if (error !== undefined && (errorKind === 'overloaded' || errorKind === 'unavailable'))
+      return retryLater('refused', error.message)
+    if (error === undefined || errorKind === 'alreadyKnown') call.delivery?.onAccepted()
+
+    // Find the block of a call that names a hash. Ask the node only if `mayRevealBlock` would do so below anyway.
+    const request = onceEach(this.#checkerFor(call, signal))
+    const find = wantsHead ? (named: NamedHash) => lookUp(named, request) : undefined
+    if (read !== undefined) await history?.locate(read, outcome, find)
+
+    // Offer the response to the history cache. A response about finalized blocks needs no further check.
+    const encoded = {
+      kind: error ? 'error' : 'result',
+      json: JSON.stringify(error ?? outcome.result),
+      errorKind,
+    } as const
+    const spooled = outcome.result instanceof ResponseSpool ? outcome.result : undefined
+    const settled = read && history?.settle(read, outcome, spooled ? undefined : encoded)
+    const isDuplicate = (error && call.delivery?.isDuplicate) || undefined
+    const response = () =>
+      spooled?.toResponse(settled?.mark) ??
+      toLinkResponse({ ...encoded, history: settled?.mark, isDuplicate })
+    if (settled?.isFinal) return response()
+
+    // If the call's hash has turned out not to be in a finalized block, repeat the call with both checks.
+    if (mayBeFinal && !wasLocated && at !== undefined) return this.#respond(call, signal, undefined)
+
+    // Check the node's chain after the call, and add its head if the response may depend on a recent block.
+    if (!(await this.#isOnChain(at))) return retryLater('left')
+    if (!wantsHead || !(await mayRevealBlock({ method, params, from }, outcome, request))) return response()
+    return this.#withHead(call, { response, result: outcome.result, before }, signal)
+  }
+
+  /**
+   * Adds the node's head to a response. If the node has had a reorg during the call, the call is repeated once: geth's
+   * head passes through each block of the new branch, so the call may have read a lower block than either head.
+   */
+  async #withHead(
+    call: Call,
+    { response, result, before }: UnpinnedOutcome,
+    signal: AbortSignal,
+  ): Promise<RpcResponse> {
+    const block = await this.#readHead()
+    const method = methodOf(call.method)
+    if (block === undefined)
+      return retryLater(call.weight > 0 && method ? 'refused' : 'lost', 'it reports no head')
+
+    // Return the response as it is unless the head has moved during a repeatable call that may have read the head.
+    const hasMoved = before !== undefined && before.hash !== block.hash
+    if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block }
+    if (call.repeatedAt !== undefined) return retryLater('deferred', 'it is in a reorg')
+
+    // Return it too if the chain has only grown. That includes a check of the block that the result names, because
+    // the node may have added that block and replaced it, in which case it may never appear on the feed.
+    const isCanonical = async ({ number, hash }: BlockRef) =>
+      hash === block.hash || this.#isOnChain({ number: quantityText(number), hash })
+    const named = blockNamedBy(call.method, result, block.number) ?? block
+    if (block.number > before.number && (await isCanonical(before)) && (await isCanonical(named)))
+      return { ...response(), block }
+
+    // Repeat a light call here, and leave the retry of a heavy one to the gateway.
+    if (call.weight > 0) return retryLater('deferred', 'it has had a reorg')
+    return this.#respond({ ...call, repeatedAt: block }, signal, undefined)
+  }
+
+  /** Like `#execute`, but concurrent proof requests wait for the first one, and fail too if the node refuses it. */
+  async #executeUnofferedProof(call: Call, signal: AbortSignal): Promise<Outcome> {
+    if (this.#proofProbe === undefined) {
+      this.#proofProbe = this.#execute(call, signal).finally(() => {
+        this.#proofProbe = undefined
+      })
+      return this.#proofProbe
+    }
+
+    await Promise.allSettled([this.#proofProbe])
+    if (this.#sinceRefusedProof !== undefined) return { error: methodNotFound(call.method) }
+    return this.#execute(call, signal)
+  }
+
+  /** Makes one call, and translates its outcome into geth's. */
+  async #execute(call: Call, signal: AbortSignal): Promise<Outcome> {
+    const { method, params, throttle, spool } = call
+    const options = {
+      cause: accountingOf(call).label,
+      signal,
+      throttle,
+      overflow: spool?.open,
+      drained: spool?.drained,
+      cancelAfterMs: CANCEL_AFTER_MS[workloadOf(call)],
+    }
+
+    // Charge every request after the first to the budget for checks. There are several if a method that the node
+    // lacks is derived from others, or if the call is repeated after a reorg.
+    let hasRequested = call.isSent
+    const checker = this.#checkerFor(call, signal)
+    const request: ExecutionClient['request'] = (name, values) => {
+      if (hasRequested) return checker.request(name, values, { ...options, cause: 'check' })
+      hasRequested = true
+      return this.#request(name, values, options)
+    }
+
+    const hasProofs = !this.#isUnofferedProof(method)
+    const raw = await this.#gate.pass(call, (limited) => {
+      call.isSent = true
+      return this.#requestAdapted(request, this.#deps.profile?.(), [method, limited])
+    })
+    const outcome =
+      call.traceFormat === 'geth' ? raw : await diagnoseError(checker, raw, { method, params, hasProofs })
+
+    // Judge a refusal by the raw outcome. The diagnosis can show that the block is missing, but not that the node has
+    // the method.
+    if (!hasProofs) this.#sinceRefusedProof = isRefusal(raw) ? 0 : undefined
+
+    if ('result' in outcome && outcome.result instanceof ResponseSpool) {
+      await outcome.result.flush()
+      return outcome
+    }
+    if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
+
+    if (isSend(method)) this.#deps.onTransactionRejected?.(String(outcome.error.message))
+    return { error: toGethError(method, outcome.error, params, call.traceFormat) }
+  }
+
+  /** Sends a request on a pooled connection. A light one falls back to the shared connection if it could not be sent. */
+  #request(method: string, params: readonly unknown[], options?: PooledCall): Promise<RpcOutcome> {
+    const { pool, client } = this.#deps
+    if (pool === undefined) return client.request(method, params)
+
+    return pool.request(method, params, options).catch((error: unknown) => {
+      if (!isUnsent(error) || isHeavy({ method, params })) throw error
+      return client.request(method, params)
+    })
+  }
+
+  /** Returns a sender whose requests first wait for a budget of extra requests. */
+  #withBudget(kind: 'chain' | 'check', waiter?: Waiter): Pick<ConnectionPool, 'request'> {
+    return {
+      request: async (method, params, options) => {
+        const isAdmitted = await this.#extras?.admit(kind, waiter)
+        if (isAdmitted === false) throw new Fault('master/call-unsent', 'the call was cancelled')
+        return this.#request(method, params, options)
+      },
+    }
+  }
+
+  /** Returns the sender of the extra requests that accompany a call. */
+  #checkerFor({ callerKey }: Call, signal: AbortSignal): Pick<ConnectionPool, 'request'> {
+    return this.#withBudget('check', { callerKey, signal })
+  }
+
+  /** Makes a read for `SentTransactions`. Returns undefined if the node is unavailable. */
+  async #requestForSent(
+    method: string,
+    params: readonly unknown[],
+    callerKey: Caller['callerKey'],
+  ): Promise<RpcOutcome | undefined> {
+    await this.#extras?.admit('check', { callerKey })
+
+    const release = await this.#permits.acquire({ method }, callerKey, new AbortController().signal)
+    try {
+      return this.#deps.clientState() === 'connected' ? await this.#request(method, params) : undefined
+    } catch (error) {
+      if (faultCode(error) === undefined) throw error
+      return undefined // the node is unreachable or slow
+    } finally {
+      release?.()
+    }
+  }
 }
 
+/** Serves a replica's request for a report on portable calls, or for a check at the node. */
 async function servePortable(portable: PortableCalls, { method, params }: Body): Promise<RpcResponse> {
   const [request] = params as [ReportRequest & CheckRequest]
   const result = await (method === PORTABLE_METHODS.check
@@ -441,24 +604,28 @@ async function servePortable(portable: PortableCalls, { method, params }: Body):
   return toLinkResponse({ kind: 'result', json: JSON.stringify(result) })
 }
 
-/** Converts a fault of the connection to the node, and rethrows any other error. */
+/** Converts a fault of the connection to the node into a response, and rethrows any other error. */
 function responseToFailure(error: unknown, { weight, isSent }: Pick<Call, 'weight' | 'isSent'>): RpcResponse {
   const code = faultCode(error)
   if (code === undefined) throw error
+
   if (code === 'net/response-too-large') return failure(tooLarge(messageOf(error)))
   if (isRefusedAsTooLarge(error)) return failure(REQUEST_TOO_LARGE)
   if (code === 'master/response-dropped') return retryLater('deferred', messageOf(error))
-  // A heavy call that is lost goes to no other node, so it counts as lost only if it may be the cause.
+
+  // Report a heavy call as `lost` only if the node may have run it. Gateways do not retry such a call on another
+  // node, because it may have caused the failure.
   if (weight > 0 && code === 'master/client-busy') return retryLater('refused', messageOf(error))
-  return retryLater(weight > 0 && (!isSent || isUnsent(error)) ? 'deferred' : 'lost', messageOf(error))
+  if (weight > 0 && (!isSent || isUnsent(error))) return retryLater('deferred', messageOf(error))
+  return retryLater('lost', messageOf(error))
 }
 
-function payerOf({ bulk, transaction, cause }: Body): Payer {
-  if (bulk) return PAYERS.backfill
-  if (transaction?.isRebroadcast) return PAYERS.check
+function accountingOf({ bulk, transaction, cause }: Body): Accounting {
+  if (bulk) return ACCOUNTING.backfill
+  if (transaction?.isRebroadcast) return ACCOUNTING.check
 
-  const isKnown = typeof cause === 'string' && Object.hasOwn(PAYERS, cause)
-  return isKnown ? PAYERS[cause as keyof typeof PAYERS] : PAYERS.forwarded
+  const isKnown = typeof cause === 'string' && Object.hasOwn(ACCOUNTING, cause)
+  return isKnown ? ACCOUNTING[cause as keyof typeof ACCOUNTING] : ACCOUNTING.forwarded
 }
 
 function isUnsent(error: unknown): boolean {
@@ -476,11 +643,15 @@ function onceEach(client: Pick<ExecutionClient, 'request'>): ExecutionClient['re
   }
 }
 
-/** A node that only lacks the block or its state does offer the method. */
+/**
+ * Returns whether an outcome shows that the node does not offer the method. An error about a missing block or
+ * state does not show that.
+ */
 function isRefusal(outcome: RpcOutcome): boolean {
   return 'error' in outcome ? !isMissingData(classifyError(outcome.error)) : outcome.result === null
 }
 
+/** Returns whether the node rejected a request for its size, with HTTP status 413 or WebSocket close code 1009. */
 function isRefusedAsTooLarge(error: unknown): boolean {
   if (!(error instanceof Fault)) return false
   const { status, closeCode } = error.detail
@@ -492,7 +663,10 @@ const REQUEST_TOO_LARGE: RpcError = {
   message: 'request too large for the node',
 }
 
-/** Passes on only the messages of ethereum/rpc/client/large-responses.ts, because others may name the node's address. */
+/**
+ * Builds the error for an oversized response. It includes `reason` only if that comes from
+ * ethereum/rpc/client/large-responses.ts, because other messages may contain the node's address.
+ */
 function tooLarge(reason: string): RpcError {
   const message = reason.startsWith('response too large') ? reason : 'response too large'
   return withKind({ code: CODE.tooLarge, message }, 'tooLarge')
@@ -514,9 +688,10 @@ function createChainCheck(client: Pick<ExecutionClient, 'request'>): (at: Call['
   }
 }
 
+/** Parses the body of a request. Returns undefined unless it is a JSON object. */
 function parse(body: Uint8Array): Body | undefined {
   try {
-    // geth and replicas accept the prefix 0X, but reth does not.
+    // Change the prefix 0X to 0x, because geth and replicas accept it, but reth does not.
     const value: unknown = JSON.parse(fromUtf8(body).replace(/"0X(?=[\da-fA-F]*")/g, '"0x'))
     return typeof value === 'object' && value !== null ? value : undefined
   } catch {
@@ -524,7 +699,7 @@ function parse(body: Uint8Array): Body | undefined {
   }
 }
 
-function verdict(result = false): RpcResponse {
+function booleanResponse(result = false): RpcResponse {
   return toLinkResponse({ kind: 'result', json: String(result) })
 }
 

@@ -2,11 +2,13 @@
  * The history cache: the node's results about finalized blocks, for all gateways and replicas. Identical
  * calls in flight are coalesced.
  *
- * A block counts as finalized if it is so for the caller, on the feed and at the node (status/shared-finality.ts).
- * If a call names a hash, its block is known from the replica, from an earlier result, or from its own result.
+ * A block counts as finalized if the caller, the feed and the node all agree that it is
+ * (status/shared-finality.ts). If a call names a hash, the number of its block comes from the replica, from
+ * an earlier result, or from the call's own result.
  *
- * Invariant: an entry is served only in the epoch in which its call was sent, and only while the node's profile says
- * that it has the data. history-rules.ts decides what is stored at all.
+ * Invariant: an entry is served only in the finality epoch in which its call was sent, and only while the
+ * node's profile says that it has the data. A new epoch begins when the node's finalized blocks may have
+ * changed. history-rules.ts decides what is stored at all.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { Generations } from '#base/lib/generations.ts'
@@ -35,16 +37,18 @@ import {
 } from './history-rules.ts'
 import type { TrackedStatus } from './status-tracker.ts'
 
-/** The share of the cache for the block numbers of hashes, and the largest share for one response. */
+/** The share of the cache that maps hashes to block numbers. */
 const HASHES_SHARE = 1 / 8
+/** The largest share of the cached responses that a single one may take. */
 const ENTRY_SHARE = 1 / 8
 /**
- * The lifetime of what may still change: a block that is known only by its hash may be on a side chain, which geth
+ * The lifetime of entries about a block that is known only by its hash. Such a block may be on a side chain, which geth
  * deletes about this long after finality.
  */
 const PROVISIONAL_MS = 60_000
-/** Methods whose result is a block, and those whose result or its items name a transaction and its block. */
+/** The methods whose result is a block. */
 const RETURNS_BLOCK = /^eth_get(Block|Header)By/
+/** The methods whose result, or each item of it, names a transaction and its block. */
 const RETURNS_POSITIONS = /^(eth_get(BlockReceipts|Transaction|Logs)|trace_(block|transaction|filter)$)/
 
 export interface HistoryDeps {
@@ -53,31 +57,36 @@ export interface HistoryDeps {
   readonly metrics: Pick<MasterMetrics, 'historyReads' | 'historyCacheBytes'>
 }
 
-/** The blocks of a call. */
+/** The numbers of the blocks that a call reads. */
 interface Location {
   readonly range: BlockRange
-  /** Infinity if the blocks are canonical. */
+  /** When the location expires. Infinity if the blocks are known to be canonical. */
   readonly expiresAtMs: number
 }
 
 interface Entry extends Location {
   readonly response: MasterResponse
-  /** What the node must still have. */
+  /** The data that the node must still have for the entry to be served. */
   readonly resources: readonly Need['resource'][]
 }
 
 /** One call, from its arrival to its response. */
 export interface Read extends HistoryCall, Need {
+  /** The finality epoch in which the call arrived. */
   readonly epoch: number | undefined
-  /** The newest block that was finalized for everyone when the call arrived, or -1. */
+  /**
+   * The newest block that the caller, the feed and the node had all finalized when the call arrived, or -1.
+   */
   readonly finalized: number
+  /** Undefined while the block of the call's hash is unknown. */
   location: Location | undefined
-  /** The response, once it is known to hold for every identical call. */
+  /** The response, once it is known to be valid for every identical call. */
   entry?: Entry
 }
 
 export class HistoryCache {
   readonly #deps: HistoryDeps
+
   readonly #entries: Generations<Entry>
   readonly #locations: Generations<Location>
   readonly #flights = new Map<string, SingleFlight<Entry>>()
@@ -90,7 +99,8 @@ export class HistoryCache {
   }
 
   /**
-   * Begins a call. Returns undefined if it does not name all its blocks.
+   * Begins a call. Returns undefined if the call bypasses the cache, because it does not name all the blocks
+   * that it reads.
    *
    * @param call.finalized the newest block that is finalized for the caller
    */
@@ -98,6 +108,7 @@ export class HistoryCache {
     const { method, params, blockNumber } = call
     const read = needOf(call, { numberOf: () => (typeof blockNumber === 'number' ? blockNumber : undefined) })
     if ((read.range ?? read.named) === undefined) return undefined
+
     const finality = this.#finality()
     const finalized = Math.min(finality?.number ?? -1, call.finalized || -1)
     const location = read.range
@@ -118,15 +129,18 @@ export class HistoryCache {
     send: (caller: Caller) => Promise<RpcResponse>,
   ): Promise<RpcResponse> {
     if (!this.mayBeFinal(read)) return send(caller)
+
     const { historyReads } = this.#deps.metrics
     const key = this.#keyOf(read)
-    // The hash of a block may not have been known to be canonical when its entry was stored.
+    // Also try the key with the hash, because the block may not have been known to be canonical when its
+    // entry was stored.
     const keys = [key, ...(read.named ? [keyOf(read)] : [])]
     const cached = keys.map((one) => this.#entries.get(one)).find((entry) => this.#fits(entry, read))
     if (cached !== undefined) {
       historyReads.add(1, { result: 'hit' })
       return toLinkResponse(cached.response)
     }
+
     const running = keys.map((one) => this.#flights.get(one)).find(Boolean)
     if (running !== undefined) {
       const entry = await running.join(caller)
@@ -134,6 +148,7 @@ export class HistoryCache {
       historyReads.add(1, { result: 'shared' })
       return toLinkResponse(entry.response)
     }
+
     const flight = new SingleFlight<Entry>(caller)
     this.#flights.set(key, flight)
     try {
@@ -145,9 +160,10 @@ export class HistoryCache {
   }
 
   /**
-   * Finds the block of a call that names an unknown hash.
+   * Finds the block of a call that names an unknown hash, and stores it in `read.location`.
    *
-   * @param lookUp asks the node, if the caller needs the block's number anyway
+   * @param lookUp asks the node for the block's number. It is given only if the caller needs that number
+   * anyway.
    * @throws the errors of `lookUp`
    */
   async locate(
@@ -157,11 +173,17 @@ export class HistoryCache {
   ): Promise<void> {
     const { named, method } = read
     if (named === undefined || read.location !== undefined) return
-    if (error ? isMissingData(classifyError(error)) || isIndependentOfHead(error) : isAbsent(method, result))
-      return
+
+    const hasNoBlock = error
+      ? isMissingData(classifyError(error)) || isIndependentOfHead(error)
+      : isAbsent(method, result)
+    if (hasNoBlock) return
+
     const number = numberNamedBy(method, result) ?? (await lookUp?.(named))
     if (number === undefined) return
-    // Nodes index only the transactions of canonical blocks.
+
+    // Keep the location of a transaction forever, because nodes index only canonical blocks. A block found by
+    // its own hash may not be canonical.
     const expiresAtMs = named.by === 'transaction' ? Infinity : this.#deps.clock.nowMs() + PROVISIONAL_MS
     read.location = { range: { from: number, to: number }, expiresAtMs }
     if (this.#isFinal(read)) this.#locations.set(hashKey(named), read.location)
@@ -171,7 +193,8 @@ export class HistoryCache {
    * Takes the node's response to a call, and caches it if it is permanent.
    *
    * @param response undefined if it is spooled, and so can be neither cached nor shared
-   * @returns `isFinal` if the response holds at every head, so that the node's head needs no check
+   * @returns `isFinal` if the response is valid at every head, so that the node's head needs no check, and
+   * the `mark` that the response carries on the link
    */
   settle(
     read: Read,
@@ -182,28 +205,39 @@ export class HistoryCache {
     const { result, error } = outcome
     const client = this.#deps.client()
     if (location === undefined || client?.profile === undefined) return { isFinal: false, mark: undefined }
+
     const { from } = location.range
     const has = (resource: Need['resource']): boolean => retains(client, resource, from)
-    // A block above the finalized one may be absent because the node has not reached it.
-    const isOld = from <= read.finalized || !isAbsent(method, result)
+
+    // Decide whether another node may have more. A block that is missing above the finalized one does not count,
+    // because this node may not have reached it yet.
+    const mayBeTooNew = from > read.finalized && isAbsent(method, result)
     const isCanonical = location.expiresAtMs === Infinity
     const isIncomplete =
       error === undefined &&
-      isOld &&
+      !mayBeTooNew &&
       mayBeIncomplete(read, response ? result : [result], { client, from, isCanonical })
+
+    // Do not treat the response as final if it suggests that the node has lost blocks which it should have.
     const isFinal = this.#isFinal(read) && (!suggestsRewind(method, outcome) || !has('blocks'))
     if (!isFinal) return { isFinal, mark: isIncomplete ? 'incomplete' : undefined }
+
     const { metrics } = this.#deps
     metrics.historyReads.add(1, { result: 'miss' })
     if (response === undefined) return { isFinal, mark: isIncomplete ? 'incomplete' : 'fetched' }
+
+    // Share the response with identical calls in flight.
     const shared = { ...response, history: isIncomplete ? ('incomplete' as const) : ('cached' as const) }
     read.entry = { ...location, response: shared, resources: [] }
+
+    // Cache it too, if it is permanent and the node has the data behind it.
     const resources = error === undefined ? resourcesBehind(read, result) : undefined
     if (resources?.every(has)) {
       this.#learnHashes(read, result)
       if (response.json.length <= ENTRY_SHARE * this.#entries.bytesMax)
         this.#entries.set(this.#keyOf(read), { ...read.entry, resources })
     }
+
     this.#reportSize()
     return { isFinal, mark: isIncomplete ? 'incomplete' : 'fetched' }
   }
@@ -211,48 +245,58 @@ export class HistoryCache {
   /** Records the hashes in a result, so that a later call that names one of them needs no lookup. */
   #learnHashes({ method, location }: Read, result: unknown): void {
     if (location?.expiresAtMs !== Infinity) return
+
     const learn = (by: NamedHash['by'], hash: unknown, blockNumber: unknown): void => {
       const number = Number(blockNumber ?? Number.NaN)
-      if (typeof hash !== 'string' || !(number >= location.range.from && number <= location.range.to)) return
+      const isInRange = number >= location.range.from && number <= location.range.to
+      if (typeof hash !== 'string' || !isInRange) return
+
       const key = hashKey({ by, hash: hash.toLowerCase() })
       if (this.#locations.get(key)?.expiresAtMs !== Infinity)
         this.#locations.set(key, { range: { from: number, to: number }, expiresAtMs: Infinity })
     }
+
     const items = [result].flat() as readonly (Readonly<Record<string, unknown>> | null)[]
     if (RETURNS_BLOCK.test(method)) {
       const { hash, number, transactions } = items[0] ?? {}
       learn('block', hash, number)
       for (const one of Array.isArray(transactions) ? transactions : [])
         learn('transaction', one?.hash ?? one, number)
-    } else if (RETURNS_POSITIONS.test(method))
+    } else if (RETURNS_POSITIONS.test(method)) {
       for (const item of items) {
         learn('block', item?.['blockHash'], item?.['blockNumber'])
         learn('transaction', item?.['transactionHash'], item?.['blockNumber'])
       }
+    }
   }
 
+  /** Returns a call's cache key. If it names a hash whose block is known to be canonical, the key uses that block's number. */
   #keyOf(read: Read): string {
     const { named, location } = read
     return keyOf(read, named && location?.expiresAtMs === Infinity ? location.range.from : undefined)
   }
 
+  /** Returns whether an entry may be served for a call. */
   #fits(entry: Entry | undefined, read: Read): boolean {
     const client = this.#deps.client()
     if (entry === undefined || client === undefined || client.finality?.epoch !== read.epoch) return false
+
     const { range, resources } = entry
     const isRetained = resources.every((resource) => retains(client, resource, range.from))
     return isRetained && range.to <= read.finalized && this.#fresh(entry) !== undefined
   }
 
+  /** Returns a location unless it has expired. */
   #fresh(location: Location | undefined): Location | undefined {
     return location !== undefined && this.#deps.clock.nowMs() < location.expiresAtMs ? location : undefined
   }
 
+  /** Returns whether a call is known to be about finalized blocks only, and its epoch is still the current one. */
   #isFinal(read: Read): boolean {
     return read.location !== undefined && this.mayBeFinal(read) && this.#finality()?.epoch === read.epoch
   }
 
-  /** Returns the current finality, after it has dropped the entries of an earlier epoch. */
+  /** Returns the current finality. If its epoch has changed, clears the cache first. */
   #finality(): TrackedStatus['finality'] {
     const finality = this.#deps.client()?.finality
     if (finality !== undefined && finality.epoch !== this.#epoch) {

@@ -1,9 +1,10 @@
 /**
  * The rules of the history cache: which results about finalized blocks are permanent, and which may be incomplete.
- * Those that gateways apply too are in ethereum/rpc/methods/cache-rules.ts.
+ * The rules that gateways apply too are in ethereum/rpc/methods/cache-rules.ts.
  *
- * Nodes report pruned blocks and state with an error, but reth leaves out the logs and receipts that it has pruned.
- * So a result from receipts, and any empty one, counts only if the node's profile says that it has the data.
+ * Nodes report pruned blocks and state with an error, but reth silently omits the logs and receipts that it
+ * has pruned. A result that comes from receipts, and any empty result, is therefore cached only if the node's
+ * profile says that it has the data.
  */
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import type { Need } from '#ethereum/rpc/methods/need.ts'
@@ -21,7 +22,10 @@ export interface HistoryCall {
 type ClientData = Pick<TrackedStatus, 'profile' | 'clientNumber'>
 
 const EMPTY = /^0x0*$/
-/** The node may prune for a new head before the master has seen it. */
+/**
+ * A margin on the node's head, because the node may prune for a new head before the master has seen that
+ * head.
+ */
 const HEAD_LEAD_BLOCKS = 2
 
 /** Returns true for the result of a lookup that has found nothing. */
@@ -46,11 +50,15 @@ export function mayBeIncomplete(
     isCanonical,
   }: { readonly client: ClientData; readonly from: number; readonly isCanonical: boolean },
 ): boolean {
-  // The node deletes side chains, and may have done so since the block was looked up.
+  // A result that every block has is missing. That is suspect unless the block may be on a side chain, which the node
+  // may have deleted since the block was looked up.
   const mayBeDeleted = !isCanonical && retains(client, resource, from)
   if (!mayBeDeleted && isAbsent(method, result) && hasTrait(method, 'everyBlock')) return true
+
+  // The node has found nothing, but it has pruned the block.
   if (isAbsent(method, result) && !retains(client, 'blocks', from)) return true
-  // Nothing is known of a node that does not serve a block's receipts.
+
+  // The node may have omitted pruned receipts. Their retention is known only if it serves a block's receipts.
   const isMeasured = resource === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
   return isMeasured && (result === null || Array.isArray(result)) && !retains(client, 'receipts', from)
 }
@@ -76,7 +84,9 @@ export function retains(
   from: number,
 ): boolean {
   if (profile === undefined) return false
+
   const retention = profile[resource === 'receipts' ? 'storedReceipts' : resource]
-  // A probe reports block 1 if the node does not serve the genesis, which has no transactions.
+  // Treat block 0 as block 1, which a probe reports if the node does not serve the genesis. The genesis has
+  // no transactions.
   return oldestAt(retention, clientNumber + HEAD_LEAD_BLOCKS) <= Math.max(1, from)
 }

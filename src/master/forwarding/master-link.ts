@@ -28,13 +28,14 @@ import { createForwarder } from './forwarder.ts'
 import { ForwardPermits } from './forward-permits.ts'
 import { PortableCalls } from './portable/portable-calls.ts'
 import { HistoryCache } from './history-cache.ts'
-import type { MasterStatusSource } from './status-tracker.ts'
+import type { MasterStatusSource, TrackedStatus } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
 import type { Spools } from '#base/io/storage/spools.ts'
 import { withFilterStore } from '#cluster/link/filter-store.ts'
 
-/** The timeout of a probe or a check, and the key under which they queue. */
+/** The timeout of a probe or a check for portable calls. */
 const PORTABLE_CALL_MS = 4_000
+/** The caller key under which those probes and checks queue for permits. */
 const PORTABLE_CALLER = 1
 /** How long a shutdown waits for forwarded calls. It is geth's default timeout for a call or a trace. */
 const DRAIN_MS = 5_000
@@ -74,55 +75,31 @@ export function startMasterLink(
   scope: Scope,
 ): () => Promise<void> {
   const { statusSource, client } = deps
-  const clientState = (): ClientState => {
-    if (statusSource.now()?.isMaintained === true) return 'maintenance'
-    if (!client.connected()) return 'unreachable'
-    return client.isSilent() ? 'silent' : 'connected'
-  }
+  const clientState = (): ClientState => clientStateOf(deps)
+
+  // Update the node's age at each change of status, because it notices a change only when it is called.
   const clientAgeMs = trackClientAge(() => ['connected', 'silent'].includes(clientState()), deps.clock)
-  scope.defer(statusSource.onChange(() => void clientAgeMs()))
+  scope.defer(
+    statusSource.onChange(() => {
+      clientAgeMs()
+    }),
+  )
+
   const permits = new ForwardPermits(options.forwardedCallsMax)
-  const portable = new PortableCalls({
-    ...deps,
-    call: (method, params) => callForPortable({ method, params }, permits, deps),
-    isBusy: () => clientState() !== 'connected' || permits.hasWaitingTransactions,
-    // A dev node changes its state without a block.
-    isEnabled: () => deps.allowsPortableCalls?.() !== false && statusSource.now()?.isDevNode === false,
-    status: statusSource.now,
-    connectionId: () => client.connection?.().id,
-  })
+  const portable = createPortableCalls(deps, permits)
   scope.defer(statusSource.onChange(() => portable.probeHead()))
+
   const status = (): Omit<MasterStatus, 'inFlight'> | undefined => {
-    clientAgeMs() // so that it counts from the status in which linked gateways see the node return
+    clientAgeMs() // so that the age begins with the first status that shows the node as available again
     const now = statusSource.now()
-    return (
-      now && {
-        kind: 'masterStatus',
-        phase: now.isDraining ? 'draining' : 'ready',
-        applied: now.applied,
-        head: now.decided.at(-1),
-        passed: now.decided.slice(0, -1),
-        client: {
-          state: clientState(),
-          number: now.clientNumber,
-          behind: now.behind,
-          profile: now.summary,
-          chain: now.clientChain && { ...now.clientChain, callsMax: options.forwardedCallsMax },
-        },
-        traceFormat: now.traceFormat,
-        leader: now.leader,
-        conditions: now.conditions,
-        mismatch: now.mismatch,
-        rules: now.rules,
-        portable: now.rules && portable.summary(),
-        stopped: now.stopped,
-      }
-    )
+    return now && toLinkStatus(now, clientState(), portable, options.forwardedCallsMax)
   }
+
   let server: LinkServer | undefined
   scope.spawn('open the link', async (signal) => {
     const identity = await orAborted(statusSource.joined, signal)
     if (identity === undefined) return
+
     const { cluster, chainId, genesisHash, generation, feed } = identity
     const port = await startLinkServer(
       {
@@ -142,34 +119,19 @@ export function startMasterLink(
       },
       {
         ...deps,
-        forward: withFilterStore(
-          deps.clock,
-          createForwarder({
-            ...deps,
-            connectionId: () => client.connection?.().id,
-            gasCap: () => statusSource.now()?.settings?.now().gasCap,
-            callsMax: options.forwardedCallsMax,
-            permits,
-            portable,
-            clientState,
-            profile: () => statusSource.now()?.profile,
-            isProfileStale: () => statusSource.now()?.isProfileStale === true,
-            chain: () => statusSource.now()?.chain,
-            polledHead: () => statusSource.now()?.clientChain?.blocks[0],
-            history: new HistoryCache({ ...deps, client: statusSource.now }),
-            onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),
-          }),
-        ),
+        forward: withFilterStore(deps.clock, forwarderOf(options, deps, permits, portable)),
         state: serveClientEnode(client, deps.log),
         status,
         clientAgeMs,
         onChange: statusSource.onChange,
       },
     )
+
     server = port
     scope.defer(() => port.close())
     deps.log.info('listening for gateways', { link: port.address })
   })
+
   return async () => {
     const timeout = new AbortController()
     const timer = deps.clock.after(DRAIN_MS, () => timeout.abort())
@@ -178,7 +140,89 @@ export function startMasterLink(
   }
 }
 
-/** Makes a probe or a check for portable calls, which take turns with the gateways' callers as one more. */
+function clientStateOf({ statusSource, client }: MasterLinkDeps): ClientState {
+  if (statusSource.now()?.isMaintained === true) return 'maintenance'
+  if (!client.connected()) return 'unreachable'
+  return client.isSilent() ? 'silent' : 'connected'
+}
+
+/** Converts the tracked status into the message that gateways receive. */
+function toLinkStatus(
+  now: TrackedStatus,
+  state: ClientState,
+  portable: PortableCalls,
+  callsMax: number,
+): Omit<MasterStatus, 'inFlight'> {
+  return {
+    kind: 'masterStatus',
+    phase: now.isDraining ? 'draining' : 'ready',
+    applied: now.applied,
+    head: now.decided.at(-1),
+    passed: now.decided.slice(0, -1),
+    client: {
+      state,
+      number: now.clientNumber,
+      behind: now.behind,
+      profile: now.summary,
+      chain: now.clientChain && { ...now.clientChain, callsMax },
+    },
+    traceFormat: now.traceFormat,
+    leader: now.leader,
+    conditions: now.conditions,
+    mismatch: now.mismatch,
+    rules: now.rules,
+    portable: now.rules && portable.summary(),
+    stopped: now.stopped,
+  }
+}
+
+/** Creates the forwarder and its history cache, which read what they need from the master's status. */
+function forwarderOf(
+  options: MasterLinkOptions,
+  deps: MasterLinkDeps,
+  permits: ForwardPermits,
+  portable: PortableCalls,
+): ReturnType<typeof createForwarder> {
+  const { statusSource, client, pool, spools, clock, metrics } = deps
+  return createForwarder({
+    client,
+    pool,
+    spools,
+    clock,
+    metrics,
+    permits,
+    portable,
+    callsMax: options.forwardedCallsMax,
+    history: new HistoryCache({ clock, metrics, client: statusSource.now }),
+    clientState: () => clientStateOf(deps),
+    connectionId: () => client.connection?.().id,
+    gasCap: () => statusSource.now()?.settings?.now().gasCap,
+    profile: () => statusSource.now()?.profile,
+    isProfileStale: () => statusSource.now()?.isProfileStale === true,
+    chain: () => statusSource.now()?.chain,
+    polledHead: () => statusSource.now()?.clientChain?.blocks[0],
+    onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),
+  })
+}
+
+function createPortableCalls(deps: MasterLinkDeps, permits: ForwardPermits): PortableCalls {
+  const { statusSource, client, clock, random, metrics } = deps
+  return new PortableCalls({
+    clock,
+    random,
+    metrics,
+    call: (method, params) => callForPortable({ method, params }, permits, deps),
+    isBusy: () => clientStateOf(deps) !== 'connected' || permits.hasWaitingTransactions,
+    // Disable portable calls beside a dev node, which can change its state without a block.
+    isEnabled: () => deps.allowsPortableCalls?.() !== false && statusSource.now()?.isDevNode === false,
+    status: statusSource.now,
+    connectionId: () => client.connection?.().id,
+  })
+}
+
+/**
+ * Makes a probe or a check for portable calls. It queues for a permit like one more of the gateways' callers.
+ */
 async function callForPortable(
   { method, params }: { readonly method: string; readonly params: readonly unknown[] },
   permits: ForwardPermits,
@@ -189,6 +233,7 @@ async function callForPortable(
     timeout.abort(new Fault('master/client-timeout', 'the node did not respond to a probe in time')),
   )
   const { signal } = timeout
+
   const release = await permits.acquire({ method }, PORTABLE_CALLER, signal)
   try {
     signal.throwIfAborted()
@@ -213,6 +258,7 @@ function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger)
       `the node rejected ${method} (${outcome.error.message}): free a peer slot on it, or start the replica with the --state-sync-enode of another node`,
     )
   }
+
   return createStateResponder({
     async enode() {
       const outcome = await client.request('admin_nodeInfo', [])

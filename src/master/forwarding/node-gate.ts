@@ -1,9 +1,10 @@
 /**
  * The gate through which every call of a gateway or a replica reaches the node (P11 in
- * docs/internals/promises.md). It judges the parameters that will be sent, gives each trace a timeout and each struct
- * logger a size limit, and refuses what the node cannot bound (ethereum/rpc/node-load/bounds.ts).
+ * docs/internals/promises.md). It checks the parameters as they will be sent, gives each trace a timeout and
+ * each struct logger a size limit, and refuses work that the node cannot bound
+ * (ethereum/rpc/node-load/bounds.ts).
  *
- * A result that the limit has cut short is never returned, because it looks like a complete one.
+ * A result that the size limit has truncated is never returned, because it looks like a complete one.
  */
 import { RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -33,16 +34,29 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { ResponseSpool } from './response-spool.ts'
 
-/** Struct logs take the most memory, so by default a node builds two at a time. */
+/**
+ * The weight of a call with struct logs. They take the most memory, so by default a node builds only two at a
+ * time.
+ */
 const STRUCT_LOGS_WEIGHT = 8
-/** The blocks that a node with the option `reexec` may execute to rebuild a state. It is their default. */
+/**
+ * The highest `reexec` that an untrusted caller may set, which is how many blocks a node executes to rebuild
+ * a state. It is also the nodes' default.
+ */
 const REEXEC_BLOCKS_MAX = 128
-/** Go escapes some characters that JSON.stringify does not, so logs that are this near the limit may be cut too. */
+/**
+ * The share of the size limit above which logs count as truncated. It is below 1, because Go escapes some
+ * characters that JSON.stringify does not.
+ */
 const CUT_SHARE = 7 / 8
-/** Four steps and a limit of two. The result has one step if the limit is in bytes, and two if it is in steps. */
+/**
+ * A trace of four steps with a `limit` of two. The result has one step if the node's limit is in bytes, and
+ * two if it is in steps.
+ */
 const LIMIT_PROBE = [{ gas: '0x7a120', data: '0x5b5b5b00' }, 'latest', { limit: 2, timeout: '1s' }]
-/** Assumed for a block that cannot be looked up, such as a bad one. */
+/** The number of transactions that is assumed for a block that cannot be looked up, such as a bad block. */
 const FULL_BLOCK_TRANSACTIONS = 1_024
+/** For each method that traces a block, the method that returns the block's number of transactions. */
 const TRANSACTION_COUNTS: Readonly<Record<string, string>> = {
   debug_traceBlockByNumber: 'eth_getBlockTransactionCountByNumber',
   debug_traceBlockByHash: 'eth_getBlockTransactionCountByHash',
@@ -57,7 +71,7 @@ export interface GatedCall {
   readonly isTrusted: boolean
   /** Set for trace_*: the node's format. */
   readonly traceFormat?: TraceFormat | undefined
-  /** See `WEIGHTS`. */
+  /** How much of the heavy calls' share of the permits the call takes. See `WEIGHTS`. */
   readonly weight: number
 }
 
@@ -74,7 +88,7 @@ export interface GateDeps {
 
 export class NodeGate {
   readonly #deps: GateDeps
-  /** What the node has responded to the probe of each method. */
+  /** The node's response to the probe of each method, and the connection on which it arrived. */
   readonly #probes = new Map<string, { readonly connection: unknown; readonly outcome: RpcOutcome }>()
 
   constructor(deps: GateDeps) {
@@ -96,17 +110,12 @@ export class NodeGate {
   ): GatedCall {
     const { isTrusted, traceFormat } = caller
     const workload = workloadOf({ method, params: given })
+
     let params =
       WEIGHTS[workload] > 0 ? (toClientParams(method, given, traceFormat) as readonly unknown[]) : given
-    const options = params.length > 0 ? traceOptionsOf({ method, params }) : undefined
-    if (options !== undefined) {
-      const isLong = typeof options.reexec !== 'number' || options.reexec > REEXEC_BLOCKS_MAX
-      const timeout = timeoutText(timeoutMsOf(options))
-      params = withTraceOptions(
-        { method, params },
-        { timeout, ...(isLong && !isTrusted && { reexec: undefined }) },
-      )
-    }
+    params = withLimitedOptions(method, params, isTrusted)
+
+    // A trace that its parameters do not bound is still bounded if a replica has run the call and found it small.
     const blockNumber =
       typeof caller.blockNumber === 'number' ? caller.blockNumber : this.#deps.polledHead?.()?.number
     const byForm = boundOf(
@@ -115,18 +124,14 @@ export class NodeGate {
     )
     const isBoundedByRun = byForm.kind === 'unbounded' && byForm.needsRun && caller.hasRun === true
     const bound: Bound = isBoundedByRun ? { kind: 'bounded' } : byForm
+
+    // A call that `pass` will refuse has no weight.
     const weight =
       bound.kind === 'structLogs'
         ? STRUCT_LOGS_WEIGHT
         : Math.max(WEIGHTS[workload], weightOfSize({ method, params }))
-    return {
-      method,
-      params,
-      bound,
-      isTrusted,
-      traceFormat,
-      weight: bound.kind === 'unbounded' && !isTrusted ? 0 : weight,
-    }
+    const willBeRefused = bound.kind === 'unbounded' && !isTrusted
+    return { method, params, bound, isTrusted, traceFormat, weight: willBeRefused ? 0 : weight }
   }
 
   /**
@@ -142,15 +147,23 @@ export class NodeGate {
     if (bound.kind === 'unbounded' && !isTrusted)
       return (await this.#ifUnknownTransaction(call)) ?? this.#refuse(method, bound.what)
     if (bound.kind !== 'structLogs') return send(params)
-    // A result that is cut at this limit is too large to be received.
+
+    // Limit a trusted caller's struct logs only to the largest response. A result truncated there is too
+    // large to be received, so it needs no check.
     if (isTrusted)
       return send(withStructLogLimit(call, this.#deps.responseBytesMax ?? RESPONSE_BYTES_MAX) ?? params)
+
+    // Refuse struct logs unless the node can limit them in bytes.
     const probe = await this.#probe('debug_traceCall', LIMIT_PROBE)
     if (structLogsIn(probe)[0]?.length !== 1) return this.#refuse(method, 'the size of its struct logs')
+
+    // The limit applies to each transaction, so divide it among those of a block.
     const transactions = bound.of === 'block' ? await this.#transactionCount(call) : 1
     const bytesMax = Math.max(1, Math.floor(nodeLimits.nodeTraceBytesMax.value / transactions))
     const limited = withStructLogLimit(call, bytesMax)
     const outcome = await send(limited ?? params)
+
+    // Fail the call if the limit may have truncated any logs.
     const isSpooled = 'result' in outcome && outcome.result instanceof ResponseSpool
     const isCut = (logs: unknown): boolean => JSON.stringify(logs).length > CUT_SHARE * bytesMax
     if (limited && (isSpooled || structLogsIn(outcome).some(isCut))) {
@@ -160,21 +173,29 @@ export class NodeGate {
     return outcome
   }
 
-  /** Returns the node's response to the replay of a transaction that it cannot find, which takes no work. */
+  /**
+   * Returns the node's own response to `trace_replayTransaction` if it does not know the transaction, which
+   * takes no work. Returns undefined for any other call.
+   */
   async #ifUnknownTransaction({
     method,
     params: [hash],
     traceFormat,
   }: GatedCall): Promise<RpcOutcome | undefined> {
     if (method !== 'trace_replayTransaction' || traceFormat !== 'geth') return undefined
+
     const { client } = this.#deps
     const receipt = await client.request('eth_getTransactionReceipt', [hash])
     if (!('result' in receipt) || receipt.result !== null) return undefined
+
     const outcome = await client.request(method, [hash, []])
     return 'error' in outcome || outcome.result === null ? outcome : undefined
   }
 
-  /** Returns the node's own error if it lacks the method, because no setting would help then. */
+  /**
+   * Refuses a call with an RpcFailure. If the node lacks the method, returns the node's error instead,
+   * because no setting would help then.
+   */
   async #refuse(method: string, what: string): Promise<RpcOutcome> {
     const isStandard = method.startsWith('debug_') && Object.hasOwn(METHODS, method)
     const probe = await (isStandard ? this.#probe('debug_traceCall', LIMIT_PROBE) : this.#probe(method, []))
@@ -182,10 +203,12 @@ export class NodeGate {
     throw new RpcFailure(refusal(what))
   }
 
+  /** Sends a probe, and caches a lasting outcome until the node reconnects. */
   async #probe(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
     const connection = this.#deps.connectionId?.()
     const known = this.#probes.get(method)
     if (known !== undefined && known.connection === connection) return known.outcome
+
     const outcome = await this.#deps.client.request(method, params)
     const isLasting =
       'result' in outcome ||
@@ -195,14 +218,31 @@ export class NodeGate {
     return outcome
   }
 
+  /** Returns the number of transactions in the block that a call traces, but at least 1. */
   async #transactionCount({ method, params: [block] }: GatedCall): Promise<number> {
     const lookup = TRANSACTION_COUNTS[method]
     const outcome = lookup === undefined ? undefined : await this.#deps.client.request(lookup, [block])
+
     const count = outcome !== undefined && 'result' in outcome && outcome.result
     return typeof count === 'string' && Number(count) >= 0
       ? Math.max(1, Number(count))
       : FULL_BLOCK_TRANSACTIONS
   }
+}
+
+/** Gives a trace an explicit timeout, and removes an untrusted caller's `reexec` unless it is within the limit. */
+function withLimitedOptions(
+  method: string,
+  params: readonly unknown[],
+  isTrusted: boolean,
+): readonly unknown[] {
+  const options = params.length > 0 ? traceOptionsOf({ method, params }) : undefined
+  if (options === undefined) return params
+
+  const timeout = timeoutText(timeoutMsOf(options))
+  const isOverLimit = typeof options.reexec !== 'number' || options.reexec > REEXEC_BLOCKS_MAX
+  const changes = isOverLimit && !isTrusted ? { timeout, reexec: undefined } : { timeout }
+  return withTraceOptions({ method, params }, changes)
 }
 
 /** Lists the struct logs of each transaction in the trace of a transaction, a call or a block. */

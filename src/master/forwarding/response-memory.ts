@@ -1,24 +1,31 @@
 /**
  * A master's budget in bytes for forwarded responses, from their first byte until a link has sent them.
  *
- * Over the budget, the master stops reading all long responses but the oldest, which guarantees progress. The rest
- * stay in the node's socket. So the master holds at most the budget and one more response.
+ * While it is over the budget, the master stops reading all long responses except the oldest, which
+ * guarantees progress. The paused responses stay in the node's socket. The master thus holds at most the
+ * budget and one more response.
  */
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Throttle } from '#base/io/net/http.ts'
 import { OUTBOX_BYTES_MAX } from '#cluster/link/caller.ts'
 import { PIECE_BYTES_MAX } from '#cluster/link/codec/response.ts'
 
-/** A shorter response is always read, so that light calls never wait. The cap on calls bounds their total. */
+/**
+ * The length from which a response counts as long. A shorter one is always read, so that light calls never
+ * wait. The cap on calls bounds their total size.
+ */
 const LONG_BYTES = 512 * 1024
 
 /** The memory of one call's response. */
 export interface Reservation {
   /** Counts the bytes that arrive from the node. */
   readonly throttle: Throttle
-  /** Waits until a link has room for a response of this length, which may be from the cache. */
+  /** Waits until a link has capacity for a response of this length. Responses from the cache wait too. */
   beforeSending(bytes: number, signal: AbortSignal): Promise<void>
-  /** Call it once after `beforeSending`. An earlier call only forgets the bytes that have arrived. */
+  /**
+   * Releases the memory. Call it once after `beforeSending`. An earlier call only stops counting the bytes
+   * that have arrived.
+   */
   readonly release: () => void
 }
 
@@ -26,24 +33,33 @@ export class ResponseMemory {
   readonly #bytesMax: number
   /** The bytes of each long response, oldest first. */
   readonly #long = new Map<Reservation, number>()
-  /** A link rejects what exceeds its outbox, which also holds the short responses. */
+  /**
+   * Limits the bytes of large responses that are being sent. A link rejects what exceeds its outbox, so a
+   * quarter of that is left for short responses.
+   */
   readonly #sending = new Semaphore((3 / 4) * OUTBOX_BYTES_MAX)
+  /** The total of `#long`. */
   #bytes = 0
+  /** Resolves when the next long response is released. */
   #released = Promise.withResolvers<void>()
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
   }
 
+  /** Begins to account for the response of one call. */
   reserve(): Reservation {
     let received = 0
     let sending = 0
+
     const own: Reservation = {
       throttle: (bytes) => {
-        if ((received += bytes) < LONG_BYTES) return undefined
+        received += bytes
+        if (received < LONG_BYTES) return undefined
+
         this.#bytes += received - (this.#long.get(own) ?? 0)
         this.#long.set(own, received)
-        return this.#mustWait(own) ? this.#waitForTurn(own) : undefined
+        return this.#mustWait(own) ? this.#waitForCapacity(own) : undefined
       },
       beforeSending: async (weight, signal) => {
         if (weight > PIECE_BYTES_MAX && (await this.#sending.acquire({ weight, signal })) === 'acquired')
@@ -53,6 +69,7 @@ export class ResponseMemory {
         this.#sending.release(undefined, sending)
         this.#bytes -= this.#long.get(own) ?? 0
         if (!this.#long.delete(own)) return
+
         this.#released.resolve()
         this.#released = Promise.withResolvers()
       },
@@ -65,7 +82,7 @@ export class ResponseMemory {
     return this.#bytes > this.#bytesMax && this.#long.has(reservation) && oldest !== reservation
   }
 
-  async #waitForTurn(reservation: Reservation): Promise<void> {
+  async #waitForCapacity(reservation: Reservation): Promise<void> {
     while (this.#mustWait(reservation)) await this.#released.promise
   }
 }

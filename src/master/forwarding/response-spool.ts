@@ -14,9 +14,10 @@ import { extractResult, withinLimits } from '#ethereum/rpc/client/large-response
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 
+/** Pieces are collected until they have this many bytes, and are then written together. */
 const WRITE_BYTES = 1024 * 1024
 
-/** The file of one response, and the pieces that are not in it yet. */
+/** The file of one response, and the pieces that have not been written to it yet. */
 interface SpoolFile {
   readonly spool: Spool
   readonly pieces: Uint8Array[]
@@ -45,11 +46,17 @@ export class ResponseSpool {
     this.drop() // the call may be repeated
     const file: SpoolFile = { spool: this.#spools.create(this.#callerKey), pieces: [], heldBytes: 0 }
     this.#file = file
+
     const write = (piece: Uint8Array): void => {
       if (file.failure !== undefined) throw file.failure
+
       file.pieces.push(piece)
-      if ((file.heldBytes += piece.length) >= WRITE_BYTES)
-        file.writing ??= this.#write(file, WRITE_BYTES).finally(() => (file.writing = undefined))
+      file.heldBytes += piece.length
+      if (file.heldBytes >= WRITE_BYTES) {
+        file.writing ??= this.#write(file, WRITE_BYTES).finally(() => {
+          file.writing = undefined
+        })
+      }
     }
     return withinLimits(this.#spools, extractResult({ write, end: () => onResult(this) }))
   }
@@ -61,7 +68,7 @@ export class ResponseSpool {
   /**
    * Waits until the whole result is in the file.
    *
-   * @throws RpcFailure if there is no room for it, or the error of a write
+   * @throws RpcFailure if there is no disk space for it, or the error of a write
    */
   async flush(): Promise<void> {
     const file = this.#file as SpoolFile
@@ -74,18 +81,21 @@ export class ResponseSpool {
   toResponse(history: HistoryMark | undefined): RpcResponse {
     const { spool } = this.#file as SpoolFile
     this.#file = undefined
+
+    // Splice the file into the JSON object of a response with an empty result, before its closing brace.
     const start = writeMasterResponse({ kind: 'result', json: '', history, bytes: spool.length })
     const stream = concatStreams([[start.slice(0, -1)], this.#spools.read(spool), ['}']])
     return { batch: false, items: [{ kind: 'streamed', stream }] }
   }
 
-  /** Deletes the file, unless a response has it. */
+  /** Deletes the file, unless a response has taken it over. */
   drop(): void {
     const file = this.#file
     this.#file = undefined
     if (file === undefined) return
+
     const drop = (): void => this.#spools.drop(file.spool)
-    // A write that is in flight could create the file again.
+    // Wait for a write that is in flight, which could otherwise create the file again.
     if (file.writing === undefined) drop()
     else void file.writing.then(drop)
   }
@@ -94,14 +104,19 @@ export class ResponseSpool {
   async #write(file: SpoolFile, bytesMin: number): Promise<void> {
     try {
       while (file.heldBytes >= bytesMin && file === this.#file) {
+        // Take pieces until they fill one write.
         let count = 0
         let bytes = 0
-        while (count < file.pieces.length && bytes < WRITE_BYTES)
-          bytes += (file.pieces[count++] as Uint8Array).length
+        while (count < file.pieces.length && bytes < WRITE_BYTES) {
+          bytes += (file.pieces[count] as Uint8Array).length
+          count++
+        }
         file.heldBytes -= bytes
-        if (!(await this.#spools.write(file.spool, joinParts(file.pieces.splice(0, count)))))
-          throw retryFailure('trace_disk')
+
+        const isWritten = await this.#spools.write(file.spool, joinParts(file.pieces.splice(0, count)))
+        if (!isWritten) throw retryFailure('trace_disk')
       }
+
       if (file === this.#file) this.#onWritten()
     } catch (error) {
       file.failure = error

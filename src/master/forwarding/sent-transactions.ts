@@ -3,15 +3,17 @@
  * (docs/develop/consistency.md#receipt-polls). A replica searches its own blocks, and this module rules out the
  * older ones.
  *
- * If a transaction's nonce is unused at a block, neither that block nor an ancestor includes it. Among the ancestors
- * of the feed's head is its floor, which no reorg undoes. So one read of the nonce at that head rules out the blocks
- * up to the floor for good, even if the transaction is replaced later, and also for the sender's later transactions.
+ * If a transaction's nonce is unused at a block, neither that block nor an ancestor includes the transaction.
+ * One of the ancestors of the feed's head is the floor, which no reorg undoes. One read of the nonce at that
+ * head therefore rules out all blocks up to the floor permanently, even if the transaction is replaced later,
+ * and also for the sender's later transactions.
  *
- * That the node accepts a transaction proves nothing: it may have passed it on to a sequencer unchecked, and some
- * execution clients report a mined one as already known.
+ * That the node accepts a transaction does not prove that it is unmined: the node may have passed it on to a
+ * sequencer unchecked, and some nodes report a mined transaction as already known.
  *
- * The record also says whether the node has had a transaction, which tells a caller's duplicate from one that came
- * by gossip, and keeps a rebroadcast from reviving what the node has dropped.
+ * The record also says whether this master has delivered a transaction to the node. That distinguishes a
+ * caller's duplicate from a transaction that the node has received by gossip, and keeps a rebroadcast from
+ * reviving a transaction that the node has dropped.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -22,9 +24,9 @@ import { masterLimits } from '#master/limits.ts'
 
 const TRANSACTIONS_MAX = masterLimits.sentTransactionsMax.value
 const PER_CALLER_MAX = masterLimits.sentTransactionsPerCallerMax.value
-/** Senders whose last nonce read is kept. Forgetting one costs another read. */
+/** For how many senders the last nonce read is kept. Evicting one costs another read. */
 const SENDERS_MAX = 16_384
-/** Reads that may wait for the node. They outlive their requests, so the links do not bound them. */
+/** How many reads may wait for the node. They outlive their requests, so the links do not limit them. */
 const READS_MAX = 1_024
 const NO_BLOCK = -1
 const FIRST_CONNECTION = 1
@@ -50,11 +52,11 @@ interface Deps {
 
 interface Entry extends SentTransaction {
   readonly caller: CallerKey
-  /** No block up to this one includes the transaction. */
+  /** The transaction is in no block up to this number. */
   absentUpTo: number
   /** The check that began when the transaction was sent, while it is in flight. */
   checking?: Promise<unknown> | undefined
-  /** The connection over which the node last accepted it. */
+  /** The ID of the connection over which the node last accepted the transaction. */
   deliveredOn?: number
   /** Resolves when all deliveries that have begun are over. */
   delivering?: Promise<unknown>
@@ -62,7 +64,7 @@ interface Entry extends SentTransaction {
 
 /** One attempt to send a transaction to the node. */
 export interface Delivery {
-  /** True if the node has had the transaction since it connected. */
+  /** True if the node has accepted the transaction since it connected. */
   readonly isDuplicate: boolean
   /** Call this if the node has the transaction now. */
   readonly onAccepted: () => void
@@ -75,7 +77,7 @@ interface Anchor {
 }
 
 interface NonceRead extends Anchor {
-  /** Infinity if the read failed. */
+  /** The sender's nonce at the block, or Infinity if the read failed. */
   readonly count: Promise<number>
 }
 
@@ -83,11 +85,14 @@ export class SentTransactions {
   readonly #deps: Deps
   readonly #entries = new LRUCache<string, Entry>({
     max: TRANSACTIONS_MAX,
-    dispose: (entry) => this.#disown(entry),
+    dispose: (entry) => this.#removeFromCaller(entry),
   })
   /** The hashes that each caller was the first to send, oldest first. */
   readonly #byCaller = new Map<CallerKey, Set<string>>()
+
+  /** The last read of each sender's nonce. */
   readonly #nonces = new LRUCache<string, NonceRead>({ max: SENDERS_MAX })
+  /** The number of reads in flight. */
   #reads = 0
 
   constructor(deps: Deps) {
@@ -97,24 +102,32 @@ export class SentTransactions {
   /**
    * Records a transaction. Call it before the node gets the transaction, so that the feed's head predates its block.
    *
-   * @returns the function that checks the transaction ahead of the first poll. A rejected one is not worth that.
+   * @returns a function that rules out the old blocks ahead of the first poll. Call it only if the
+   * transaction was accepted.
    */
   record(transaction: SentTransaction, caller: CallerKey): () => void {
     const entry = this.#entries.get(transaction.hash) ?? this.#add(transaction, caller)
     const { head, floor, startBlockNumber: start } = this.#deps.chain() ?? {}
+
     return () => {
-      // The replicas of a feed that starts at genesis usually have all blocks.
+      // Skip the check if the feed starts at genesis, because its replicas usually have all blocks.
       if (head === undefined || floor === undefined || start === undefined) return
       if (entry.absentUpTo >= start || entry.checking !== undefined) return
+
       const anchor = { block: head, floor: floor.number }
       const check = entry.senderNonce
         ? this.#checkNonce(entry, entry.senderNonce, { ...anchor, upTo: start })
         : this.#checkPool(entry, anchor)
-      entry.checking = check.finally(() => (entry.checking = undefined))
+      entry.checking = check.finally(() => {
+        entry.checking = undefined
+      })
     }
   }
 
-  /** Records a transaction and runs `send`. Deliveries of one transaction take turns, so that exactly one is the first. */
+  /**
+   * Records a transaction and runs `send`. Deliveries of one transaction run one after another, so that
+   * exactly one is the first.
+   */
   deliver<T>(
     transaction: SentTransaction,
     caller: CallerKey,
@@ -122,15 +135,18 @@ export class SentTransactions {
   ): Promise<T> {
     const check = this.record(transaction, caller)
     const entry = this.#entries.get(transaction.hash) as Entry
+
     const run = (): Promise<T> => {
       const connection = this.#deps.connectionId?.() ?? FIRST_CONNECTION
       if (transaction.wasDelivered) entry.deliveredOn ??= FIRST_CONNECTION
+
       const onAccepted = (): void => {
         entry.deliveredOn = connection
         check()
       }
       return send({ isDuplicate: entry.deliveredOn === connection, onAccepted })
     }
+
     const outcome = entry.delivering?.then(run) ?? run()
     entry.delivering = Promise.allSettled([outcome]).then(() => undefined)
     return outcome
@@ -141,14 +157,19 @@ export class SentTransactions {
     const entry = this.#entries.get(hash)
     if (entry === undefined) return false
     await entry.checking
+
+    // Use earlier reads only if all blocks of the query are settled for the gateway. A floor does not rule out blocks
+    // that a reorg has removed, and a gateway may still serve those.
     const chain = this.#deps.chain()
-    // A floor says nothing about blocks that a reorg may have removed, and a gateway may still serve those.
     const start = chain?.startBlockNumber ?? 0
     const settled = head.number < start ? finalized : Math.max(finalized, start)
     const upTo = chainFrom - 1 <= settled ? chainFrom - 1 : Infinity
+
     if (entry.absentUpTo >= upTo) return true
     if (entry.senderNonce === undefined) return false
-    // The nonce at the gateway's head always decides the query. It decides later ones only if its floor is known.
+
+    // Read the nonce at the gateway's head, which always decides this query. The read also helps later
+    // queries if the floor of that head is known.
     const floor = chain?.head.hash === head.hash ? chain.floor.number : NO_BLOCK
     return this.#checkNonce(entry, entry.senderNonce, { block: head, floor, upTo })
   }
@@ -163,16 +184,20 @@ export class SentTransactions {
     const isEnough = last !== undefined && last.floor >= upTo && (await last.count) <= nonce
     const read = isEnough ? last : this.#readNonce(from, anchor, entry.caller)
     if (read === undefined || (await read.count) > nonce) return false
+
     entry.absentUpTo = Math.max(entry.absentUpTo, read.floor)
     return true
   }
 
-  /** Reads a sender's nonce, once for each block. Returns undefined if the node lacks the block so far. */
+  /**
+   * Reads a sender's nonce, once for each block. Returns undefined if the node has not reached the block yet.
+   */
   #readNonce(from: string, anchor: Anchor, caller: CallerKey): NonceRead | undefined {
     const last = this.#nonces.get(from)
     const isSame = last?.block.hash === anchor.block.hash
     if (isSame && last.floor >= anchor.floor) return last
     if (!isSame && !this.#clientHas(anchor.block)) return undefined
+
     const ask = async (): Promise<number> => {
       const params = [from, { blockHash: anchor.block.hash }]
       const outcome = await this.#request('eth_getTransactionCount', params, caller)
@@ -180,19 +205,23 @@ export class SentTransactions {
       const result = outcome !== undefined && 'result' in outcome ? outcome.result : undefined
       return typeof result === 'string' && QUANTITY.test(result) ? Number(result) : Infinity
     }
+
     const read = { ...anchor, count: isSame ? last.count : ask() }
     this.#nonces.set(from, read)
     return read
   }
 
   /**
-   * A transaction of an unknown type may have no such nonce, but the node can report that it is not in an old block.
+   * Rules out the blocks up to the floor by asking the node where the transaction is. This is for a
+   * transaction of an unknown type, whose sender and nonce may not be known.
    */
   async #checkPool(entry: Entry, { block, floor }: Anchor): Promise<void> {
     if (!this.#clientHas(block)) return
+
     const outcome = await this.#request('eth_getTransactionByHash', [entry.hash], entry.caller)
     const found = outcome !== undefined && 'result' in outcome ? outcome.result : undefined
     if (typeof found !== 'object' || found === null) return
+
     const { blockNumber } = found as { readonly blockNumber?: unknown }
     if (Number(blockNumber ?? Infinity) > floor) entry.absentUpTo = floor
   }
@@ -207,16 +236,18 @@ export class SentTransactions {
     return this.#deps.request(...call).finally(() => this.#reads--)
   }
 
+  /** Adds an entry, and evicts the caller's oldest if it has too many. */
   #add({ hash, senderNonce }: SentTransaction, caller: CallerKey): Entry {
     const entry = { hash, senderNonce, caller, absentUpTo: NO_BLOCK }
     const own = this.#byCaller.get(caller) ?? new Set<string>()
     this.#byCaller.set(caller, own.add(hash))
     if (own.size > PER_CALLER_MAX) this.#entries.delete(own.values().next().value as string)
+
     this.#entries.set(hash, entry)
     return entry
   }
 
-  #disown({ hash, caller }: Entry): void {
+  #removeFromCaller({ hash, caller }: Entry): void {
     const own = this.#byCaller.get(caller)
     own?.delete(hash)
     if (own?.size === 0) this.#byCaller.delete(caller)

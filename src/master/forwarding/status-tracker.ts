@@ -34,6 +34,7 @@ import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
 import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import type { StatusListener } from '#cluster/link/server-deps.ts'
 
+/** The conditions in which the master does not follow the feed. */
 const OFF_FEED = ['feed/unreachable', 'feed/silent', 'master/pipeline-failed'] as const
 
 export interface MasterStatusSource {
@@ -47,9 +48,11 @@ export interface MasterStatusSource {
 
 export interface TrackedStatus {
   readonly isDraining: boolean
+  /** One past the last feed position that the master has read. */
   readonly applied: number
   /** The newest heads that fork choice decided, in order. */
   readonly decided: readonly LinkHead[]
+  /** The number of the node's head. */
   readonly clientNumber: number
   readonly chain?: ChainView | undefined
   /** How many blocks the node is behind the highest decided head. */
@@ -69,7 +72,7 @@ export interface TrackedStatus {
   readonly forks?: () => readonly ScheduledFork[]
   readonly setCondition?: MasterConditions['set']
   readonly profile?: ClientProfile | undefined
-  /** True from a reconnect until the next probe. */
+  /** True from a reconnect to the node until its profile has been probed again. */
   readonly isProfileStale?: boolean
   /** Undefined while the node's finalized blocks cannot be relied on. */
   readonly finality?: Finality | undefined
@@ -113,16 +116,20 @@ interface StatusParts {
   readonly proofSource: () => ProverName | undefined
 }
 
+/** Creates the tracker, which assembles the status from its sources each time that it is read. */
 export function createStatusTracker(parts: StatusParts): StatusTracker {
   const { clientId, nodeHead, reported, conditions, recentBlocks } = parts
   const joined = Promise.withResolvers<StoreIdentity>()
   const listeners = new Set<StatusListener>()
+
   let view: FeedView | undefined
   let restoredAt = -1
+
   const forks = (): readonly ScheduledFork[] => {
     const rules = parts.rules()?.now()
     return rules ? [...forksIn(rules.config.json), ...rules.forks] : []
   }
+
   return {
     joined: joined.promise,
     join(identity, newView, position = restoredAt) {
@@ -173,7 +180,8 @@ export function createStatusTracker(parts: StatusParts): StatusTracker {
         clientNumber,
         chain: heads && { ...heads, startBlockNumber: readBack.startBlockNumber(), clientNumber },
         behind: Math.max(0, highest - clientNumber),
-        // Without the feed, no lease could end.
+        // Ignore maintenance while the master does not follow the feed, because it would never see a lease
+        // end.
         isMaintained:
           hasFeed &&
           (reported.maintaining || readBack.leases.open().some(({ client }) => client === clientId)),
@@ -182,32 +190,43 @@ export function createStatusTracker(parts: StatusParts): StatusTracker {
   }
 }
 
+/**
+ * Returns the node's newest blocks, for gateways that follow the node. Returns undefined if they are not known yet, or
+ * if the node's chain conflicts with the cluster's.
+ */
 function clientChainOf(parts: StatusParts, { readBack, finality }: FeedView): TrackedStatus['clientChain'] {
   const { clientId, nodeHead, conditions } = parts
   const { stopped } = parts.reported
   const polled = nodeHead.polledChain
   const polledChain = polled && { ...polled, blocks: extendBlocks(polled.blocks, nodeHead.unpolled) }
   const heads = readBack.heads()
+
   if (polledChain === undefined || heads === undefined) return undefined
   if (finality?.hasConflict || conditions.has('master/reorg-too-deep')) return undefined
+
+  // The proven blocks count only if the node's chain does not contradict them.
   const proven = [parts.provenHead() ?? heads.head, heads.head].filter(
     (block) => hasBlock(polledChain, block) !== false,
   )
+  const provenNumber = stopped?.isDisproved
+    ? stopped.block - 1
+    : Math.max(heads.finalized.number, ...proven.map(({ number }) => number))
+
+  // Fall back to the finalized block if the safe block is from before a reorg.
   const { safe = heads.safe, finalized = heads.finalized } = polledChain
+  const isSafeStale = hasBlock(polledChain, safe) === false || safe.number > polledChain.blocks[0].number
+
   return {
     ...polledChain,
-    // The safe block may be from before a reorg.
-    safe:
-      hasBlock(polledChain, safe) === false || safe.number > polledChain.blocks[0].number ? finalized : safe,
+    safe: isSafeStale ? finalized : safe,
     finalized: finalized.number > heads.finalized.number ? finalized : heads.finalized,
     clientId,
-    provenNumber: stopped?.isDisproved
-      ? stopped.block - 1
-      : Math.max(heads.finalized.number, ...proven.map(({ number }) => number)),
+    provenNumber,
     isDisproved: stopped?.isDisproved === true,
   }
 }
 
+/** Returns the finality, or undefined while the node's profile is stale or the node is not ready. */
 function finalityOf(
   profile: ProfileTracker | undefined,
   finality: SharedFinality | undefined,
@@ -215,15 +234,19 @@ function finalityOf(
   return profile?.isCurrent() && profile.now().notReadyReason === undefined ? finality?.now() : undefined
 }
 
+/** Summarises the profile of a node whose head has the number `head`, for gateways. */
 function summarizeClient(
   profile: ProfileTracker,
   proofSource: StatusParts['proofSource'],
   head: number,
 ): ClientSummary {
   const now = profile.now()
+
   const oldest: Partial<Record<Resource, number>> = {}
-  for (const resource of RESOURCES)
+  for (const resource of RESOURCES) {
     if (now[resource].kind === 'offered') oldest[resource] = oldestAt(now[resource], head)
+  }
+
   return {
     version: now.version ?? '',
     source: profile.isSufficient() ? (proofSource() ?? 'none') : 'none',

@@ -23,6 +23,7 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
   const watched = async <T>(call: () => Promise<T>): Promise<T> => {
     sinceMs ??= clock.nowMs()
     waiting++
+
     let hasResponded = false
     try {
       const result = await call()
@@ -36,7 +37,9 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
       if (hasResponded) sinceMs = waiting === 0 ? undefined : clock.nowMs()
     }
   }
+
   const silentMs = (): number => (sinceMs === undefined ? 0 : clock.nowMs() - sinceMs)
+
   return {
     request: (method, params) => watched(() => client.request(method, params)),
     call: (method, params) => watched(() => client.call(method, params)),

@@ -43,9 +43,12 @@ export function handleMaintenanceRequest(
   if (path !== PATH) return undefined
   if (maintenance === undefined) return json(503, { error: 'this master is starting: try again' })
   if (request.method === 'GET') return json(200, maintenance.status(leaseIn(request.target)))
-  // CSRF protection: a web page in a local browser cannot send this content type.
+
+  // Require JSON as a protection against CSRF, because a web page in a local browser cannot send this content
+  // type.
   if (!(request.headers['content-type'] ?? '').startsWith('application/json'))
     return json(415, { error: 'content-type must be application/json' })
+
   const command = parseCommand(request.body)
   if (typeof command === 'string') return json(400, { error: command })
   return runCommand(command, maintenance, request.signal)
@@ -60,6 +63,7 @@ export function handleReadyRequest(maintenance: Maintenance | undefined): HttpRe
     : { status: 503, headers: { ...headers, 'retry-after': '1' }, body: reason }
 }
 
+/** Returns the `lease` parameter of a URL's query, if it has one. */
 function leaseIn(target: string): bigint | undefined {
   const [, text] = /[?&]lease=([0-9a-f]{16})$/.exec(target) ?? []
   return text === undefined ? undefined : BigInt(`0x${text}`)

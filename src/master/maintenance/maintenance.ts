@@ -1,11 +1,11 @@
 /**
- * A master's side of maintenance leases, which allow its node to stall. The master appends a
- * lease request to the feed and reads the decision back. Its heartbeats report `maintaining` from the request
- * onwards, so that an earlier heartbeat cannot end the new lease. It serves again only after its node has
- * responded.
+ * A master's side of maintenance leases, which allow its node to stall. The master appends a lease request to
+ * the feed and reads the decision back. Its heartbeats report `maintaining` from the moment of the request,
+ * because a `serving` heartbeat that followed the request on the feed would end the new lease. After the
+ * lease, the master reports `serving` again only once its node has responded.
  *
- * It also reports the leases of all masters to the operator: which nodes may stall, whether enough others
- * are serving, and which leases have been open for too long.
+ * The master also reports the leases of all masters to the operator: which nodes may stall, whether enough
+ * other nodes are serving, and which leases have been open for too long.
  */
 import type { ProverName } from '#master/prove/prover.ts'
 import { bigintFrom } from '#base/lib/bytes.ts'
@@ -42,6 +42,7 @@ export interface MaintenanceStatus {
   /** Leases of all masters. */
   readonly open: readonly {
     readonly lease: string
+    /** The ID of the master that holds the lease. */
     readonly holder: string
     readonly client: string
     readonly reason: string
@@ -75,7 +76,7 @@ const QUEUE_FULL: MaintenanceDecision = {
   reason: 'too many requests are queued for the feed: try again',
 }
 const LEASE_BYTES = 8
-/** The other nodes that must serve at the head during a lease. */
+/** How many other nodes must serve at the head during a lease. */
 const OTHER_NODES_MIN = 1
 const CONFIRM_TIMEOUT_MS = masterLimits.maintenanceKeepAliveMs.value
 
@@ -93,10 +94,14 @@ export interface MaintenanceParts {
 /** Requests, holds and ends this master's maintenance lease. */
 export class Maintenance {
   readonly #parts: MaintenanceParts
-  readonly #pendingDecisions = new Map<bigint, (decision: MaintenanceDecision) => void>()
   readonly #alarms: LeaseAlarms
+  /** The requests of this process that wait for the feed's decision, by lease ID. */
+  readonly #pendingDecisions = new Map<bigint, (decision: MaintenanceDecision) => void>()
   #feed: MaintenanceFeed | undefined
+
+  /** The ID of the lease that this master holds. */
   #held: bigint | undefined
+  /** When the operator's tool last confirmed that lease. */
   #confirmedAtMs: number | undefined
   #confirmTimer: Timer | undefined
 
@@ -105,7 +110,10 @@ export class Maintenance {
     this.#alarms = new LeaseAlarms(parts)
   }
 
-  /** Takes over the open leases of a feed that the master has joined. Undefined ends the connection to it. */
+  /**
+   * Connects to the feed that the master has joined, and applies its open leases. Undefined disconnects from
+   * the feed.
+   */
   setFeed(feed: MaintenanceFeed | undefined): void {
     this.#feed = feed
     for (const lease of feed?.leases.open() ?? []) this.apply({ kind: 'granted', lease })
@@ -125,19 +133,20 @@ export class Maintenance {
     if (feed === undefined) return NOT_READY
     if (this.#parts.reported.maintaining)
       return { kind: 'rejected', reason: 'this master is already under maintenance' }
-    // A leader loses its rank by requesting a lease, so do not request one that would be denied.
+
+    // Do not request a lease that would be denied, because the request alone costs a leader its rank.
     const reason = request.override
       ? undefined
       : feed.leases.rejectionReason(this.#parts.options.clientId, OTHER_NODES_MIN)
     if (reason !== undefined) return { kind: 'rejected', reason }
+
     this.#parts.reported.setMaintaining(true)
-    const requesting = this.#requestLease(
-      bigintFrom(this.#parts.deps.random.bytes(LEASE_BYTES)),
-      request,
-      feed,
-    ).then((decision) => this.#settle(decision))
+    const lease = bigintFrom(this.#parts.deps.random.bytes(LEASE_BYTES))
+    const requesting = this.#requestLease(lease, request, feed).then((decision) => this.#settle(decision))
     const decision = await Promise.race([requesting, aborted(signal).then(() => undefined)])
     if (decision !== undefined) return decision
+
+    // The caller has given up, so end the lease if it is still granted.
     void requesting.then(({ kind }) => {
       if (kind === 'granted') this.#serveAgain()
     })
@@ -148,7 +157,8 @@ export class Maintenance {
    * Marks the work as done. The lease ends once the node is seen to work again. Returns false if no lease
    * is held.
    *
-   * @param lease end only this lease. It may have ended already, and another caller may hold a new one.
+   * @param lease the lease to end. A caller names its own, because that may have ended already, and another
+   * caller may hold a new one.
    */
   end(lease = this.#held): boolean {
     if (this.#held === undefined || lease !== this.#held) return false
@@ -159,7 +169,8 @@ export class Maintenance {
   /** Force-releases any master's lease on behalf of an operator. Resolves with false if it is not open. */
   async release(lease: bigint): Promise<boolean> {
     const feed = this.#feed
-    if (feed?.leases.open().some(({ id }) => id === lease) !== true) return false
+    const isOpen = feed !== undefined && feed.leases.open().some(({ id }) => id === lease)
+    if (!isOpen) return false
     return feed.append({ kind: 'maintenanceRelease', lease })
   }
 
@@ -171,6 +182,7 @@ export class Maintenance {
    */
   status(lease?: bigint): MaintenanceStatus {
     if (lease === this.#held) this.#confirmedAtMs = this.#parts.deps.clock.nowMs()
+
     const feed = this.#feed
     return {
       master: this.#parts.options.id,
@@ -200,6 +212,7 @@ export class Maintenance {
   apply(effect: LeaseEffect): void {
     const { log, metrics } = this.#parts.deps
     if (this.#feed === undefined) return // from before this master started
+
     switch (effect.kind) {
       case 'granted': {
         const { id, holder, client, reason } = effect.lease
@@ -224,9 +237,11 @@ export class Maintenance {
         this.#alarms.raiseTooFewClients(effect.lease, effect.serving)
         break
     }
+
     metrics.maintenanceLeases.set(this.#feed?.leases.open().length ?? 0)
   }
 
+  /** Appends a lease request to the feed, and resolves with the decision once that is read back. */
   async #requestLease(
     lease: bigint,
     { reason, alarmAfterMs, override }: MaintenanceRequest,
@@ -234,6 +249,7 @@ export class Maintenance {
   ): Promise<MaintenanceDecision> {
     const { promise, resolve } = Promise.withResolvers<MaintenanceDecision>()
     this.#pendingDecisions.set(lease, resolve)
+
     const client = this.#parts.options.clientId
     const body = {
       kind: 'maintenanceLease',
@@ -244,6 +260,7 @@ export class Maintenance {
       alarmAfterMs,
       override,
     } as const
+
     if (await feed.append(body)) return promise
     this.#pendingDecisions.delete(lease)
     return QUEUE_FULL
@@ -255,29 +272,37 @@ export class Maintenance {
     this.#pendingDecisions.delete(lease)
   }
 
+  /** Holds a granted lease, or leaves maintenance after a rejection. Returns the decision. */
   #settle(decision: MaintenanceDecision): MaintenanceDecision {
     if (decision.kind === 'granted') this.#hold(decision.lease, 'confirmed')
     else this.#parts.reported.setMaintaining(false)
     return decision
   }
 
+  /** Takes over a lease that this master was granted before it restarted. */
   #resume(lease: bigint): void {
     this.#parts.reported.setMaintaining(true)
     this.#hold(lease, 'ended')
   }
 
   /**
-   * Holds a lease until it ends or is not confirmed in time. The operator's tool must confirm a new lease
-   * once, because the response that granted it may be lost. After a master restart it must confirm the lease
-   * periodically. Without a confirmation, the lease ends as soon as the node serves.
+   * Holds a lease until it ends or is not confirmed in time. Without a confirmation, the lease ends as soon
+   * as the node serves.
+   *
+   * @param until for how long the operator's tool must confirm the lease. A new lease needs one confirmation
+   * (`confirmed`), because the response that granted it may have been lost. After a master restart, it needs
+   * periodic ones (`ended`).
    */
   #hold(lease: bigint, until: 'confirmed' | 'ended'): void {
     const { clock } = this.#parts.deps
     this.#held = lease
     this.#confirmedAtMs = undefined
     const sinceMs = clock.nowMs()
+
     const check = (): void => {
-      if (this.#held !== lease || (until === 'confirmed' && this.#confirmedAtMs !== undefined)) return
+      if (this.#held !== lease) return
+      if (until === 'confirmed' && this.#confirmedAtMs !== undefined) return
+
       const leftMs = (this.#confirmedAtMs ?? sinceMs) + CONFIRM_TIMEOUT_MS - clock.nowMs()
       if (leftMs > 0) this.#confirmTimer = clock.after(leftMs, check)
       else this.#serveAgain()
@@ -285,11 +310,13 @@ export class Maintenance {
     check()
   }
 
+  /** Gives up the lease and leaves maintenance. The lease ends on the feed with the next `serving` heartbeat. */
   #serveAgain(): void {
     this.#held = undefined
     this.#confirmTimer?.cancel()
 
-    // The node may have stalled, so it must respond before heartbeats report `serving`.
+    // Make the follower process the head again, because the node may have stalled, and must respond before
+    // heartbeats report `serving`.
     const { nodeHead, reported } = this.#parts
     nodeHead.forgetProcessed()
     reported.endMaintenance()

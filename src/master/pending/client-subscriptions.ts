@@ -1,6 +1,7 @@
 /**
- * Opens the subscriptions that only the node has, for gateways (cluster/link/shared-subscriptions.ts). They use
- * a dedicated connection, which is open while there are any, so that they delay neither heads nor calls.
+ * Opens, on behalf of gateways, the kinds of subscription that only the node has
+ * (cluster/link/shared-subscriptions.ts). They use a dedicated connection, so that they delay neither heads
+ * nor calls. It stays open for as long as there is a subscription.
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import type { Timer } from '#base/io/clock.ts'
@@ -44,24 +45,32 @@ interface Subscription {
   readonly reader: SubscriptionReader
   /** Ends the wait for the node's response. */
   readonly timer: Timer
-  /** The node's id, once it has responded. */
+  /** The node's ID of the subscription, once it has responded. */
   id?: unknown
 }
 
-/** One connection. It closes with its last subscription, and all of them end with it. */
+/**
+ * One connection to the node. It closes when its last subscription ends, and its loss ends all its
+ * subscriptions.
+ */
 class Session {
   isClosed = false
+
   readonly #timeoutMs: number
   readonly #clock: Deps['clock']
-  /** By the id of the call that opened them. */
+
+  /** The subscriptions, by the id of the call that opened them. */
   readonly #subscriptions = new Map<number, Subscription>()
+  /** The started subscriptions, by the node's ID. */
   readonly #byClientId = new Map<unknown, Subscription>()
+
   #connection: WebSocketConnection | undefined
   #lastCallId = 0
 
   constructor({ url, timeoutMs }: ClientOptions, { clock, webSocket }: Deps) {
     this.#timeoutMs = timeoutMs
     this.#clock = clock
+
     const mayLackSocket = url.startsWith('http')
     webSocket
       .connect(url.replace(/^http/, 'ws'), {
@@ -74,11 +83,13 @@ class Session {
       )
   }
 
+  /** Opens a subscription, as soon as there is a connection. Returns a function that closes it. */
   subscribe(params: string, reader: SubscriptionReader): () => void {
     if (this.#subscriptions.size >= SUBSCRIPTIONS_MAX) {
       const refusal = this.#clock.after(0, () => reader.onEnded(retryError('subscription_limit')))
       return () => refusal.cancel()
     }
+
     const callId = ++this.#lastCallId
     const timer = this.#clock.after(this.#timeoutMs, () =>
       this.#end(callId, retryError('client_unavailable', 'silent')),
@@ -90,33 +101,44 @@ class Session {
 
   #onConnected(connection: WebSocketConnection): void {
     if (this.isClosed) return connection.close()
+
     this.#connection = connection
     connection.onLost(() => this.#endAll(retryError('client_unavailable', 'unreachable')))
     connection.onMessage((text) => this.#receive(text))
     for (const [callId, { params }] of this.#subscriptions) this.#send(callId, 'eth_subscribe', params)
   }
 
-  /** Handles responses synchronously, because the first notification may be the next message. */
+  /**
+   * Handles a message from the node. It does so synchronously, because a subscription's first notification
+   * may directly follow the response.
+   */
   #receive(text: string): void {
     const { id: callId = 0, result: id, error, params } = parseMessage(text) ?? {}
-    if (params?.result !== undefined)
-      return this.#byClientId
-        .get(params.subscription)
-        ?.reader.onNotification(utf8(JSON.stringify(params.result)))
+    if (params?.result !== undefined) {
+      const subscription = this.#byClientId.get(params.subscription)
+      subscription?.reader.onNotification(utf8(JSON.stringify(params.result)))
+      return
+    }
+
     if (error) return this.#end(callId, error)
     if (typeof id !== 'string' && typeof id !== 'number') return // the response to eth_unsubscribe
+
     const subscription = this.#subscriptions.get(callId)
     if (subscription === undefined) return this.#unsubscribe(id) // it was closed in the meantime
+
     subscription.timer.cancel()
     subscription.id = id
     this.#byClientId.set(id, subscription)
     subscription.reader.onStarted()
   }
 
-  /** @param error absent if the reader has closed the subscription */
+  /**
+   * Ends a subscription, and reports `error` to its reader. There is no error if the reader has closed it.
+   */
   #end(callId: number, error?: RpcError): void {
     const subscription = this.#subscriptions.get(callId)
     if (subscription === undefined) return
+
     this.#subscriptions.delete(callId)
     subscription.timer.cancel()
     if (this.#subscriptions.size === 0) this.#close()

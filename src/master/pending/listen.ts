@@ -1,7 +1,7 @@
 /**
- * Subscribes to a node's pending transactions. It uses a dedicated connection, so that a flood
- * of transactions delays neither heads nor calls. For an HTTP client without WebSocket subscriptions it polls
- * a filter instead. A node that cannot report full transactions is asked for hashes.
+ * Subscribes to a node's pending transactions. It uses a dedicated connection, so that a flood of
+ * transactions delays neither heads nor calls. If the node is reached over HTTP and has no WebSocket
+ * subscriptions, it polls a filter instead. A node that cannot report full transactions is asked for hashes.
  */
 import { Backoff } from '#base/lib/backoff.ts'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -17,7 +17,10 @@ import * as limits from '#master/client-limits.ts'
 
 /** Polling interval for pending transactions if the node has no WebSocket. */
 const POLL_MS = 250
-/** Further delays between attempts while the node refuses to report pending transactions. */
+/**
+ * Delays between attempts while the node refuses to report pending transactions, in addition to those of
+ * `redial`.
+ */
 const REFUSED = { minMs: 1_000, maxMs: 60_000 }
 const HASH = /^0x[0-9a-f]{64}$/
 
@@ -44,14 +47,17 @@ export interface ListenDeps extends Pick<ExecutionClientDeps, 'clock' | 'random'
 export function createPendingListener(options: ClientOptions, deps: ListenDeps): ListenPending {
   const isHttp = /^https?:/.test(options.url)
   const url = options.url.replace(/^http/, 'ws')
+
   let lastReason = ''
   const onLost = (reason: string): void => {
     if (reason !== lastReason)
       deps.log.warn('cannot subscribe to pending transactions of node; retrying', { reason })
     lastReason = reason
   }
+
   return (events, signal) => {
     const backoff = new Backoff(REFUSED)
+
     const listen = async (): Promise<void> => {
       try {
         await subscribe(url, { ...deps, timeoutMs: options.timeoutMs }, events, signal)
@@ -60,15 +66,19 @@ export function createPendingListener(options: ClientOptions, deps: ListenDeps):
         await poll(deps, events, signal)
       }
     }
+
     const connect = (): Promise<void> =>
       listen().catch(async (error: unknown) => {
         const code = faultCode(error)
         if (code === 'master/no-pending' || code === 'master/client-error' || code === 'master/client-busy') {
           onLost(messageOf(error))
           await deps.clock.sleep(backoff.nextMs(), signal)
-        } else backoff.reset()
+        } else {
+          backoff.reset()
+        }
         throw error
       })
+
     return redial(connect, { ...deps, onFailure: ({ message }) => onLost(message) }, signal)
   }
 }
@@ -90,8 +100,10 @@ async function subscribe(
     messageBytesMax: limits.RESPONSE_BYTES_MAX,
   })
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
+
   try {
     if (signal.aborted) return
+
     connection.onLost((cause) =>
       fail(new Fault('master/client-lost', `lost connection to ${shown}: ${messageOf(cause)}`)),
     )
@@ -99,6 +111,8 @@ async function subscribe(
     connection.onMessage((text) => {
       if (!report(parseNotification(text, Infinity)?.result, events)) calls.receive(text)
     })
+
+    // Ask for full transactions if they are wanted, and fall back to hashes.
     const request = (...params: unknown[]) =>
       orAborted(Promise.race([ended, calls.request('eth_subscribe', params)]), signal)
     const full = events.form === 'full' ? await request('newPendingTransactions', true) : undefined
@@ -108,6 +122,7 @@ async function subscribe(
         'master/no-pending',
         `cannot subscribe to newPendingTransactions at ${shown}: ${subscribed.error.message}`,
       )
+
     events.onSubscribed()
     await orAborted(ended, signal)
   } finally {
@@ -118,10 +133,13 @@ async function subscribe(
 /** Reports a transaction or its hash. Returns false for any other value. */
 function report(announced: unknown, { onTransaction }: PendingEvents): boolean {
   const hash = (announced as { readonly hash?: unknown } | null | undefined)?.hash
-  if (isHash(announced)) onTransaction(announced)
-  else if (isHash(hash))
-    onTransaction(hash, JSON.stringify(toGethResult('eth_getTransactionByHash', announced)))
-  else return false
+  if (isHash(announced)) {
+    onTransaction(announced)
+    return true
+  }
+
+  if (!isHash(hash)) return false
+  onTransaction(hash, JSON.stringify(toGethResult('eth_getTransactionByHash', announced)))
   return true
 }
 
@@ -136,18 +154,19 @@ async function poll(
   signal: AbortSignal,
 ): Promise<void> {
   const install = (...params: unknown[]) => client.call('eth_newPendingTransactionFilter', params)
-  const filter = await (events.form === 'hash'
-    ? install()
-    : install(true).catch((error: unknown) => {
-        if (faultCode(error) !== 'master/client-error') throw error
-        return install()
-      }))
+  const fallBackToHashes = (error: unknown) => {
+    if (faultCode(error) !== 'master/client-error') throw error
+    return install()
+  }
+  const filter = await (events.form === 'hash' ? install() : install(true).catch(fallBackToHashes))
+
   events.onSubscribed()
   while (!signal.aborted) {
     const changes = await client.call('eth_getFilterChanges', [filter])
     if (Array.isArray(changes)) for (const announced of changes) report(announced, events)
     await clock.sleep(POLL_MS, signal).catch(() => {}) // aborted: the loop ends
   }
+
   await client.call('eth_uninstallFilter', [filter])
 }
 

@@ -10,7 +10,7 @@ const HASH = /^0x[0-9a-f]{64}$/i
 const BODY_FIELDS = ['size', 'transactions', 'uncles', 'withdrawals']
 const NOT_FOUND: RpcOutcome = { error: { code: -32000, message: 'header not found' } }
 
-/** The methods that some execution clients lack, and that can be derived from others. */
+/** The methods that some nodes lack, each with a function that derives it from other methods. */
 const DERIVED = new Map<string, (request: Request, params: readonly unknown[]) => Promise<RpcOutcome>>([
   ['eth_getAccountInfo', accountInfo],
   [
@@ -29,9 +29,11 @@ const DERIVED = new Map<string, (request: Request, params: readonly unknown[]) =
  */
 export function createCallAdapter(): typeof requestAdapted {
   const refused = new Set<string>()
+
   return async (request, profile, [method, params]) => {
     const derive = DERIVED.get(method)
     if (derive === undefined) return requestAdapted(request, profile, [method, params])
+
     if (!refused.has(method)) {
       const outcome = await request(method, params)
       if ('result' in outcome || classifyError(outcome.error) !== 'unsupported') return outcome
@@ -49,6 +51,7 @@ async function accountInfo(request: Request, params: readonly unknown[]): Promis
   return 'failure' in composed ? composed.failure : composed
 }
 
+/** Turns the outcome of a request for a block into that of a request for its header. */
 function withoutBody(outcome: RpcOutcome): RpcOutcome {
   if ('error' in outcome || !outcome.result) return outcome
   return {
@@ -58,6 +61,7 @@ function withoutBody(outcome: RpcOutcome): RpcOutcome {
   }
 }
 
+/** Sends a call. One that names a block by hash is sent under the method name and selector that the profile lists. */
 function requestAdapted(
   request: Request,
   profile: ClientProfile | undefined,
@@ -66,8 +70,10 @@ function requestAdapted(
   const [block] = params
   const hash = (block as { readonly blockHash?: unknown } | null | undefined)?.blockHash ?? block
   if (profile === undefined || typeof hash !== 'string' || !HASH.test(hash)) return request(method, params)
+
   if (method === 'debug_executionWitness' && profile.witness.kind !== 'refused')
     return request(profile.witness.method, params)
+
   const isByNumber =
     (method === 'debug_getRawBlock' && profile.rawBlocks === 'number') ||
     (method === 'debug_getRawReceipts' && profile.rawReceipts === 'number')
@@ -78,11 +84,15 @@ function requestAdapted(
 async function requestByNumber(request: Request, method: string, hash: string): Promise<RpcOutcome> {
   const number = await canonicalNumberOf(request, hash)
   if (number === undefined) return NOT_FOUND
+
   const outcome = await request(method, [number])
   return (await blockOf(request, 'eth_getBlockByNumber', number))?.hash === hash ? outcome : NOT_FOUND
 }
 
-/** Returns the number of a block as the node writes it, or undefined if the block is not on its chain. */
+/**
+ * Returns the number of a block in the node's encoding, or undefined if the block is not canonical on the
+ * node.
+ */
 export async function canonicalNumberOf(request: Request, hash: string): Promise<unknown> {
   const number = (await blockOf(request, 'eth_getBlockByHash', hash))?.number
   if (number === undefined) return undefined

@@ -7,7 +7,10 @@ import { Fault } from '#base/lib/fault.ts'
 import { RESOURCES, type Resource } from '#cluster/link/codec/master-status.ts'
 import type { Retention } from './profile.ts'
 
-/** A resource is absent if the node reports it as disabled, or in a form that cannot be read. */
+/**
+ * The retention that the node claims for each resource. A resource is absent if the node reports it as
+ * disabled, or in a form that cannot be read.
+ */
 export type Claims = Readonly<Partial<Record<Resource, Retention>>>
 
 /** Decodes the result of `eth_capabilities`. Any other value yields no claims. */
@@ -28,8 +31,11 @@ function claimFromJson({ oldestBlock, deleteStrategy }: JsonObject, head: unknow
   const oldest = jsonNumber(oldestBlock, 'oldestBlock')
   const blocks = jsonObject(deleteStrategy ?? {}, 'deleteStrategy')['retentionBlocks']
   if (blocks === undefined) return { kind: 'offered', oldest }
+
   const retained = jsonNumber(blocks, 'retentionBlocks')
-  // Execution clients disagree on whether the head counts as one of the retained blocks.
+  // Shorten the window by one if the oldest block shows that this node counts its head among the retained
+  // blocks. Nodes differ in that.
   const depth = jsonNumber(jsonObject(head, 'head')['number'], 'number') - oldest
-  return { kind: 'offered', oldest, window: oldest > 0 && depth === retained - 1 ? depth : retained }
+  const countsHead = oldest > 0 && depth === retained - 1
+  return { kind: 'offered', oldest, window: countsHead ? depth : retained }
 }

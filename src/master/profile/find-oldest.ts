@@ -8,7 +8,7 @@
 const EXACT_DEPTH_BLOCKS = 256
 
 /**
- * Returns the oldest block above `refused` that `isServed`.
+ * Returns the oldest block above `refused` for which `isServed` is true.
  *
  * @param head a block that is known to be served
  * @param refused an older block that is known not to be
@@ -18,13 +18,16 @@ export async function findOldest(
   refused: number,
   isServed: (number: number) => Promise<boolean>,
 ): Promise<number> {
+  // Both bounds are depths below the head. Bisect at their geometric mean while they are far apart.
   let served = 0
   let tooDeep = head - refused
+
   while (tooDeep - served > Math.max(1, served / EXACT_DEPTH_BLOCKS)) {
     const isWide = tooDeep > 4 * (served + 1)
     const depth = Math.floor(isWide ? Math.sqrt((served + 1) * tooDeep) : (served + tooDeep) / 2)
     if (await isServed(head - depth)) served = depth
     else tooDeep = depth
   }
+
   return head - served
 }

@@ -29,7 +29,9 @@ export interface Finding {
   readonly remedy?: string | undefined
 }
 
-/** Less state than this does not reach the finalized block of mainnet. */
+/**
+ * The depth of mainnet's finalized block. A node that keeps less state than this does not reach that block.
+ */
 const FINALITY_DEPTH_BLOCKS = 96
 
 /**
@@ -41,13 +43,13 @@ export function findingsOf(
   profile: ClientProfile,
   master: { readonly hasStore: boolean; readonly hasChangeSource?: boolean },
 ): Finding[] {
-  const ok = (topic: string, text: string): Finding => ({ topic, status: 'ok', text })
   if (master.hasStore) return [heads(profile), fromGenesis(profile), history(profile)]
-  if (profile.isDev)
-    return [
-      heads(profile),
-      ok('verification', 'without proofs, because a dev node can change its state without a block'),
-    ]
+
+  if (profile.isDev) {
+    const text = 'without proofs, because a dev node can change its state without a block'
+    return [heads(profile), { topic: 'verification', status: 'ok', text }]
+  }
+
   return [
     heads(profile),
     verification(profile, master.hasChangeSource === true),
@@ -79,12 +81,14 @@ export function changeSourcesFinding(
       text: 'not checked, because the latest block changes no state',
       remedy: 'run drover doctor again after a block with a transaction',
     }
+
   if (found.proving.length > 0)
     return {
       topic,
       status: 'ok',
       text: `an unknown fork would not stop the head. Without executing it, the latest block was proven by: ${found.proving.join(', ')}`,
     }
+
   const text = 'no source proves the latest block, so the head would stop at a block that cannot be executed'
   return { topic, status: 'limited', text, remedy: explainStop(found.failures, profile) }
 }
@@ -97,7 +101,8 @@ const SOURCE_COSTS: Readonly<Record<string, string>> = {
 }
 
 /**
- * Describes what each block costs a node of the kind that has chain notifications, if the master has no rules.
+ * Describes the load that each block puts on the node if the master has no rules. This applies only to a kind
+ * of node that can send chain notifications.
  *
  * @param found.proving the change sources that have proven the latest block
  * @param found.refusal why there is no subscription to the notifications, if there is none
@@ -136,10 +141,11 @@ export function settingsFindings(settings: ClientSettings): Finding[] {
     ['log range', settings.logRangeLimit],
     ['calls per batch', settings.batchRequestLimit],
   ] as const
-  const learned = limits.flatMap(([name, value]) =>
-    value === undefined ? [] : `${name} ${value === 0 ? 'unlimited' : value}`,
-  )
+  const learned = limits
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => `${name} ${value === 0 ? 'unlimited' : value}`)
   if (learned.length === 0) return []
+
   const text = `${learned.join(', ')}. Other limits are options (docs/production/move-traffic.md)`
   return [{ topic: 'settings', status: 'ok', text }]
 }
@@ -156,6 +162,7 @@ function verification(profile: ClientProfile, hasChangeSource: boolean): Finding
   const { witness, notReadyReason } = profile
   if (notReadyReason !== undefined)
     return { topic, status: 'waiting', text: `a master waits for the node, because ${notReadyReason}` }
+
   if (!canStart(profile)) {
     const { problem, remedy } = explainNoState(profile)
     if (hasChangeSource && lacksOnlyExecutionState(profile))
@@ -167,6 +174,7 @@ function verification(profile: ClientProfile, hasChangeSource: boolean): Finding
       }
     return { topic, status: 'failed', text: problem, remedy }
   }
+
   if (witness.kind === 'offered') return { topic, status: 'ok', text: `with witnesses (${witness.method})` }
   if (witness.kind === 'unknown')
     return {
@@ -174,6 +182,7 @@ function verification(profile: ClientProfile, hasChangeSource: boolean): Finding
       status: 'unknown',
       text: `probably with witnesses, but none could be fetched: ${witness.reason}`,
     }
+
   const text = `with eth_getProof, which is slower and loads the node more than witnesses (${witness.reason})`
   return { topic, status: 'limited', text, remedy: remedyFor('witness', profile) }
 }
@@ -184,7 +193,8 @@ function proofs(profile: ClientProfile): Finding {
   const text = describeRetention(stateproofs, head)
   if (isDeepEnough(stateproofs, head)) return { topic, status: 'ok', text }
 
-  // A master needs no older proofs if it can read the keys of a witness, and nor does a replica with the full state.
+  // Accept a short proof window if witnesses list their keys. Then neither a master nor a replica with the
+  // full state needs older proofs.
   const { witness } = profile
   if (stateproofs.kind === 'offered' && witness.kind === 'offered' && witness.hasKeys) {
     const needed = 'Only eth_getProof at older blocks needs more, and replicas while none has the full state'
@@ -210,6 +220,7 @@ function proofs(profile: ClientProfile): Finding {
 function state(profile: ClientProfile): Finding {
   const topic = 'state'
   const text = describeRetention(profile.state, profile.head)
+
   if (isDeepEnough(profile.state, profile.head)) return { topic, status: 'ok', text }
   const effect = 'the feed skips blocks if the masters fall further behind'
   return { topic, status: 'limited', text: `${text}: ${effect}`, remedy: remedyFor('state', profile) }
@@ -227,19 +238,26 @@ function fromGenesis({ blocks, head }: ClientProfile): Finding {
   }
 }
 
-/** Shows `storedReceipts`, because geth's claim for `receipts` ends where its transaction index does. */
+/**
+ * Describes the node's block history. For receipts it shows `storedReceipts`, because geth's claim for
+ * `receipts` ends where its transaction index does.
+ */
 function history({ blocks, receipts, storedReceipts, tx, logs, head }: ClientProfile): Finding {
   const part = (name: string, retention: Retention | Refusal) =>
     `${name}: ${describeRetention(retention, head)}`
+  // List an index only if it ends before the blocks do.
   const index = (name: string, retention: Retention | Refusal) =>
     oldestAt(retention, head) > oldestAt(blocks, head) ? [part(name, retention)] : []
+
   const text = [
     part('blocks', blocks),
     part('receipts', storedReceipts),
     ...index('transaction index', tx),
-    // The probe substitutes `receipts` if the node makes no claim for its logs.
+    // Skip the log index if the node makes no claim for it, in which case the probe has substituted
+    // `receipts`.
     ...(logs === receipts ? [] : index('log index', logs)),
   ].join('; ')
+
   if (receipts.kind === 'offered') return { topic: 'history', status: 'ok', text }
   return { topic: 'history', status: 'limited', text: `${text}, so --block-history cannot backfill` }
 }
@@ -247,22 +265,31 @@ function history({ blocks, receipts, storedReceipts, tx, logs, head }: ClientPro
 function rawData(profile: ClientProfile): Finding {
   const topic = 'raw blocks'
   const { rawBlocks, rawReceipts } = profile
+
   if (rawBlocks !== 'none' && rawReceipts !== 'none')
     return { topic, status: 'ok', text: `blocks by ${rawBlocks}, receipts by ${rawReceipts}` }
   const text = 'not served, so debug_getRawBlock and debug_getRawReceipts fail for blocks that no replica has'
   return { topic, status: 'limited', text, remedy: remedyFor('debug', profile) }
 }
 
+/** Returns whether the node will still have today's head when that block is finalized. */
 function isDeepEnough(retention: Retention | Refusal, head: number): boolean {
   return oldestAt(retention, head + FINALITY_DEPTH_BLOCKS) <= head
 }
 
 function describeRetention(retention: Retention | Refusal, head: number): string {
   if (retention.kind === 'refused') return `not served (${retention.reason})`
+
   const oldest = oldestAt(retention, head)
   const { window, isLowerBound } = retention
   if (window === undefined) return oldest === 0 ? 'for all blocks' : `from block ${oldest}`
-  const depth = `${isLowerBound ? 'at least ' : window === 0 ? 'only ' : ''}for ${describeDepth(window)}`
-  // A node that has just synced has not filled its window yet.
-  return oldest === 0 || oldest <= head - window + 1 ? depth : `from block ${oldest}, and later ${depth}`
+
+  let qualifier = ''
+  if (isLowerBound) qualifier = 'at least '
+  else if (window === 0) qualifier = 'only '
+  const depth = `${qualifier}for ${describeDepth(window)}`
+
+  // Also name the oldest block if the node has not filled its window yet, as after a sync.
+  const isFilled = oldest === 0 || oldest <= head - window + 1
+  return isFilled ? depth : `from block ${oldest}, and later ${depth}`
 }

@@ -1,6 +1,7 @@
 /**
- * Observes a node's dialect (ethereum/chain/dialect.ts) in its latest block, and in the traces of a call of a few
- * instructions. A refusal or a response of an unexpected form shows nothing.
+ * Observes a node's dialect (ethereum/chain/dialect.ts) in its latest block, and in the traces of a call of a
+ * few instructions. A trait stays unobserved if the node refuses the call, or its response has an unexpected
+ * form.
  */
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { ObservedTraits } from '#ethereum/chain/dialect.ts'
@@ -12,6 +13,7 @@ import { NOBODY } from './probe-settings.ts'
 type Client = Pick<ExecutionClient, 'request'>
 
 const EMPTY_ACCOUNT = `0x${'d2'.repeat(20)}`
+/** The code of the traced call. */
 const CODE = [
   `0x73${EMPTY_ACCOUNT.slice(2)}31`, // reads the balance of an empty account
   '6960006000a060006000fd600052600a60166000f0', // creates a contract that emits a log and reverts
@@ -50,6 +52,7 @@ export async function probeCalls(client: Client): Promise<ObservedTraits> {
   const stateOverrides = { [NOBODY]: { code: CODE } }
   const trace = (tracer: string, tracerConfig: object) =>
     resultOf(client, 'debug_traceCall', CALL, 'latest', { tracer, tracerConfig, stateOverrides })
+
   const unfilled = { ...CALL, nonce: '0x0', maxPriorityFeePerGas: '0x1' }
   const frame = objectOf(await trace('callTracer', { withLog: true }))
   const header = objectOf(await resultOf(client, 'eth_getHeaderByNumber', 'latest'))
@@ -68,7 +71,8 @@ function prestateTraits(result: unknown): ObservedTraits {
   const own = objectOf(prestate?.[NOBODY])
   if (prestate === undefined || own?.['code'] !== CODE) return {}
 
-  // Such a tracer lists these two accounts and the reverted contract, so any further one receives fees.
+  // Count the accounts. A tracer that lists loaded accounts has these two and the reverted contract, so any
+  // further account is a fee recipient.
   const loadedPrestate = EMPTY_ACCOUNT in prestate
   const noCallFeeRecipient = loadedPrestate && Object.keys(prestate).length === 3
   return { noCodeHash: !('codeHash' in own), loadedPrestate, noCallFeeRecipient }
@@ -80,7 +84,10 @@ function logTraits(frame: JsonObject | undefined): ObservedTraits {
   return { noLogIndex: !('index' in log), logIndexInTransaction: Number(log['index']) === 1 }
 }
 
-/** In Parity's format, the outermost frame excludes the intrinsic gas. */
+/**
+ * Detects Parity's format of flat calls, in which the outermost frame excludes the intrinsic gas that `frame`
+ * of the call tracer includes.
+ */
 function flatCallTraits(result: unknown, frame: JsonObject | undefined): ObservedTraits {
   const gasUsed = objectOf(objectOf(firstOf(result))?.['result'])?.['gasUsed']
   if (gasUsed === undefined || frame === undefined) return {}
@@ -91,7 +98,8 @@ function fillTraits(result: unknown, { baseFeePerGas }: JsonObject): ObservedTra
   const filled = objectOf(objectOf(result)?.['tx'])
   if (filled === undefined) return {}
 
-  // geth doubles the base fee, which may have changed a little since it was read.
+  // Detect whether the node doubles the base fee, as geth does. The threshold is loose, because the base fee
+  // may have changed since it was read.
   const headroom = (Number(filled['maxFeePerGas']) - 1) / Number(baseFeePerGas)
   return {
     noNullFees: !('gasPrice' in filled),

@@ -9,9 +9,9 @@ import type { ExecutionClient } from '#master/client/client.ts'
 
 /** geth's default for the addresses of a filter and the calls of a batch. */
 const DEFAULT_COUNT = 1_000
-/** A node that accepts more than this many counts as unlimited. The request then has less than 1 MB. */
+/** A node that accepts more addresses than this counts as unlimited. Such a request is still below 1 MB. */
 const COUNT_MAX = 20_000
-/** A proxy may send each call of a batch to the node, so no larger batch is tried. */
+/** The largest batch that is tried, because a proxy may send each call of a batch to the node. */
 const BATCH_MAX = 5_000
 /** An address to which no key is known. */
 export const NOBODY = '0x00000000000000000000000000000000d20fe2d2'
@@ -31,15 +31,22 @@ export async function probeSettings(
 ): Promise<void> {
   onFound('gasCap', await probeGasCap(client))
   onFound('logRangeLimit', await probeRangeLimit(client))
+
+  // Search for the limit on addresses with filters for a block that does not exist. A filter is within the limit if it
+  // gets the same error as one with a single address.
   const unknownBlock = messageOf(await queryAddresses(client, 1))
   const acceptsAddresses = async (count: number): Promise<boolean | undefined> => {
     const message = messageOf(await queryAddresses(client, count))
-    return /topics per search position/.test(message) ? false : message === unknownBlock || undefined
+    if (/topics per search position/.test(message)) return false
+    return message === unknownBlock ? true : undefined
   }
-  // Without an error that names the block, the node may be refusing the method itself.
+
+  // Skip the search unless that error is about the block, because the node may otherwise be refusing the method itself.
   const isSearching = /^unknown block|block not found|header.* not found/i.test(unknownBlock)
   onFound('logQueryLimit', isSearching ? await findLimit(acceptsAddresses, COUNT_MAX) : undefined)
-  // Other execution clients reject a batch without naming a call, which a socket cannot match to its request.
+
+  // Probe batches only on geth. Other nodes reject a batch without a call's id, so that on a socket the error cannot
+  // be matched to its request.
   const isLikeGeth = unknownBlock === 'unknown block'
   const batchLimit = isLikeGeth ? await findLimit((n) => acceptsBatch(client, n), BATCH_MAX) : undefined
   onFound('batchRequestLimit', batchLimit === 0 ? undefined : batchLimit)
@@ -56,25 +63,35 @@ export async function fetchSuggestedTip(client: ExecutionClient): Promise<number
   return tip !== undefined && tip <= Number.MAX_SAFE_INTEGER ? Number(tip) : undefined
 }
 
-/** geth states the cap when it rejects a call. Other execution clients run a call that returns its gas. */
+/**
+ * Finds the gas cap of calls. geth states it when it rejects an unfunded call. On other nodes, a call returns
+ * the gas that it has left.
+ */
 async function probeGasCap(client: ExecutionClient): Promise<number | undefined> {
   const unfunded = { from: NOBODY, to: NOBODY, value: `0x${'f'.repeat(32)}` }
   const rejection = messageOf(await client.request('eth_call', [unfunded, 'latest']))
   const stated = /\(supplied gas (\d{1,20})\)$/.exec(rejection)?.[1]
   if (stated !== undefined) return toLimit(BigInt(stated))
+
   const overrides = { [NOBODY]: { code: RETURN_GAS.code } }
   const left = quantityOf(await client.request('eth_call', [{ to: NOBODY }, 'latest', overrides]))
   if (left === undefined) return undefined
+
+  // Discard a cap that is not a round number, which means that the chain has other intrinsic costs, or that
+  // the cap of a transaction was applied.
   const cap = toLimit(left + RETURN_GAS.spent)
-  // An odd number means that the chain has other intrinsic costs, or that a transaction's cap was applied.
   return cap % 1_000 === 0 ? cap : undefined
 }
 
+/** Converts a cap to a setting, in which 0 means unlimited. */
 function toLimit(value: bigint): number {
   return value > Number.MAX_SAFE_INTEGER ? 0 : Number(value)
 }
 
-/** geth checks the length of a range before it notices that the range lies far above its head. */
+/**
+ * Finds the limit on the block range of `eth_getLogs`. The probe costs nothing, because geth checks the
+ * length of a range before it notices that the range lies far above its head.
+ */
 async function probeRangeLimit(client: ExecutionClient): Promise<number | undefined> {
   const range = { fromBlock: '0x10000000000', toBlock: '0x20000000000', address: NOBODY }
   const message = messageOf(await client.request('eth_getLogs', [range]))
@@ -82,15 +99,20 @@ async function probeRangeLimit(client: ExecutionClient): Promise<number | undefi
   return stated === undefined ? undefined : Number(stated)
 }
 
-/** Execution clients count the addresses of a filter before they look for its block. */
+/**
+ * Sends a log filter with `count` addresses. It searches nothing, because nodes count the addresses before
+ * they find that its block does not exist.
+ */
 function queryAddresses(client: ExecutionClient, count: number): Promise<RpcOutcome> {
   return client.request('eth_getLogs', [{ blockHash: NO_BLOCK, address: Array(count).fill(NOBODY) }])
 }
 
+/** Returns whether the node accepts a batch of `count` calls, or undefined if its response does not show that. */
 async function acceptsBatch(client: ExecutionClient, count: number): Promise<boolean | undefined> {
   const outcome = await client.requestBatch?.('eth_chainId', count)
   if (outcome === undefined) return undefined
-  return 'result' in outcome || (outcome.error.message === 'batch too large' ? false : undefined)
+  if ('result' in outcome) return true
+  return outcome.error.message === 'batch too large' ? false : undefined
 }
 
 /**
@@ -106,6 +128,7 @@ async function findLimit(
   const guesses = [DEFAULT_COUNT + 1, DEFAULT_COUNT, max + 1]
   let accepted = 1
   let rejected = max + 2
+
   while (rejected - accepted > 1) {
     const count = guesses.find((n) => n > accepted && n < rejected) ?? Math.floor((accepted + rejected) / 2)
     const isAccepted = await accepts(count)
@@ -113,6 +136,7 @@ async function findLimit(
     if (isAccepted) accepted = count
     else rejected = count
   }
+
   return accepted > max ? 0 : accepted
 }
 

@@ -168,7 +168,8 @@ test('probeClient finds what a drawn node serves, in whatever way it refuses the
     assert(missed >= 0 && missed <= Math.min(head, is.stateWindow) / 256, `${missed} states are missed`)
     assert.deepEqual([profile.version, profile.rawReceipts], [is.version, is.rawReceipts])
     assert.deepEqual([profile.isDev, profile.notReadyReason], [false, undefined])
-    assert.equal(stateSourceOf(profile), is.witness ? 'witness' : proofWindow > 0 ? 'proofs' : undefined)
+    const withoutWitness = proofWindow > 0 ? 'proofs' : undefined
+    assert.equal(stateSourceOf(profile), is.witness ? 'witness' : withoutWitness)
     if (head > 16) assert.equal(canStart(profile), is.witness !== undefined || proofWindow >= 16)
     assert(calls.length < 150, `${calls.length} calls`)
   })
@@ -230,13 +231,8 @@ test('probeClient finds pruned receipts behind empty first blocks, if the node h
     if (!method.startsWith('eth_getBlock')) return outcome
     const { result } = outcome as { result: { number: string } }
     const number = Number(result.number)
-    return {
-      result: isReceipts
-        ? number < 900
-          ? []
-          : [{}]
-        : { ...result, transactions: number < 50 ? [] : ['0x01'] },
-    }
+    if (isReceipts) return { result: number < 900 ? [] : [{}] }
+    return { result: { ...result, transactions: number < 50 ? [] : ['0x01'] } }
   }
   const { storedReceipts } = await probeClient({ ...client, request }, client)
   assert.deepEqual([oldestAt(storedReceipts, 1_000), oldestAt(storedReceipts, 1_010)], [900, 910])

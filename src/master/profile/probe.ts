@@ -44,18 +44,21 @@ import { type TraceFormat, traceFormatField } from '#ethereum/chain/trace-format
 import { probeTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
-/** Some execution clients build an old proof by reverting every newer block, so deeper proofs are not requested. */
+/**
+ * The deepest proof that is requested, because some nodes build an old proof by reverting every newer block.
+ */
 const PROOF_DEPTH_MAX = 256
 /** A claimed range is tested this far inside its edge, which moves with the head. */
 const EDGE_BLOCKS = 16
-/** Attempts of a call at the head, if the head has moved each time that it was refused. */
+/** How often a call at the head is attempted, if the head has moved each time that it was refused. */
 const HEAD_ATTEMPTS_MAX = 3
 /** A node that is this close to the block that it syncs to counts as synced. */
 const SYNCED_WITHIN_BLOCKS = 32
-/** Blocks that are sampled below the claimed receipts, and how many of those must have transactions. */
+/** How many blocks are sampled below the claimed receipts. */
 const RECEIPT_SAMPLES = 6
+/** How many of the sampled blocks must have transactions and all their receipts. */
 const COMPLETE_SAMPLES_MIN = 2
-/** Blocks after each sample that may be tried too. */
+/** How many blocks after each sample may be tried too. */
 const FOLLOWING_SAMPLES_MAX = 10
 const TEXT_CHARACTERS_MAX = 200
 const EVERYTHING: Retention = { kind: 'offered', oldest: 0 }
@@ -89,6 +92,7 @@ export async function probeClient(client: ExecutionClient, heavy: ExecutionClien
     fetchClaims(client),
   ])
   const served = isDev ? DEV_NODE : await probeData(client, { heavy, head, claims })
+
   return {
     version: valueOf(version),
     head: head.number,
@@ -110,7 +114,10 @@ export async function fetchClaims(client: ExecutionClient): Promise<Claims> {
 
 type DataProfile = Omit<ClientProfile, 'version' | 'head' | 'isDev' | 'heads'>
 
-/** A dev node keeps everything. Its old blocks are not probed, because a forked one fetches them remotely. */
+/**
+ * The profile of a dev node, which keeps everything. Its old blocks are not probed, because a forked one
+ * fetches them remotely.
+ */
 const DEV_NODE: DataProfile = {
   notReadyReason: undefined,
   witness: { kind: 'refused', reason: 'not needed with a dev node' },
@@ -125,6 +132,7 @@ const DEV_NODE: DataProfile = {
   tx: EVERYTHING,
 }
 
+/** Finds the format of the node's `trace_*` methods, or returns undefined if it has none. */
 function probeTraces(client: ExecutionClient): Promise<TraceFormat | undefined> {
   return probeTraceFormat(async (...call) => {
     const found = await attempt(client, call, () => true)
@@ -145,9 +153,11 @@ interface Context {
   readonly claims: Claims
 }
 
+/** Probes which data the node serves, and for which blocks. */
 async function probeData(client: ExecutionClient, { heavy, head, claims }: Context): Promise<DataProfile> {
   const measure = (probe: BlockProbe, claim: Retention | undefined, depthMax = head.number) =>
     measureRetention(client, probe, { head, claim, depthMax })
+
   const [syncing, witness, rawBlocks, state, proofs, blocks, receipts] = await Promise.all([
     describeSync(client, head.number),
     probeWitness(client, heavy, head),
@@ -158,40 +168,45 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     measure((block) => probeReceipts(client, block), claims.receipts),
   ])
   const noCode = witness.kind === 'refused' && proofs.kind === 'offered' ? await probeCode(client) : undefined
+
+  // The node is not ready while it syncs, or while it lacks state that it will have later. Without witnesses, that
+  // includes the state of the head's parent, if the node claims to keep it.
   const oldestState = oldestAt(state, head.number)
+  const oldestProof = oldestAt(proofs, head.number)
   const lacksParentState =
     witness.kind !== 'offered' &&
-    Math.min(oldestState, oldestAt(proofs, head.number)) >= head.number &&
+    Math.min(oldestState, oldestProof) >= head.number &&
     oldestAt(claims.state ?? state, head.number) < head.number
   const isStateComing = lacksParentState || (state.kind === 'refused' && (await lacksHeadState(client, head)))
   const notReadyReason =
     syncing ?? (isStateComing ? 'it does not have the state of its newest blocks yet' : undefined)
-  // The oldest receipts tend to be the smallest.
+
+  // Probe raw receipts at an old block, because the oldest receipts tend to be the smallest.
   const sample = (await blockAt(client, Math.min(head.number, oldestAt(receipts, head.number) + 1))) ?? head
+  const rawReceipts = await probeSelector(client, 'debug_getRawReceipts', sample, Array.isArray)
+
+  // A claim explains where the proofs end only if they end as claimed, or reach as far back as the state.
+  const isProofEndExplained = oldestProof <= oldestState || isAsClaimed(proofs, claims.stateproofs)
+  const proofClaim = isProofEndExplained ? (claims.stateproofs ?? claims.state) : undefined
+
+  const hasNoClaims = Object.values(claims).every((claim) => claim === undefined)
+  const storedReceipts = await (hasNoClaims
+    ? findStoredReceipts(client, head.number, receipts)
+    : probeStoredReceipts(client, head.number, { blocks, receipts, logs: claims.logs }))
+
   return {
     notReadyReason,
     witness,
     rawBlocks,
-    rawReceipts: await probeSelector(client, 'debug_getRawReceipts', sample, Array.isArray),
+    rawReceipts,
     state: asWindow(state, head.number, claims.state),
-    // A claim explains missing proofs only if the state is missing too.
-    stateproofs:
-      noCode ??
-      asWindow(
-        proofs,
-        head.number,
-        oldestAt(proofs, head.number) <= oldestState || isAsClaimed(proofs, claims.stateproofs)
-          ? (claims.stateproofs ?? claims.state)
-          : undefined,
-      ),
+    stateproofs: noCode ?? asWindow(proofs, head.number, proofClaim),
     blocks,
     receipts,
-    // No single call shows where an index ends.
+    // Rely on the claims for the indexes, because no single call shows where an index ends.
     logs: claims.logs ?? receipts,
     tx: claims.tx ?? blocks,
-    storedReceipts: await (Object.values(claims).every((claim) => claim === undefined)
-      ? findStoredReceipts(client, head.number, receipts)
-      : probeStoredReceipts(client, head.number, { blocks, receipts, logs: claims.logs })),
+    storedReceipts,
   }
 }
 
@@ -209,18 +224,25 @@ async function probeStoredReceipts(
   const first = Math.max(1, oldestAt(blocks, head))
   const end = oldestAt(claimed, head)
   if (claimed.kind === 'refused' || end <= first) return claimed
-  // reth moves the end of a receipt filter with its head, and claims no window for that.
+
+  // Assume a window if the receipts turn out to be pruned, because reth moves the end of a receipt filter with its head
+  // without claiming one.
   const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - end) }
-  let complete = 0
-  // A node that has just begun to prune has not reached its window yet.
+
+  // Sample below the oldest block that the node claims, and not below its window, which a node that has just begun to
+  // prune has not reached yet.
   const prunedTo = logs.kind === 'offered' && logs.oldest > first ? logs.oldest : claimed.oldest
   const samples = [...samplesOf(first, prunedTo)]
-  // An empty block shows nothing, so the blocks after the samples are tried until enough have had transactions.
+
+  // An empty block shows nothing, so also try the blocks after the samples until enough have had transactions.
   const following = Array.from({ length: FOLLOWING_SAMPLES_MAX }, (_, i) =>
     samples.map((one) => one + i + 1),
   ).flat()
+
+  let complete = 0
   for (const number of new Set([...samples, ...following.filter((one) => one < prunedTo)])) {
     if (complete >= COMPLETE_SAMPLES_MIN && !samples.includes(number)) break
+
     const isComplete = await hasAllReceipts(client, number)
     if (isComplete === false) return pruned
     if (isComplete) complete++
@@ -229,8 +251,8 @@ async function probeStoredReceipts(
 }
 
 /**
- * Finds where the receipts of a node without claims end. `measured` may be too wide, because an empty block passes
- * that probe, and a chain's first blocks are usually empty.
+ * Finds where the receipts of a node without claims end. `measured` may reach too far back, because an empty
+ * block passes that probe, and a chain's first blocks are usually empty.
  */
 async function findStoredReceipts(
   client: ExecutionClient,
@@ -238,17 +260,23 @@ async function findStoredReceipts(
   measured: Retention | Refusal,
 ): Promise<Retention | Refusal> {
   if (measured.kind === 'refused') return measured
+
   for (const number of samplesOf(Math.max(1, measured.oldest), head)) {
     const isComplete = await hasAllReceipts(client, number)
     if (isComplete) break
     if (isComplete === undefined) continue
+
+    // This block lacks receipts, so search above it.
     const oldest = await findOldest(head, number, async (one) => (await hasAllReceipts(client, one)) === true)
     return { kind: 'offered', oldest, window: head - oldest }
   }
-  // Pruning may advance before the next probe.
+
+  // Treat a range that ends above block 1 as a window, because the node may prune further before the next
+  // probe.
   return measured.oldest > 1 ? { ...measured, window: Math.max(0, head - measured.oldest) } : measured
 }
 
+/** Returns evenly spaced block numbers from `first` up to, but not including, `end`. */
 function samplesOf(first: number, end: number): ReadonlySet<number> {
   const step = Math.max(0, end - first) / RECEIPT_SAMPLES
   return new Set(Array.from({ length: RECEIPT_SAMPLES }, (_, i) => Math.floor(first + step * i)))
@@ -258,6 +286,7 @@ function samplesOf(first: number, end: number): ReadonlySet<number> {
 async function hasAllReceipts(client: ExecutionClient, number: number): Promise<boolean | undefined> {
   const block = await blockAt(client, number)
   if (block === undefined || block.transactionCount === 0) return undefined
+
   const isComplete = (list: unknown): boolean => jsonList(list, 'receipts').length >= block.transactionCount
   return (await attempt(client, ['eth_getBlockReceipts', [block.hash]], isComplete)).kind === 'offered'
 }
@@ -272,12 +301,14 @@ async function hasAllReceipts(client: ExecutionClient, number: number): Promise<
 export async function describeSync(client: ExecutionClient, head: number): Promise<string | undefined> {
   const found = await attempt(client, ['eth_syncing', []], (progress) => {
     const { currentBlock, highestBlock, stages } = jsonObject(progress, 'progress')
+
     const reached = (Array.isArray(stages) ? stages : []).map((stage) => stage?.block ?? stage?.block_number)
     const target = [highestBlock, ...reached]
       .map(Number)
       .filter(Number.isSafeInteger)
       .reduce((a, b) => Math.max(a, b), 0)
-    // During a snap sync the head stays at 0.
+
+    // Also report the downloaded blocks, because the head stays at 0 during a snap sync.
     const fetched = Number(currentBlock) > head ? `, and has downloaded ${Number(currentBlock)}` : ''
     return target > head + SYNCED_WITHIN_BLOCKS && `it is syncing, at block ${head} of ${target}${fetched}`
   })
@@ -294,7 +325,9 @@ function isAsClaimed(found: Retention | Refusal, claim: Retention | undefined): 
   return found.kind === 'offered' && found.oldest === claim?.oldest
 }
 
-/** Without a claim that explains it, state that ends above block 0 is taken to be a window below the head. */
+/**
+ * Treats a range that ends above block 0 as a window below the head, unless a claim explains where it ends.
+ */
 function asWindow(
   found: Retention | Refusal,
   head: number,
@@ -304,7 +337,9 @@ function asWindow(
   return { ...found, window: Math.max(0, head - found.oldest) }
 }
 
-/** Finds the blocks at which `probe` succeeds. A claim that passes one test saves the search. */
+/**
+ * Finds the blocks at which `probe` succeeds. If a claim passes one test, it is accepted without a search.
+ */
 async function measureRetention(
   client: ExecutionClient,
   probe: BlockProbe,
@@ -314,8 +349,9 @@ async function measureRetention(
     const block = await blockAt(client, number)
     return block !== undefined && (await probe(block)).kind === 'offered'
   }
+
   const oldestClaimed = oldestAt(claim ?? EVERYTHING, head.number)
-  // Block 0 says nothing about later ones: a node that prunes may still keep it.
+  // Test the deepest block that should be served. Skip block 0, because a node that prunes may still keep it.
   const claimed = Math.max(1, oldestClaimed)
   const margin = claimed === 1 ? 0 : Math.min(EDGE_BLOCKS, Math.ceil((head.number - claimed) / 8))
   const deepest = Math.max(claimed + margin, head.number - depthMax)
@@ -323,9 +359,11 @@ async function measureRetention(
     if (claim !== undefined) return claim
     return { kind: 'offered', oldest: deepest === 1 && (await isServed(0)) ? 0 : deepest }
   }
+
   const newest = await atHead(client, head, probe)
   if (newest.kind === 'refused') return refusal(newest.reason)
   if (claim !== undefined && oldestClaimed >= head.number) return claim
+
   const oldest = await findOldest(head.number, deepest < head.number ? deepest : oldestClaimed - 1, isServed)
   return { kind: 'offered', oldest, window: claim?.window }
 }
@@ -334,7 +372,10 @@ function probeBlock(client: ExecutionClient, { hash }: ProbedBlock): Promise<Att
   return attempt(client, ['eth_getBlockByHash', [hash, false]], (block) => probedBlock(block).hash === hash)
 }
 
-/** Returns a refusal if the node serves no code. A proof has only its hash, and is then of no use to a master. */
+/**
+ * Returns a refusal of proofs if the node serves no code. A proof has only the code's hash, so it is then of
+ * no use to a master.
+ */
 async function probeCode(client: ExecutionClient): Promise<Refusal | undefined> {
   const found = await attempt(client, ['eth_getCode', [ZERO_ADDRESS, 'latest']], (code) =>
     jsonBytes(code, 'code'),
@@ -384,17 +425,20 @@ async function probeWitness(
     if (isResponseTooLarge(found.cause) || found.error === 'tooLarge') return { kind: 'offered', method }
     refusals.push({ ...found, method })
   }
-  // Block 0 has no witness, so there only the kind of the error can show that the method is missing.
-  const open = refusals.find(({ code, error, cause }) =>
-    head.number === 0
-      ? error !== 'unsupported' && code !== CODE.invalidParams
-      : isTimeout(cause) || error === 'timeout' || error === 'unavailable',
-  )
-  if (open === undefined) return refusal((refusals[0] as Refused).reason)
-  const reason = head.number === 0 ? 'the chain has no block after its genesis yet' : open.reason
-  return { kind: 'unknown', method: open.method, reason }
+
+  // Look for a refusal that does not show that the method is missing. Block 0 has no witness, so every request fails
+  // there, and only the kind of the error counts.
+  const inconclusive = refusals.find(({ code, error, cause }) => {
+    if (head.number === 0) return error !== 'unsupported' && code !== CODE.invalidParams
+    return isTimeout(cause) || error === 'timeout' || error === 'unavailable'
+  })
+  if (inconclusive === undefined) return refusal((refusals[0] as Refused).reason)
+
+  const reason = head.number === 0 ? 'the chain has no block after its genesis yet' : inconclusive.reason
+  return { kind: 'unknown', method: inconclusive.method, reason }
 }
 
+/** Finds out whether a method accepts a block by hash, only by number, or not at all. */
 async function probeSelector(
   client: ExecutionClient,
   method: string,
@@ -418,9 +462,11 @@ async function atHead<T>(
   head: ProbedBlock,
   probe: (block: ProbedBlock) => Promise<Attempt<T>>,
 ): Promise<Attempt<T>> {
-  for (let attempts = 1, block = head; ; attempts++) {
+  let block = head
+  for (let attempts = 1; ; attempts++) {
     const found = await probe(block)
     if (found.kind === 'offered' || found.cause !== undefined || attempts === HEAD_ATTEMPTS_MAX) return found
+
     const latest = await latestBlock(client)
     if (latest.hash === block.hash && found.error !== 'unknownBlock') return found
     block = latest
@@ -442,10 +488,13 @@ async function attempt<T>(
     outcome = await client.request(method, params)
   } catch (cause) {
     if (!(cause instanceof Fault) || cause.code === 'master/client-busy') throw cause
-    // A proxy may block a single method by closing the connection, or never respond to it.
+
+    // Treat the failure as a refusal if the node responds to another call. A proxy may block a single method
+    // by closing the connection, or by never responding to it.
     if (!isResponseTooLarge(cause)) await fetchRef(client, 'latest')
     return { ...refusal(messageOf(cause)), cause }
   }
+
   if ('error' in outcome)
     return {
       ...refusal(String(outcome.error.message)),
@@ -453,6 +502,7 @@ async function attempt<T>(
       error: classifyError(outcome.error),
     }
   if (outcome.result === null || outcome.result === undefined) return refusal('it returned null')
+
   try {
     const value = decode(outcome.result)
     return value === false ? refusal('its result is not for the requested block') : { kind: 'offered', value }

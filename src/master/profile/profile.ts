@@ -85,8 +85,10 @@ export function stateSourceOf(profile: ClientProfile): 'unproven' | 'witness' | 
  */
 export function canStart(profile: ClientProfile): boolean {
   if (lacksRecentBlocks(profile) || lacksRecentState(profile)) return false
+
   const source = stateSourceOf(profile)
   if (source !== 'proofs') return source !== undefined
+
   const later = profile.head + PROOF_WINDOW_BLOCKS_MIN
   const oldestProof = oldestAt(profile.stateproofs, later)
   return oldestProof <= profile.head || oldestProof <= oldestAt(profile.state, later)
@@ -101,9 +103,11 @@ export function lacksOnlyExecutionState(profile: ClientProfile): boolean {
 /** Returns whether the node serves too few blocks below its head for a master to follow a reorg. */
 export function lacksRecentBlocks({ blocks, head }: ClientProfile): boolean {
   if (blocks.kind === 'refused') return true
+
   const isShort = (blocks.window ?? Number.POSITIVE_INFINITY) < PROOF_WINDOW_BLOCKS_MIN
-  // A node that has not started to sync may already report a cutoff above its head.
-  return isShort || (blocks.oldest <= head && blocks.oldest > Math.max(1, head - PROOF_WINDOW_BLOCKS_MIN))
+  // Ignore an oldest block above the head, which a node may report before it has started to sync.
+  const beginsNearHead = blocks.oldest <= head && blocks.oldest > Math.max(1, head - PROOF_WINDOW_BLOCKS_MIN)
+  return isShort || beginsNearHead
 }
 
 /** Returns whether the node deletes state so soon that a reorg would go below it. */

@@ -1,6 +1,7 @@
 /**
- * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
- * on an execution client's name, and it affects only what operators are told. `npm run check` enforces that.
+ * Remedies: how to make each kind of node offer what it lacks. This is the only place where anything depends
+ * on the name of a node's software, and it affects only the messages for operators. `npm run check` enforces
+ * that.
  */
 import {
   type ClientProfile,
@@ -17,6 +18,7 @@ type Remedies = Readonly<Record<Feature, string | undefined>>
 
 const RETH = /^(op-)?reth\//i
 
+/** The remedies by the name in `web3_clientVersion`. geth must be first, for `isOtherClient`. */
 const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
   {
     name: /^(op-)?geth\//i,
@@ -76,7 +78,10 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
   },
 ]
 
-/** Erigon does not name itself on its default flags, so these name the flags that are most likely to apply. */
+/**
+ * The remedies for a node of unknown software. They mention Erigon's flags too, because by default Erigon
+ * does not report its name.
+ */
 const ANY_CLIENT: Remedies = {
   witness: "connect over IPC (--client ipc:PATH), or enable the node's debug API",
   debug: "connect over IPC (--client ipc:PATH), or enable the node's debug API",
@@ -102,50 +107,65 @@ export function notificationsRemedy({ version = '' }: Pick<ClientProfile, 'versi
   return 'connect over IPC (--client ipc:/tmp/reth.ipc), or add reth to --ws.api and pass --client ws://HOST:8546'
 }
 
-/** Returns true for a known execution client that is neither geth nor one of its forks. */
+/** Returns true if the node's software is known, and is neither geth nor one of its forks. */
 export function isOtherClient({ version = '' }: Pick<ClientProfile, 'version'>): boolean {
   return CLIENTS.slice(1).some(({ name }) => name.test(version))
 }
 
-/** Explains why a master without a store cannot verify this node's blocks, and what to change. */
-export function explainNoState(profile: ClientProfile): {
+interface Explanation {
   readonly problem: string
   readonly remedy: string
-} {
-  const { witness, stateproofs, blocks, state, head } = profile
-  if (lacksRecentBlocks(profile))
+}
+
+const WINDOW_NEEDED = `(a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`
+
+/** Explains why a master without a store cannot verify this node's blocks, and what to change. */
+export function explainNoState(profile: ClientProfile): Explanation {
+  if (lacksRecentBlocks(profile)) return explainMissingBlocks(profile)
+  if (lacksRecentState(profile)) return explainMissingState(profile)
+  return explainMissingProofs(profile)
+}
+
+function explainMissingBlocks({ blocks, head }: ClientProfile): Explanation {
+  const remedy = 'make the node, and any proxy in front of it, serve its newest 256 blocks by hash'
+  if (blocks.kind === 'refused')
+    return { problem: `the node serves no eth_getBlockByHash (${blocks.reason})`, remedy }
+
+  const depth = describeDepth(blocks.window ?? head - blocks.oldest)
+  return { problem: `the node keeps blocks only for ${depth} ${WINDOW_NEEDED}`, remedy }
+}
+
+function explainMissingState(profile: ClientProfile): Explanation {
+  const { state } = profile
+  if (state.kind === 'refused')
     return {
-      problem:
-        blocks.kind === 'refused'
-          ? `the node serves no eth_getBlockByHash (${blocks.reason})`
-          : `the node keeps blocks only for ${describeDepth(blocks.window ?? head - blocks.oldest)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
-      remedy: 'make the node, and any proxy in front of it, serve its newest 256 blocks by hash',
+      problem: `the node serves no eth_getBalance (${state.reason})`,
+      remedy: 'let any proxy in front of the node pass eth_getBalance',
     }
-  if (lacksRecentState(profile))
-    return {
-      problem:
-        state.kind === 'refused'
-          ? `the node serves no eth_getBalance (${state.reason})`
-          : `the node keeps state only for ${describeDepth(state.window ?? 0)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
-      remedy:
-        state.kind === 'refused'
-          ? 'let any proxy in front of the node pass eth_getBalance'
-          : `if the node has just synced or restarted, wait for ${PROOF_WINDOW_BLOCKS_MIN} more blocks; or ${remedyFor('state', profile)}`,
-    }
+
+  return {
+    problem: `the node keeps state only for ${describeDepth(state.window ?? 0)} ${WINDOW_NEEDED}`,
+    remedy: `if the node has just synced or restarted, wait for ${PROOF_WINDOW_BLOCKS_MIN} more blocks; or ${remedyFor('state', profile)}`,
+  }
+}
+
+function explainMissingProofs(profile: ClientProfile): Explanation {
+  const { witness, stateproofs, head } = profile
   const depth = Math.max(0, head - oldestAt(stateproofs, head))
   const proofs =
     stateproofs.kind === 'refused'
       ? `no eth_getProof (${stateproofs.reason})`
-      : `eth_getProof only for ${describeDepth(stateproofs.window ?? depth)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`
+      : `eth_getProof only for ${describeDepth(stateproofs.window ?? depth)} ${WINDOW_NEEDED}`
+
   return {
     problem: `the node serves no debug_executionWitness${'reason' in witness ? ` (${witness.reason})` : ''}, and ${proofs}`,
     remedy: `${remedyFor('witness', profile)}; or ${remedyFor('proofs', profile)}`,
   }
 }
 
-/** Why a step has not proven a block. `block` is the proof of its body and receipts. */
+/** Why a step has failed to prove a block. */
 export interface ProofFailure {
-  /** The name of a change source, or `execution` or `block`. */
+  /** The name of a change source, `execution`, or `block` for the proof of the block's body and receipts. */
   readonly source: string
   readonly reason: string
 }
@@ -169,10 +189,12 @@ export function explainStop(
         : `${remedyFor('admin', profile)}, let the master reach the node's P2P port, and ${snap}`,
     hints: `${remedyFor('debug', profile)}, and ${remedyFor('proofs', profile)}`,
   }
+
   return failures.map(({ source, reason }) => `${source}: ${reason} (remedy: ${remedies[source]})`).join('; ')
 }
 
 /** Describes a window of recent blocks. */
 export function describeDepth(depth: number): string {
-  return depth === 0 ? 'the head' : `the head and ${depth} ${depth === 1 ? 'block' : 'blocks'} below`
+  if (depth === 0) return 'the head'
+  return `the head and ${depth} ${depth === 1 ? 'block' : 'blocks'} below`
 }

@@ -1,8 +1,9 @@
 /**
- * Keeps what a master knows of its node's settings current, for its heartbeats. The node is probed
- * after each reconnect, because it may have been restarted with other flags, and every ten minutes. Its suggested
- * priority fee is fetched once for each head, while the master executes that block. The dialect of its transactions
- * shows only in a block that has some, so new heads are sampled until one does.
+ * Keeps what a master knows of its node's settings current, for its heartbeats. The node is probed after each
+ * reconnect, because it may have been restarted with other flags, and every ten minutes. Its suggested
+ * priority fee is fetched once for each head, while the master executes that block. The dialect of its
+ * transactions can only be observed in a block with transactions, so new heads are sampled until one has
+ * some.
  *
  * The pool's minimum fee is not probed, because that would take a transaction. It is read from the first
  * rejection that states it, and matters only for a node that suggests less than it accepts.
@@ -27,9 +28,12 @@ const ROUTINE_MS = 600_000
 const RETRY = { minMs: 2_000, maxMs: ROUTINE_MS }
 /** Delays between the samples of a chain whose blocks have been empty. */
 const SAMPLING = { minMs: 2_000, maxMs: 60_000 }
-/** Suggestions that are kept for heads whose events may not have been published yet. */
+/** How many suggested fees are kept, for heads whose events may not have been published yet. */
 const TIPS_MAX = 16
-/** How geth and reth reject a transaction whose priority fee is below their minimum. */
+/**
+ * Matches the messages with which geth and reth reject a transaction whose priority fee is below their
+ * minimum, and captures that minimum.
+ */
 const BELOW_MINIMUM =
   /^transaction (?:gas price below minimum: gas tip cap \d+, minimum needed|priority fee below minimum required priority fee) (\d{1,15})$/
 
@@ -37,19 +41,23 @@ const BELOW_MINIMUM =
 export class SettingsTracker {
   readonly #client: ExecutionClient
   readonly #deps: { readonly clock: Clock; readonly log: Logger }
-  readonly #retry = new Backoff(RETRY)
+
   readonly #headChanged = createNotify()
-  /** By block hash, oldest first. */
+  #head: BlockRef | undefined
+  /** The suggested fees by block hash, oldest first. */
   readonly #tips = new Map<string, number>()
   #lastTip: number | undefined
-  #head: BlockRef | undefined
+
   #settings: ClientSettings = {}
-  /** The connection that was last probed to the end. */
+  /** The ID of the last connection on which a probe has completed. */
   #connection: number | undefined
+  /** Whether the last probe has failed, and when the next one is due. */
   #hasFailed = false
   #dueMs = 0
+  readonly #retry = new Backoff(RETRY)
+
   readonly #sampling = new Backoff(SAMPLING)
-  /** The head of the last sample and the time of the next, until a block has had transactions. */
+  /** The head of the last sample and the time of the next. Undefined once a sampled block has had transactions. */
   #sample: { readonly head: BlockRef | undefined; readonly dueMs: number } | undefined = {
     head: undefined,
     dueMs: 0,
@@ -87,12 +95,14 @@ export class SettingsTracker {
     const { clock, log } = this.#deps
     const connection = this.#client.connection?.().id
     const before = JSON.stringify(this.#settings)
+
     try {
       if (connection !== this.#connection) this.#set('minPriorityFee', undefined)
       this.#keepTip(this.#head, await fetchSuggestedTip(this.#client))
       await probeSettings(this.#client, (name, value) => this.#set(name, value))
       await this.#probeTransactions()
       this.#observe(await probeCalls(this.#client))
+
       this.#connection = connection
       this.#hasFailed = false
       this.#retry.reset()
@@ -101,6 +111,7 @@ export class SettingsTracker {
       this.#hasFailed = true
       log.debug('cannot probe settings of node', { reason: messageOf(error) })
     }
+
     this.#dueMs = clock.nowMs() + (this.#hasFailed ? this.#retry.nextMs() : ROUTINE_MS)
     if (JSON.stringify(this.#settings) !== before) log.info('learned settings of node', { ...this.#settings })
   }
@@ -114,25 +125,32 @@ export class SettingsTracker {
       if (!this.#client.connected()) continue
 
       const sample = this.#sample
-      if (isReconnected || clock.nowMs() >= this.#dueMs) await this.probe()
-      else if (sample && sample.head !== this.#head && clock.nowMs() >= sample.dueMs)
+      if (isReconnected || clock.nowMs() >= this.#dueMs) {
+        await this.probe()
+      } else if (sample && sample.head !== this.#head && clock.nowMs() >= sample.dueMs) {
         await this.#probeTransactions().catch((error: unknown) => {
           if (!(error instanceof Fault)) throw error // the next sample tries again
         })
+      }
     }
   }
 
   /** Fetches the suggestion for each new head, until the signal is aborted. */
   async followTips(signal: AbortSignal): Promise<void> {
-    for (await this.#headChanged.wait(signal); !signal.aborted; await this.#headChanged.wait(signal))
+    for (;;) {
+      await this.#headChanged.wait(signal)
+      if (signal.aborted) return
+
       try {
         this.#keepTip(this.#head, (await fetchSuggestedTip(this.#client)) ?? this.#lastTip)
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         this.#deps.log.debug('cannot fetch suggested fee', { reason: messageOf(error) })
       }
+    }
   }
 
+  /** Samples the latest block for the dialect of transactions, and ends the sampling if it has any. */
   async #probeTransactions(): Promise<void> {
     this.#sample &&= { head: this.#head, dueMs: this.#deps.clock.nowMs() + this.#sampling.nextMs() }
     const observed = await probeTransactions(this.#client)
@@ -147,6 +165,7 @@ export class SettingsTracker {
     this.#set('absentTraits', withAbsentTraits(this.#settings.absentTraits ?? 0, observed))
   }
 
+  /** Records the fee that the node suggests at a head. If it suggests none, the earlier fees are dropped too. */
   #keepTip(head: BlockRef | undefined, tip: number | undefined): void {
     this.#lastTip = tip
     if (tip === undefined) this.#tips.clear()
@@ -154,6 +173,7 @@ export class SettingsTracker {
     if (this.#tips.size > TIPS_MAX) this.#tips.delete(this.#tips.keys().next().value as string)
   }
 
+  /** Replaces the settings with a copy in which one is changed, or removed if `value` is undefined. */
   #set(name: keyof ClientSettings, value: number | undefined): void {
     const entries = Object.entries({ ...this.#settings, [name]: value })
     this.#settings = Object.fromEntries(entries.filter(([, one]) => one !== undefined))

@@ -1,7 +1,7 @@
 /**
  * Keeps a master's node profile current. The node is probed again after each reconnect, because it may have
- * been restarted with other flags or replaced, and after it has refused something that its profile promises.
- * Probes back off while the refusals last. A rare routine probe corrects whatever else has changed.
+ * been restarted with other flags or replaced, and after it has refused a call that its profile lists as
+ * offered. Probes back off while the refusals last. A rare routine probe corrects whatever else has changed.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { Backoff } from '#base/lib/backoff.ts'
@@ -43,11 +43,15 @@ export interface ProfileDeps {
 export class ProfileTracker {
   readonly #client: ExecutionClient
   readonly #deps: ProfileDeps
+
   #profile: ClientProfile
   /** The connection that the profile describes. */
   #connection: number | undefined
   #probing: Promise<ClientProfile> | undefined
-  #isInDoubt = false
+  /** True if a refusal or a failed probe has made another probe necessary. */
+  #needsProbe = false
+
+  /** True once any profile has satisfied `canStart`. */
   #couldStart: boolean
   #servesChanges = false
   #sideChains: SideChains = 'unknown'
@@ -61,6 +65,7 @@ export class ProfileTracker {
     const connection = client.connection?.().id
     const isAcceptable = (found: ClientProfile): boolean =>
       canStart(found) || (deps.hasProvenStore?.() === true && !lacksRecentBlocks(found))
+
     const tracker = new ProfileTracker(client, await probeAndConfirm(client, deps, isAcceptable), deps)
     tracker.#connection = connection
     return tracker
@@ -77,7 +82,7 @@ export class ProfileTracker {
     return this.#profile
   }
 
-  /** Returns false from a reconnect until the next probe, because the node may be another one. */
+  /** Returns false from a reconnect until the next probe, because the node may have been replaced. */
   isCurrent(): boolean {
     return this.#connection === this.#client.connection?.().id
   }
@@ -98,8 +103,8 @@ export class ProfileTracker {
   }
 
   /**
-   * Returns whether blocks can be executed on the node's state. A node that a master without a store could
-   * not have started with does not count until it has improved.
+   * Returns whether blocks can be executed on the node's state. It stays false until the node has once
+   * offered enough for a master without a store to start.
    */
   servesState(): boolean {
     return this.#couldStart && stateSourceOf(this.#profile) !== undefined
@@ -107,7 +112,7 @@ export class ProfileTracker {
 
   /** Schedules a probe, because the node has refused a call. */
   doubt(): void {
-    this.#isInDoubt = true
+    this.#needsProbe = true
   }
 
   /**
@@ -116,16 +121,24 @@ export class ProfileTracker {
    * @throws the errors of probeClient
    */
   refresh(): Promise<ClientProfile> {
-    this.#probing ??= this.#probe().finally(() => (this.#probing = undefined))
+    this.#probing ??= this.#probe().finally(() => {
+      this.#probing = undefined
+    })
     return this.#probing
   }
 
-  /** Returns whether the node still served the block that its last reorg dropped. Nothing may rely on it. */
+  /**
+   * Returns whether the node still served the block that its last reorg dropped. This is informational, and
+   * nothing may rely on it.
+   */
   sideChains(): SideChains {
     return this.#sideChains
   }
 
-  /** Checks whether the node still serves a block that has just left its chain. No probe can cause that. */
+  /**
+   * Checks whether the node still serves a block that has just left its chain. A probe cannot find that out,
+   * because it takes a real reorg.
+   */
   async observeReorg(dropped: BlockHash): Promise<void> {
     try {
       this.#sideChains = (await fetchHeader(this.#client, dropped)) === undefined ? 'dropped' : 'kept'
@@ -140,38 +153,49 @@ export class ProfileTracker {
     const { clock, log } = this.#deps
     const retry = new Backoff(RETRY)
     const routine = new Backoff(ROUTINE)
+
+    /** The widest window of state that the node has had. */
     let windowMax = 0
     const nextRoutineMs = (): number => {
       const { isDev, witness, notReadyReason, state } = this.#profile
       const window = (state.kind === 'refused' ? undefined : state.window) ?? 0
       windowMax = Math.max(windowMax, window)
-      // A node that has restarted regains its recent states block by block.
+
+      // Probe more often while the profile may improve. A restarted node regains its window block by block.
       const isComplete =
         (isDev || witness.kind === 'offered') && window + PROOF_WINDOW_BLOCKS_MIN >= windowMax
       if (!isComplete || notReadyReason !== undefined) return clock.nowMs() + routine.nextMs()
+
       routine.reset()
       return clock.nowMs() + ROUTINE.maxMs
     }
+
     let retryAtMs = clock.nowMs()
     let routineAtMs = nextRoutineMs()
     let seen = this.#connection
+
     while (!signal.aborted) {
       await waitForTick(clock, CHECK_INTERVAL_MS, signal)
       onChecked()
       if (!this.#client.connected()) continue
+
+      // Start the backoff over after a reconnect or a long time without a probe.
       const connection = this.#client.connection?.().id
       if (connection !== seen || clock.nowMs() > retryAtMs + RETRY.maxMs) retry.reset()
       if (connection !== seen) retryAtMs = clock.nowMs()
       seen = connection
-      const isWanted = this.#isInDoubt || connection !== this.#connection || !this.isSufficient()
-      if (clock.nowMs() < retryAtMs || !(isWanted || clock.nowMs() >= routineAtMs)) continue
+
+      const isWanted = this.#needsProbe || connection !== this.#connection || !this.isSufficient()
+      const isDue = clock.nowMs() >= retryAtMs && (isWanted || clock.nowMs() >= routineAtMs)
+      if (!isDue) continue
+
       try {
         await this.refresh()
         routineAtMs = nextRoutineMs()
       } catch (error) {
         if (!(error instanceof Fault)) throw error
         this.doubt()
-        // The master's other loops report a node that does not respond.
+        // Log only at the debug level, because the master's other loops report a node that does not respond.
         log.debug('cannot probe node', { reason: messageOf(error) })
       }
       retryAtMs = clock.nowMs() + retry.nextMs()
@@ -180,19 +204,25 @@ export class ProfileTracker {
 
   async #probe(): Promise<ClientProfile> {
     const connection = this.#client.connection?.().id
-    this.#isInDoubt = false
+    this.#needsProbe = false
+
     const hasServed = this.servesState()
     const isAcceptable = (found: ClientProfile) => !hasServed || stateSourceOf(found) !== undefined
     const found = await probeAndConfirm(this.#client, this.#deps, isAcceptable)
-    // The feed's settings depend on whether this is a dev node, so that cannot change.
-    this.#profile = found.isDev === this.#profile.isDev ? found : this.#profile
+
+    // Keep the old profile if the node has become a dev node or stopped being one, because the feed's settings depend
+    // on that.
+    if (found.isDev === this.#profile.isDev) this.#profile = found
     this.#couldStart ||= canStart(this.#profile)
     this.#connection = connection
     return this.#profile
   }
 }
 
-/** Probes the node. An unacceptable result must repeat, because a single refusal may have been temporary. */
+/**
+ * Probes the node, and repeats the probe a few times while its result is unacceptable, because a refusal may
+ * have been temporary.
+ */
 async function probeAndConfirm(
   client: ExecutionClient,
   { heavy, clock }: ProfileDeps,

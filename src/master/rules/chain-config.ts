@@ -1,7 +1,8 @@
 /**
- * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the node may be
- * upgraded or replaced. For each block it says whether those rules are trusted (`ethereum/chain/fork/trust.ts`). No config
- * stops a master: without trusted rules it proves blocks by other means, and replicas forward calls.
+ * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the node may be upgraded
+ * or replaced. For each block it decides whether those rules are trusted (`ethereum/chain/fork/trust.ts`). A
+ * master never stops because of a config: without trusted rules it proves blocks by other means, and replicas
+ * forward calls.
  */
 import { type FeedRules, forksToAnnounce, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
 import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
@@ -45,7 +46,7 @@ type Client = Pick<ExecutionClient, 'request' | 'connection'>
 export interface ClientRules extends RulesVerdict {
   /** The config as JSON, for the executor. It gives each block the nearest rules, also after an unknown fork. */
   readonly text: string
-  /** The forks for heartbeats. */
+  /** The forks that heartbeats announce. */
   readonly forks: readonly ScheduledFork[]
   /** Why replicas cannot run calls under the node's current rules, if that is so. */
   readonly mismatch: string | undefined
@@ -70,14 +71,16 @@ export interface RulesTracker {
    * @throws Fault master/client-error, and the errors of ExecutionClient.request
    */
   refresh(): Promise<ClientRules>
-  /** Returns the rules for a block of the node's chain. Call it after its parent has been reported. */
+  /** Returns the rules for a block of the node's chain. Call it after `report` for the block's parent. */
   rulesFor(block: ChainPoint): BlockRules
   /**
-   * Records the outcome of executing a block. Call it before the block is published. `failed` is only for a
-   * block that another source has proven, or that the feed skips.
+   * Records the outcome of executing a block. Call it before the block is published. Report `failed` only for
+   * a block that another source has proven, or that the feed skips.
    */
   report(block: ChainPoint, outcome: 'matched' | 'failed'): void
-  /** Returns the evidence for heartbeats, once the feed has been read. */
+  /**
+   * Returns this master's evidence on the rules, for heartbeats, or undefined until the feed has been read.
+   */
   record(): RulesRecord | undefined
   /** Describes the rules at the node's head for the operator, unless they are trusted. */
   untrusted(): UntrustedRules | undefined
@@ -87,20 +90,25 @@ export interface RulesTracker {
   onChange(listener: () => void): void
 }
 
+/** The chain and the feed whose rules are tracked. */
 export interface RulesSubject {
   readonly chain: ClientChain
   readonly feed: FeedRules & Candidate
   /** The value of `--trust-rules-at`. */
   readonly trustRulesAt?: number | undefined
-  /** Returns the evidence on the feed, or undefined until the feed has been read. */
+  /** Returns the masters' evidence on the rules from the feed, or undefined until the feed has been read. */
   records(): FeedRecords | undefined
 }
 
 /** What a tracker remembers of its last check. */
 interface Check {
+  /** The check's sequence number. Checks may overlap. */
   readonly round: number
-  /** `eth_config`, the node's own config and the unknown forks that were reached, as text. */
+  /**
+   * `eth_config`, the node's own config and the unknown forks that were reached, as text, to detect a change.
+   */
   readonly inputs: string
+  /** Whether the node served `eth_config`. */
   readonly hasReport: boolean
   readonly head: ChainPoint
 }
@@ -111,11 +119,12 @@ export const LACKING_RULES_REMEDY =
 /** The remedy for a node that reports other forks than it runs. */
 export const COMPLETE_CONFIG_REMEDY =
   "the node does not report all its forks, so pass the chain's complete config to the masters (--chain FILE)"
+/** The remedy for a chain whose config is unknown or wrong. */
 const PASS_CONFIG =
   "pass the node's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
 
 /**
- * Returns the verdict on a node's rules, with the block at which it was reached.
+ * Chooses the rules for a node, and returns them with the head at which they were checked.
  *
  * @throws Fault master/no-chain-config, master/client-error, and the errors of ExecutionClient.request
  */
@@ -146,7 +155,10 @@ export function isOwnConfigRejected({ rejected }: Pick<RulesVerdict, 'rejected'>
   return sources.includes('node config') && !sources.includes('--chain') && !sources.includes('preset')
 }
 
-/** Describes a chain that runs without rules for good at this block, and returns undefined for any other. */
+/**
+ * Describes a chain that runs permanently without rules from this block on. Returns undefined for any other
+ * chain.
+ */
 export function describeEndOfRules(
   { unknownForks, json }: ChainConfig,
   block: ChainPoint,
@@ -165,14 +177,16 @@ class Tracker implements RulesTracker {
   readonly #subject: RulesSubject
   readonly #log: Logger
   readonly #problem: ReturnType<typeof createProblemLog>
+
   readonly #trust: RulesTrust
   /** Keys of the forks that replicas may have stored as active. */
   readonly #activated = new Set<string>()
   #rules: ClientRules & { readonly nearest: ChainConfig }
   #last: Check | undefined
   #rounds = 0
+
   #listener = (): void => {}
-  /** What the listener has last been called for. */
+  /** The state that the listener was last called for, as text. */
   #announced = ''
 
   constructor(client: Client, subject: RulesSubject, log: Logger) {
@@ -183,6 +197,7 @@ class Tracker implements RulesTracker {
       message: 'cannot read fork schedule from node; a new fork would activate without warning',
       resolved: 'fork schedule of node is readable again',
     })
+
     this.#trust = new RulesTrust(subject.trustRulesAt)
     this.#trust.locate({ number: 0, timestamp: subject.chain.genesis.timestamp })
     this.#rules = this.#rulesOf({
@@ -202,7 +217,7 @@ class Tracker implements RulesTracker {
   }
 
   async refresh(): Promise<ClientRules> {
-    // A dev node schedules no forks.
+    // Check a dev node only once, because it schedules no forks.
     if (this.#last === undefined || !this.#subject.chain.isDev) await this.#check()
     if (this.#last !== undefined) this.#observe(this.#last.head)
     return this.now()
@@ -216,14 +231,16 @@ class Tracker implements RulesTracker {
   report(block: ChainPoint, outcome: 'matched' | 'failed'): void {
     const { config } = this.#rules
     const wasTrusted = this.rulesFor(block).kind === 'trusted'
+
+    // Do not record a failure during a config mismatch, which explains it, and ends when the config is corrected.
     if (outcome === 'matched') this.#trust.matched(config, block, { wasTrusted })
-    // A mismatch explains the failure, and ends when the config is corrected.
     else if (this.#mismatchAt(block) === undefined) this.#trust.failed(config, block)
     this.#announce()
   }
 
   record(): RulesRecord | undefined {
     if (!this.#merge()) return undefined
+
     const head = this.#last?.head
     const isUntrusted = head !== undefined && this.#judge(head).kind !== 'trusted'
     return { ...this.#trust.record(this.#rules.config), ...(isUntrusted && { isUntrusted }) }
@@ -233,14 +250,17 @@ class Tracker implements RulesTracker {
     const head = this.#last?.head
     const rules = head && this.rulesFor(head)
     if (head === undefined || rules === undefined || rules.kind === 'trusted') return undefined
+
     const { reason } = rules
     if (rules.kind === 'none') {
       const isReadable =
         this.#rules.source === 'node config' || otherChain(this.#rules.config.json) !== undefined
       return { reason, remedy: isReadable ? 'upgrade drover once it supports this chain' : PASS_CONFIG }
     }
+
     if (this.#mismatchAt(head) !== undefined)
       return { reason, remedy: isOwnConfigRejected(this.#rules) ? COMPLETE_CONFIG_REMEDY : PASS_CONFIG }
+
     const { config } = this.#rules
     const end = describeEndOfRules(config, head)
     if (end !== undefined) return { reason: end, remedy: '' }
@@ -252,6 +272,7 @@ class Tracker implements RulesTracker {
         matched,
         remedy: LACKING_RULES_REMEDY,
       }
+
     const { trustRulesAt = 0 } = this.#subject
     const ahead = trustRulesAt > head.number ? ` (${trustRulesAt} has no effect before that block)` : ''
     return {
@@ -267,6 +288,7 @@ class Tracker implements RulesTracker {
     return this.#forks().filter((fork) => fork.isTrusted === false && !(head && hasReached(head, fork)))
   }
 
+  /** Fetches the evidence from the node, and chooses the rules again if it has changed. */
   async #check(): Promise<void> {
     const round = ++this.#rounds
     const { chainId, isDev } = this.#subject.chain
@@ -274,51 +296,73 @@ class Tracker implements RulesTracker {
     const { head, report, ownConfig } = evidence
     if (isDev || (report ?? ownConfig)) this.#problem.resolved()
     else this.#problem.report({ reason: 'the node serves neither eth_config nor its chain config' })
+
+    // Ignore a node that is syncing again, because it reports forks from before the time that the config describes.
     const rules = this.#rules
     const last = this.#last
-    // A node that syncs again reports forks from before the time that the config describes.
     if (!isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return
-    // Headers cannot show what `eth_config` has shown, so only that method can end a mismatch that it caused.
+
+    // Keep a mismatch that `eth_config` has revealed while that method is unavailable, because headers cannot show it.
     if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return
+
+    // Choose the rules again, unless the inputs are unchanged and the node's head still matches them.
     this.#merge()
     const chain = { ...this.#subject.chain, reached: this.#trust.reachedForks() }
     const inputs = configText({ report, ownConfig, reached: chain.reached })
     const isSame = inputs === last?.inputs && (await stillHolds(rules, evidence, chain))
     const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
+
+    // Fetch the blocks whose timestamps `RulesTrust` needs.
     for (const number of this.#trust.blocksToLocate((verdict ?? rules).config, head.number)) {
       const block = await fetchPoint(this.#client, number)
       if (block?.number === number) this.#trust.locate(block)
     }
-    if (round < (this.#last?.round ?? 0)) return // a later call has finished first
+
+    if (round < (this.#last?.round ?? 0)) return // a later check has finished first
+    this.#adopt({ round, inputs, hasReport: report !== undefined, head }, verdict, evidence)
+  }
+
+  /** Stores the result of a check, and logs the rules if they are new. Without a `verdict`, the rules stay the same. */
+  #adopt(check: Check, verdict: RulesVerdict | undefined, evidence: RulesEvidence): void {
     const before = this.#last && this.#rules
-    this.#last = { round, inputs, hasReport: report !== undefined, head }
+    this.#last = check
     if (verdict !== undefined) this.#rules = this.#rulesOf(verdict, evidence)
-    for (const fork of this.#rules.forks)
-      if (isNamed(fork) && hasReached(head, fork)) this.#activated.add(fork.key)
-    if (before !== this.#rules && (before === undefined || summaryOf(before) !== summaryOf(this.#rules)))
+
+    for (const fork of this.#rules.forks) {
+      if (isNamed(fork) && hasReached(check.head, fork)) this.#activated.add(fork.key)
+    }
+
+    if (before === this.#rules) return
+    if (before === undefined || summaryOf(before) !== summaryOf(this.#rules))
       logVerdict(this.#rules, this.#log)
   }
 
+  /** Completes the chosen rules with what the executor and the heartbeats need. */
   #rulesOf(verdict: RulesVerdict, evidence?: RulesEvidence) {
     const { chain, feed } = this.#subject
     const { config } = verdict
     const named = [...forksIn(evidence?.ownConfig ?? {}), ...forksIn(chain.given?.config.json ?? {})]
     const announced = forksToAnnounce(config, feed, { named, activated: this.#activated })
-    const isRejected = verdict.confirmedBy === 'nothing' && config.noRules === undefined
-    const uncertainFrom = isRejected ? 0 : verdict.uncertainFrom
+
     const nearest = nearestConfig(config)
     const text = configText(nearest.json)
-    const mismatch = isRejected
-      ? `no config agrees with the node (${describeRejections(verdict)})`
-      : announced.some(({ key }) => key === MISMATCH_KEY)
-        ? 'the feed was created with other rules, which only a new feed can correct'
-        : undefined
+
+    const isRejected = verdict.confirmedBy === 'nothing' && config.noRules === undefined
+    let mismatch: string | undefined
+    if (isRejected) mismatch = `no config agrees with the node (${describeRejections(verdict)})`
+    else if (announced.some(({ key }) => key === MISMATCH_KEY))
+      mismatch = 'the feed was created with other rules, which only a new feed can correct'
+
+    // Announce the time from which the node may have other rules as a pseudo-fork.
+    const uncertainFrom = isRejected ? 0 : verdict.uncertainFrom
     const forks = uncertainFrom === undefined ? announced : [...announced, mismatchFrom(uncertainFrom)]
     return { ...verdict, nearest, text, forks, mismatch }
   }
 
+  /** Returns a block's rules and whether they are trusted, without recording the block. */
   #judge(block: ChainPoint): BlockRules {
     const { config, text: chainConfig } = this.#rules
+
     let nearest: Rules
     try {
       nearest = this.#rules.nearest.rulesAt(block.number, block.timestamp)
@@ -326,18 +370,23 @@ class Tracker implements RulesTracker {
       if (faultCode(error) !== 'chain/unknown-fork') throw error
       return { kind: 'none', reason: messageOf(error) }
     }
+
     const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block)
     return reason === undefined
       ? { kind: 'trusted', chainConfig, nearest }
       : { kind: 'untrusted', chainConfig, nearest, reason }
   }
 
+  /** Returns why the config may not be the node's at a block, or undefined if it is confirmed there. */
   #mismatchAt(block: ChainPoint): string | undefined {
     const { forks, mismatch = 'the node has not confirmed the rules' } = this.#rules
     return forks.some((fork) => fork.key === MISMATCH_KEY && hasReached(block, fork)) ? mismatch : undefined
   }
 
-  /** Returns the forks to announce, in which those that need trust say whether they have it. */
+  /**
+   * Returns the forks to announce. Each unknown or untested fork has `isTrusted` set to whether it is
+   * trusted.
+   */
   #forks(): readonly ScheduledFork[] {
     const { config, forks } = this.#rules
     const open = [...config.unknownForks, ...(config.untestedForks ?? [])]
@@ -354,22 +403,27 @@ class Tracker implements RulesTracker {
     return records !== undefined
   }
 
+  /** Records that the node's chain has reached a block, and announces any change that follows from it. */
   #observe(block: ChainPoint): void {
-    // Without the feed's evidence, a harmless fork would be doubted for good.
+    // Wait for the feed's evidence, without which a harmless fork would stay untrusted forever.
     if (this.#merge()) this.#trust.observe(this.#rules.config, block)
     this.#announce()
   }
 
+  /** Calls the listener if the forks or the failed rules have changed. */
   #announce(): void {
     const { failed } = this.#trust.record(this.#rules.config)
-    // Further failures of the same rules can wait for the next heartbeat.
+    // Leave out the details of a failure, because further failures of the same rules can wait for the next
+    // heartbeat.
     const summary = configText({ forks: this.#forks(), failed: failed && [failed.rules, failed.trustedAt] })
     if (summary === this.#announced) return
+
     this.#announced = summary
     this.#listener()
   }
 }
 
+/** Returns whether confirmed rules still match the node's head, so that they need not be chosen again. */
 async function stillHolds(rules: ClientRules, evidence: RulesEvidence, chain: ClientChain): Promise<boolean> {
   const { config, confirmedBy, uncertainFrom = Number.POSITIVE_INFINITY } = rules
   if (confirmedBy === 'nothing' || evidence.head.timestamp >= uncertainFrom) return false
@@ -380,6 +434,7 @@ async function stillHolds(rules: ClientRules, evidence: RulesEvidence, chain: Cl
   return difference === undefined
 }
 
+/** Returns whether a fork is scheduled by time and has a real name, and is not a placeholder. */
 function isNamed(fork: ScheduledFork): boolean {
   const placeholders: readonly string[] = [MISMATCH_KEY, CONFIG_KEY, UNNAMED_FORK_KEYS.blobs]
   return isTimeFork(fork) && !isUnnamed(fork) && !placeholders.includes(fork.key)
@@ -392,13 +447,16 @@ function summaryOf({ text, forks, source, missingAtClient }: ClientRules): strin
 function logVerdict(verdict: RulesVerdict, log: Logger): void {
   const { source, confirmedBy, rejected } = verdict
   if (confirmedBy === 'nothing') return // the condition `fork/no-rules` reports it
-  // An incomplete config from the node is common, and no reason to act.
+
+  // Do not warn if only the node's own config was rejected, because it is often incomplete, and needs no
+  // action.
   const isExpected = rejected.every((one) => one.source === 'node config')
   const fields = {
     source,
     confirmedBy,
     ...(rejected.length > 0 && { rejected: describeRejections(verdict) }),
   }
+
   if (isExpected) log.info('chose chain rules', fields)
   else log.warn('node has other rules than expected; using its rules', fields)
 }

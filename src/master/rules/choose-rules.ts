@@ -1,9 +1,10 @@
 /**
- * Chooses the chain's rules by agreement. The candidates are, in order: the operator's file, the preset of a
- * known genesis, the node's own config, and the config in use. The first that agrees with `eth_config` wins
- * (`ethereum/chain/fork/agreement.ts`), if it also matches the node's latest header. Where `eth_config` cannot decide,
- * a candidate must match that header and the node's EVM. A chain without a file or a preset may also run on
- * `eth_config` alone. If there is no candidate at all, the chain is followed without rules.
+ * Chooses the chain's rules, by finding a config that agrees with the node. The candidates are, in order: the
+ * operator's file, the preset of a known genesis, the node's own config, and the config in use. The first
+ * that agrees with the node's `eth_config` (the `report`) is chosen (`ethereum/chain/fork/agreement.ts`), if
+ * it also matches the node's latest header. Where `eth_config` cannot decide, a candidate must match that
+ * header and the node's EVM. A chain without a file or a preset may also run on `eth_config` alone. If there
+ * is no candidate at all, the chain is followed without rules.
  *
  * Invariant: no config is confirmed that the latest header contradicts, unless the node is a dev node.
  */
@@ -69,16 +70,26 @@ export interface ClientChain {
   readonly reached?: readonly ScheduledFork[]
 }
 
+/** The outcome of the choice: the chosen config, and how well the node has confirmed it. */
 export interface RulesVerdict extends Candidate {
   /** What confirmed the config. With `nothing`, no candidate agrees with the node, and `rejected` says why. */
   readonly confirmedBy: 'eth_config' | 'latest block' | 'nothing'
   /** The candidates that came first and disagree with the node. */
   readonly rejected: readonly { readonly source: RulesSource; readonly reason: string }[]
-  /** Forks of the preset or the operator's file that the node does not schedule. It is probably outdated. */
+  /**
+   * Forks of the preset or the operator's file that the node does not schedule, which suggests that the node
+   * is outdated.
+   */
   readonly missingAtClient: readonly ScheduledFork[]
   /** From this timestamp on, the node may have other rules than `config`. */
   readonly uncertainFrom?: number | undefined
 }
+
+/** The config in use, which is the previous choice or the feed's config. */
+type InUse = Candidate & Partial<Pick<RulesVerdict, 'confirmedBy'>>
+
+/** Whether a candidate's past forks are checked against the fork id in `eth_config`, or are taken on trust. */
+type History = 'checked' | 'trusted'
 
 /** One header field for each fork that has added any. */
 const HEADER_FIELDS = FORK_FIELDS.filter(([, fork], i) => fork !== FORK_FIELDS[i - 1]?.[1])
@@ -86,82 +97,110 @@ const HEADER_FIELDS = FORK_FIELDS.filter(([, fork], i) => fork !== FORK_FIELDS[i
 /**
  * Chooses the rules for a node.
  *
- * @param inUse the previous verdict, or the feed's config
  * @throws Fault master/no-chain-config for a dev node without a candidate, and the errors of
  *   ExecutionClient.request
  */
 export async function chooseRules(
   evidence: RulesEvidence,
   chain: ClientChain,
-  inUse?: Candidate & Partial<Pick<RulesVerdict, 'confirmedBy'>>,
+  inUse?: InUse,
 ): Promise<RulesVerdict> {
   const presetJson = presetOf(chain.genesis.hash)
   const preset = presetJson && ({ source: 'preset', config: parseChainConfig(presetJson) } as const)
   const expected = chain.given ?? preset
-  const ownJson = withoutRestatedForks(evidence, preset?.config)
-  const own = parseOwn(ownJson)
-  const rejected: RulesVerdict['rejected'][number][] = []
-  const unconfirmed = ({ source, config }: Candidate): RulesVerdict => ({
-    source,
-    config,
-    confirmedBy: 'nothing',
-    rejected,
-    missingAtClient: [],
-  })
-  const parsed = own instanceof Fault ? undefined : own
-  // `eth_config` cannot show that a chain has another chain's rules.
-  const foreign = [preset ? undefined : parsed, chain.given].find((one) => one?.config.noRules !== undefined)
-  if (foreign !== undefined) return unconfirmed(foreign)
 
-  const isOwnFirst =
-    parsed && !isEthereumConfig(parsed.config.json) && !preset && chain.given?.source !== '--chain'
-  const candidates = [
-    // What `eth_config` has confirmed still holds while the node cannot serve that method.
-    evidence.report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined,
-    // Other chains schedule more than forks, such as the contracts that bor replaces.
-    isOwnFirst ? parsed : undefined,
-    chain.given,
-    preset,
-    parsed,
-    inUse,
-  ].filter((candidate): candidate is Candidate => candidate !== undefined && !candidate.config.noRules)
+  const ownJson = withoutRestatedForks(evidence, preset?.config)
+  const ownOrFault = parseOwn(ownJson)
+  const own = ownOrFault instanceof Fault ? undefined : ownOrFault
+
+  // Stop at a config that belongs to a chain without rules. `eth_config` could not reveal that the rules differ.
+  const foreign = [preset ? undefined : own, chain.given].find((one) => one?.config.noRules !== undefined)
+  if (foreign !== undefined) return unconfirmed(foreign, [])
+
+  const candidates = orderCandidates(evidence, chain, { preset, own, inUse })
   const ownForks = forksOfClient(ownJson ?? {}, chain)
-  const attempt = async (candidate: Candidate, history: 'checked' | 'trusted') => {
+  const rejected: RulesVerdict['rejected'][number][] = []
+
+  /** Returns the result for a candidate that agrees with the node. Otherwise records why it does not. */
+  const attempt = async (candidate: Candidate, history: History) => {
     const { source, config } = candidate
     const checked = await check(withReached(config, chain), ownForks, { evidence, chain, history })
-    const outcome = candidate === parsed ? unlessHistoryUnknown(config, checked, evidence, chain) : checked
+    const outcome = candidate === own ? unlessHistoryUnknown(config, checked, evidence, chain) : checked
     if ('difference' in outcome) {
       if (!rejected.some((one) => one.source === source))
         rejected.push({ source, reason: outcome.difference })
       return undefined
     }
-    const isReported = isDecidedByReport(config, evidence, chain)
+
     const wasReported = candidate === inUse && inUse.confirmedBy === 'eth_config'
-    const missingAtClient =
-      expected && (isReported || wasReported) ? forksLacking(outcome.config, expected.config) : []
-    const confirmedBy = isReported || wasReported ? 'eth_config' : 'latest block'
+    const isReported = isDecidedByReport(config, evidence, chain) || wasReported
+    const missingAtClient = expected && isReported ? forksLacking(outcome.config, expected.config) : []
+    const confirmedBy = isReported ? 'eth_config' : 'latest block'
     return { ...outcome, source, confirmedBy, rejected, missingAtClient } as const
   }
+
   for (const candidate of new Set(candidates)) {
-    // Without a file or a preset, a master that was down during a fork has no way to learn its time.
+    // Trust the past forks of the config in use if there is no file or preset, because a master that was down during a
+    // fork then has no way to learn its time.
     const verdict = await attempt(candidate, candidate === inUse && !expected ? 'trusted' : 'checked')
     if (verdict !== undefined) return verdict
   }
+
+  // No candidate agrees, so derive a config from the node's responses, if that is allowed.
   const mayDerive = expected === undefined || (chain.isDev && chain.given === undefined)
-  for (const candidate of mayDerive ? await derivedCandidates(evidence, chain) : []) {
+  const derived = mayDerive ? await derivedCandidates(evidence, chain) : []
+  for (const candidate of derived) {
     const verdict = await attempt(candidate, 'trusted')
     if (verdict !== undefined) return verdict
     candidates.push(candidate)
   }
 
+  // Nothing agrees, so go on with an unconfirmed config, preferably the one in use.
   const fallback = inUse?.config.noRules === undefined ? (inUse ?? candidates[0]) : candidates[0]
-  if (fallback !== undefined) return unconfirmed(fallback)
+  return unconfirmed(fallback ?? withoutRules(chain, ownOrFault, inUse), rejected)
+}
+
+/** Lists the candidates that have rules, in the order in which they are tried. The list may have duplicates. */
+function orderCandidates(
+  { report }: RulesEvidence,
+  { given }: ClientChain,
+  known: Record<'preset' | 'own', Candidate | undefined> & { readonly inUse: InUse | undefined },
+): Candidate[] {
+  const { preset, own, inUse } = known
+
+  // Keep what `eth_config` has confirmed while the node cannot serve that method.
+  const confirmed = report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined
+
+  // On a chain other than Ethereum, prefer the node's own config to a genesis file. Such chains schedule more than
+  // forks, such as the contracts that bor replaces.
+  const isOwnFirst = own && !isEthereumConfig(own.config.json) && !preset && given?.source !== '--chain'
+
+  return [confirmed, isOwnFirst ? own : undefined, given, preset, own, inUse].filter(
+    (candidate): candidate is Candidate => candidate !== undefined && !candidate.config.noRules,
+  )
+}
+
+function unconfirmed({ source, config }: Candidate, rejected: RulesVerdict['rejected']): RulesVerdict {
+  return { source, config, confirmedBy: 'nothing', rejected, missingAtClient: [] }
+}
+
+/**
+ * Returns the config without rules under which a chain is followed if there is no candidate.
+ *
+ * @param own the node's own config, or why it cannot be read
+ * @throws Fault master/no-chain-config for a dev node, which cannot be followed without rules
+ */
+function withoutRules(
+  chain: ClientChain,
+  own: Candidate | Fault | undefined,
+  inUse: InUse | undefined,
+): Candidate {
   const problem =
     own instanceof Fault
       ? `the node's chain config cannot be read (${own.message})`
       : 'the node does not report its chain config'
-  if (!chain.isDev)
-    return unconfirmed(inUse ?? { source: 'none', config: configWithoutRules(chain.chainId, problem) })
+  if (!chain.isDev) return inUse ?? { source: 'none', config: configWithoutRules(chain.chainId, problem) }
+
   throw new Fault('master/no-chain-config', `${problem}: pass its config or genesis file (--chain FILE)`, {
     chainId: String(chain.chainId),
     genesis: chain.genesis.hash,
@@ -176,7 +215,10 @@ function forksOfClient(json: JsonObject, { genesis }: ClientChain): ScheduledFor
   return [...forksIn(json).filter(({ key }) => !listed.has(key)), ...eip170, ...later]
 }
 
-/** Adds the reached forks that a config lacks, unless this release knows them and can rely on the node. */
+/**
+ * Adds to a config the reached forks that it lacks. Forks that this release knows are left out, because the
+ * checks against the node detect those.
+ */
 function withReached(config: ChainConfig, { reached = [] }: ClientChain): ChainConfig {
   const named = new Set(forksIn(config.json).map(({ key }) => key))
   const lacking = reached.filter((fork) => isUnnamed(fork) || !named.has(fork.key))
@@ -201,41 +243,51 @@ export function isDecidedByReport(
   return report !== undefined && !isDev && isEthereumConfig(config.json)
 }
 
+interface CheckContext {
+  readonly evidence: RulesEvidence
+  readonly chain: ClientChain
+  readonly history: History
+}
+
 /** Checks one candidate, with the forks that the node's own config names added to it. */
 async function check(
   config: ChainConfig,
   ownForks: readonly ScheduledFork[],
-  {
-    evidence,
-    chain,
-    history,
-  }: { evidence: RulesEvidence; chain: ClientChain; history: 'checked' | 'trusted' },
+  { evidence, chain, history }: CheckContext,
 ): Promise<Agreement> {
   const { report, head } = evidence
   if (config.chainId !== chain.chainId)
     return { difference: `its chain ID is ${config.chainId}, but the node's is ${chain.chainId}` }
+
   try {
     const merged = withForks(config, ownForks)
     if (report !== undefined && isDecidedByReport(config, evidence, chain)) {
+      // Compare the merged config with `eth_config`. If that fails, add only the node's unknown forks, and try again.
       const agree = (one: ChainConfig) => agreeWithReport(one, report, { genesis: chain.genesis, history })
       const outcome = hasIncompleteForks(merged) ? undefined : agree(merged)
       const unknown = ownForks.filter(({ key }) => !ethereumFamily.forkKeys.includes(key))
       const agreed =
         outcome !== undefined && 'config' in outcome ? outcome : agree(withForks(config, unknown))
       if ('difference' in agreed || head.timestamp < report.current.at) return agreed
-      // Before 1.17.12, `geth --dev` skips Amsterdam for a later fork, and still reports Amsterdam's system contracts.
+
+      // Check the header too, because `eth_config` can be wrong. Before 1.17.12, `geth --dev` skips Amsterdam for a later
+      // fork, and still reports Amsterdam's system contracts.
       const difference = differenceInHeader(agreed.config, head)
       return difference === undefined ? agreed : { difference }
     }
-    // On other chains `eth_config` still shows when there is a fork.
+
+    // `eth_config` cannot confirm this config, but it still shows when there are forks. Add those, and compare the
+    // result with the node's head.
     const entries = report === undefined || chain.isDev ? [] : [report.current, ...report.upcoming]
     const unnamed = entries.filter(({ at }) => at > chain.genesis.timestamp)
     const result = withUnnamedForks(merged, unnamed)
     const difference = await differenceAtHead(result, evidence, chain)
     if (difference !== undefined) return { difference }
-    const isConfirmed = ({ at }: ScheduledFork) => [...ownForks, ...entries].some((fork) => fork.at === at)
-    const unconfirmed = forksAfter(result.json, head).find((fork) => isTimeFork(fork) && !isConfirmed(fork))
-    return { config: result, uncertainFrom: chain.isDev ? undefined : unconfirmed?.at }
+
+    // The rules are uncertain from the first future fork that the node does not schedule.
+    const isScheduled = ({ at }: ScheduledFork) => [...ownForks, ...entries].some((fork) => fork.at === at)
+    const unscheduled = forksAfter(result.json, head).find((fork) => isTimeFork(fork) && !isScheduled(fork))
+    return { config: result, uncertainFrom: chain.isDev ? undefined : unscheduled?.at }
   } catch (error) {
     if (!faultCode(error)?.startsWith('chain/')) throw error
     return { difference: messageOf(error) }
@@ -243,8 +295,8 @@ async function check(
 }
 
 /**
- * Rejects the node's own config if it lacked the current fork. It may then also lack one that activated
- * together with another, which no fork id shows.
+ * Returns `checked`, but rejects the node's own config if it lacked the current fork. Such a config may also
+ * lack a fork that activated together with another, which no fork id would reveal.
  */
 function unlessHistoryUnknown(
   own: ChainConfig,
@@ -254,6 +306,7 @@ function unlessHistoryUnknown(
 ): Agreement {
   if (report === undefined || 'difference' in checked || report.current.at <= genesis.timestamp)
     return checked
+
   const isComplete = (firstDifference(own, checked.config) ?? NEVER) > report.current.at
   return isComplete ? checked : { difference: 'it lacks the current fork of eth_config' }
 }
@@ -273,6 +326,7 @@ export async function differenceAtHead(
 
   const rules = rulesOf(config, head)
   if (rules === undefined) return undefined
+
   const clz = await hasClz()
   if (clz === undefined || clz === isActive(rules, 'osaka')) return undefined
   return `it is at ${rules.fork} in block ${head.number}, but the node's EVM ${clz ? 'has' : 'lacks'} Osaka's CLZ opcode`
@@ -289,7 +343,8 @@ export function differenceInHeader(config: ChainConfig, head: RulesEvidence['hea
       return `it is at ${rules.fork} in block ${head.number}, but that block ${isPresent ? 'has' : 'lacks'} ${field}`
   }
 
-  // The first block of a chain, or of Bedrock, uses no gas and has any extra data.
+  // Check the extra data, unless the block uses no gas. The first block of a chain, or of Bedrock, is such a
+  // block, and may have any extra data.
   const extraData = unlessMalformed(() => jsonBytes(head.json['extraData'], 'extraData'))
   if (extraData === undefined || Number(head.json['gasUsed']) === 0) return undefined
   const difference = rules.set.extraDataDifference?.(extraData)
@@ -304,9 +359,10 @@ function omittedFork(config: ChainConfig, head: RulesEvidence['head']): string |
   const nearest = rulesOf(nearestConfig(config), head)
   if (nearest === undefined) return undefined
 
-  for (const [field, fork] of HEADER_FIELDS)
+  for (const [field, fork] of HEADER_FIELDS) {
     if (hasField(head, field) && !isActive(nearest, fork) && isForkKey(`${fork}Time`, config.json))
       return `it omits forks, because block ${head.number} has ${field}`
+  }
   return undefined
 }
 
@@ -314,7 +370,7 @@ function hasField(head: RulesEvidence['head'], field: string): boolean {
   return (head.json[field] ?? undefined) !== undefined
 }
 
-/** Returns the rules of a block, or undefined after an unknown fork, under which no call runs. */
+/** Returns the rules of a block, or undefined if the block comes after an unknown fork. */
 function rulesOf(config: ChainConfig, { number, timestamp }: RulesEvidence['head']): Rules | undefined {
   try {
     return config.rulesAt(number, timestamp)
@@ -330,10 +386,12 @@ async function derivedCandidates(
   { chainId, isDev }: ClientChain,
 ): Promise<Candidate[]> {
   const { report, head, ownConfig } = evidence
+
   const derived: Candidate[] = []
   if (report !== undefined && isEthereumConfig(ownConfig ?? {}) && (await evidence.hasEthereumBlocks()))
     derived.push({ source: 'eth_config', config: parseChainConfig(reportedConfig(report.current)) })
   if (!isDev) return derived
+
   const { requestsHash, parentBeaconBlockRoot, withdrawalsRoot } = head.json
   const signs = {
     osaka: await evidence.hasClz(),
@@ -341,6 +399,7 @@ async function derivedCandidates(
     cancun: parentBeaconBlockRoot,
     shanghai: withdrawalsRoot,
   }
+
   const fork = (['osaka', 'prague', 'cancun', 'shanghai'] as const).find((name) => signs[name])
   if (fork !== undefined)
     derived.push({ source: 'latest block', config: parseChainConfig(configAtFork(fork, String(chainId))) })
@@ -357,23 +416,26 @@ function withoutRestatedForks(
 ) {
   const ownConfig = given && normalizeConfig(given)
   if (ownConfig === undefined || !isEthereumConfig(ownConfig) || !(report ?? preset)) return ownConfig
-  const isRestated = ({ key, at }: ScheduledFork): boolean =>
-    isTimeFork({ key, at })
-      ? preset?.schedule.times.some((fork) => fork.at === at && at <= head.timestamp) === true
-      : preset === undefined
-        ? at === 0 && key === 'mergeBlock'
-        : at === 0 || !isActive(preset.rulesAt(at - 1, 0), 'merge')
-  const harmless = forksIn(ownConfig).filter(
-    (fork) => !ethereumFamily.forkKeys.includes(fork.key) && isRestated(fork),
-  )
-  // Besu omits the terminal total difficulty, without which `clique` would seem to be the present.
-  const past = [
-    ...harmless.map(({ key }) => key),
-    ...('shanghaiTime' in ownConfig && ownConfig['terminalTotalDifficulty'] === undefined ? ['clique'] : []),
-  ]
-  return { ...ownConfig, ...Object.fromEntries(past.map((key) => [key, undefined])) }
+
+  const isRestated = ({ key, at }: ScheduledFork): boolean => {
+    if (isTimeFork({ key, at }))
+      return preset?.schedule.times.some((fork) => fork.at === at && at <= head.timestamp) === true
+    if (preset === undefined) return at === 0 && key === 'mergeBlock'
+    return at === 0 || !isActive(preset.rulesAt(at - 1, 0), 'merge')
+  }
+  const removed = forksIn(ownConfig)
+    .filter((fork) => !ethereumFamily.forkKeys.includes(fork.key) && isRestated(fork))
+    .map(({ key }) => key)
+
+  // Remove `clique` from a merged chain's config if it has no terminal total difficulty, as Besu's does not. The chain
+  // would otherwise seem to use Clique still.
+  if ('shanghaiTime' in ownConfig && ownConfig['terminalTotalDifficulty'] === undefined)
+    removed.push('clique')
+
+  return { ...ownConfig, ...Object.fromEntries(removed.map((key) => [key, undefined])) }
 }
 
+/** Parses the node's own config. Returns the fault if it is invalid, and undefined if there is none. */
 function parseOwn(json: JsonObject | undefined): Candidate | Fault | undefined {
   try {
     return json && { source: 'node config', config: parseChainConfig(json) }

@@ -1,6 +1,6 @@
 /**
- * Collects what a node says and shows about its rules: `eth_config`, its own chain config, the
- * fields of its latest header, and whether its EVM has CLZ. Nothing here is trusted by itself (`choose-rules.ts`).
+ * Collects the evidence on a node's rules: `eth_config`, its own chain config, the fields of its latest
+ * header, and whether its EVM has CLZ. None of it is trusted by itself. `choose-rules.ts` compares the parts.
  */
 import { jsonNumber, type JsonObject, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { parseReport, type Report } from '#ethereum/chain/fork/reported-rules.ts'
@@ -17,9 +17,12 @@ type Client = Pick<ExecutionClient, 'request' | 'connection'>
 export interface RulesEvidence {
   /** The latest block. `json` is its JSON-RPC form. */
   readonly head: { readonly number: number; readonly timestamp: number; readonly json: JsonObject }
-  /** Undefined if the node lacks `eth_config`, or cannot serve it at its head. */
+  /** The result of `eth_config`. Undefined if the node lacks that method, or cannot serve it at its head. */
   readonly report: Report | undefined
-  /** From `admin_nodeInfo` or `debug_chainConfig`. Neither has a specification, so it may be incomplete. */
+  /**
+   * The node's config, from `admin_nodeInfo` or `debug_chainConfig`. Neither has a specification, so it may
+   * be incomplete.
+   */
   readonly ownConfig: JsonObject | undefined
   /** Returns whether the EVM has CLZ (Osaka, EIP-7939) at `head`, or undefined if calls fail there. */
   hasClz(): Promise<boolean | undefined>
@@ -33,9 +36,12 @@ const IS_ZERO = '0x60011560005260206000f3'
 /** The length of `0x` plus Ethereum's maximum of 32 bytes of extra data. */
 const EXTRA_DIGITS_MAX = 66
 const CONFIG_METHODS = ['eth_config', 'admin_nodeInfo', 'debug_chainConfig']
-/** A refused method is tried this many more times at once, and after that once in `every` calls. */
+/** A refused method is retried in the next `atOnce` calls, and after that once in `every` calls. */
 const RETRIES = { atOnce: 2, every: 64 }
-/** A result longer than this is reused like a refusal. On Polygon it has all the code of `blockAlloc`. */
+/**
+ * A result longer than this is cached like a refusal, because it is costly to fetch. Polygon's config has all
+ * the code of `blockAlloc`.
+ */
 const LARGE_CHARACTERS = 8_192
 
 /**
@@ -51,6 +57,7 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
   ])
   const head = pointOf(block)
   if (head === undefined) throw new Fault('master/client-error', 'the node returned no latest block')
+
   let probe: Promise<boolean | undefined> | undefined
   return {
     head,
@@ -61,6 +68,7 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
       const { extraData, difficulty, transactions } = head.json
       if (String(extraData).length > EXTRA_DIGITS_MAX && Number(difficulty) > 0) return false
       if (!Array.isArray(transactions) || transactions.length === 0) return true
+
       const full = await objectFrom(client, 'eth_getBlockByHash', [head.json['hash'], true])
       if (full === undefined) throw new Fault('master/client-error', 'the node has dropped its latest block')
       return !systemTypeOf(Number((full['transactions'] as JsonObject[] | undefined)?.[0]?.['type']))
@@ -95,21 +103,32 @@ function pointOf(block: unknown): RulesEvidence['head'] | undefined {
  */
 export function reuseConfigResponses(client: Client): Client {
   const responses = new Map<string, { outcome: RpcOutcome; connection: number | undefined; calls: number }>()
+
   return {
     async request(method, params) {
       if (!CONFIG_METHODS.includes(method)) return client.request(method, params)
+
       const connection = client.connection?.().id
       if (responses.get(method)?.connection !== connection) responses.delete(method)
       const known = responses.get(method)
-      if (known && ++known.calls > RETRIES.atOnce && known.calls % RETRIES.every !== 0) return known.outcome
+      if (known !== undefined) {
+        known.calls++
+        const isRetryDue = known.calls <= RETRIES.atOnce || known.calls % RETRIES.every === 0
+        if (!isRetryDue) return known.outcome
+      }
+
       const outcome = await client.request(method, params)
       const result = 'result' in outcome ? (outcome.result ?? undefined) : undefined
-      if (result !== undefined && JSON.stringify(result).length <= LARGE_CHARACTERS) responses.delete(method)
-      else {
-        // One failure must not hide a result for long.
-        const isRepeated = known !== undefined && 'result' in known.outcome === 'result' in outcome
-        responses.set(method, { outcome, connection, calls: isRepeated ? known.calls : 0 })
+      if (result !== undefined && JSON.stringify(result).length <= LARGE_CHARACTERS) {
+        responses.delete(method)
+        return outcome
       }
+
+      // Count from zero when a result follows an error or the reverse, so that one failure does not hide a result for long.
+      const isResult = 'result' in outcome
+      const wasResult = known !== undefined && 'result' in known.outcome
+      const calls = known !== undefined && wasResult === isResult ? known.calls : 0
+      responses.set(method, { outcome, connection, calls })
       return outcome
     },
   }
@@ -125,15 +144,20 @@ export function unlessMalformed<T>(read: () => T): T | undefined {
   }
 }
 
-/** Fetches the first config that has the node's chain ID. Nethermind's has none, and reth's may say 1. */
+/**
+ * Fetches the node's config with the first method whose result has the right chain ID. Nethermind's may have
+ * no ID, and reth's may have 1.
+ */
 async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObject | undefined> {
   const ofChain = (value: unknown): JsonObject | undefined => {
     const config = asObject(value)
-    // As a JSON number, an ID beyond 2^53 has lost digits.
+    // Compare the IDs as numbers and restore the exact one, because a JSON number beyond 2^53 has lost
+    // digits.
     return Number(config?.['chainId']) === Number(chainId)
       ? { ...config, chainId: toJsonInteger(chainId) }
       : undefined
   }
+
   const info = (await objectFrom(client, 'admin_nodeInfo')) as
     | { protocols?: { eth?: { config?: unknown } } }
     | undefined
@@ -141,8 +165,8 @@ async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObje
 }
 
 /**
- * Execution clients word an invalid opcode differently, so a failure counts only if it repeats and the same
- * call succeeds without CLZ.
+ * Returns whether the node's EVM has CLZ at a block, or undefined if calls fail there. Nodes word an invalid
+ * opcode differently, so a failure counts only if it repeats and the same call succeeds without CLZ.
  *
  * @throws Fault master/client-error if the node has dropped the block or timed out
  */
@@ -150,10 +174,12 @@ async function probeClz(client: Client, number: number): Promise<boolean | undef
   const returns = async (data: string, expected: number): Promise<boolean> => {
     const outcome = await client.request('eth_call', [{ data }, `0x${number.toString(16)}`])
     if ('result' in outcome) return typeof outcome.result === 'string' && Number(outcome.result) === expected
+
     const kind = classifyError(outcome.error)
     if (kind === 'unknownBlock' || kind === 'timeout') throw rejectionFault('eth_call', outcome.error)
     return false
   }
+
   if (await returns(COUNT_ZEROS, 255)) return true
   return (await returns(IS_ZERO, 0)) ? returns(COUNT_ZEROS, 255) : undefined
 }

@@ -14,8 +14,8 @@ import type { NodeHead } from './node-head.ts'
 import type { ReportedState } from './reported-state.ts'
 
 /**
- * A node counts as behind if it lags the cluster's head by more blocks than this. On a fast chain a reading
- * can be that stale.
+ * A node counts as behind if it lags the cluster's head by more blocks than this. On a fast chain, the
+ * master's own reading of the node's head can be that many blocks old.
  */
 export const BEHIND_BLOCKS_MAX = 3
 const SILENT_MS_MAX = masterLimits.feedSilenceTimeoutMs.value
@@ -104,7 +104,10 @@ export class HealthChecks {
     else if (isBehind || isAtHead) conditions.set('master/client-behind', isBehind, { blocks: lag })
   }
 
-  /** Returns how many blocks the node is behind the cluster. The phase is ignored, because a rewind changes it. */
+  /**
+   * Returns how many blocks the node is behind the cluster. It does so in every phase, because a node that
+   * rewinds also takes the master out of `serving`.
+   */
   #lag(): number {
     const { nodeHead, clusterHead } = this.#parts
     if (nodeHead.latest === undefined) return 0
@@ -122,7 +125,7 @@ export class HealthChecks {
       conditions.withdraw('feed/silent')
     }
 
-    // The remedy is logged when the silence begins, but not when it ends.
+    // Attach the remedy only when the silence begins, so that it is not logged again when the silence ends.
     const isSilent = clock.nowMs() - this.#lastRecordAtMs > SILENT_MS_MAX
     conditions.set(
       'feed/silent',
@@ -135,9 +138,11 @@ export class HealthChecks {
 /** Sets `master/client-unsupported` if the node's profile is not sufficient, unless the node is only not ready yet. */
 export function reportProfile(profile: ProfileTracker, conditions: MasterConditions): void {
   const now = profile.now()
-  if (profile.isSufficient()) conditions.set('master/client-unsupported', false)
-  else if (now.notReadyReason !== undefined) conditions.withdraw('master/client-unsupported')
-  else {
+  if (profile.isSufficient()) {
+    conditions.set('master/client-unsupported', false)
+  } else if (now.notReadyReason !== undefined) {
+    conditions.withdraw('master/client-unsupported')
+  } else {
     const { problem, remedy } = explainNoState(now)
     conditions.set('master/client-unsupported', true, { reason: problem, remedy })
   }

@@ -22,7 +22,10 @@ export class SafeReports {
     this.#ofFeed = ofFeed
   }
 
-  /** Returns the block to publish, or undefined to keep the previous one. */
+  /**
+   * Takes the node's safe block from a poll, and returns the block to publish, or undefined to keep the
+   * previous one. `head` is the number of the node's head.
+   */
   filter(safe: BlockRef | undefined, connection: number | undefined, head = Infinity): BlockRef | undefined {
     const feed = this.#ofFeed()
     const isFirst = this.#last === undefined || this.#last.connection !== connection
@@ -35,7 +38,9 @@ export class SafeReports {
     if (isFirst || this.#replaysTo !== undefined) {
       const isBelowFeed = safe !== undefined && safe.number < (feed?.safe.number ?? 0)
       this.#withheld = isBelowFeed ? safe : undefined
-    } else if (safe?.hash !== this.#withheld?.hash) this.#withheld = undefined
+    } else if (safe?.hash !== this.#withheld?.hash) {
+      this.#withheld = undefined
+    }
 
     this.#last = { connection }
     return this.#withheld === undefined ? safe : undefined

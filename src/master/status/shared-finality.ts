@@ -52,12 +52,12 @@ export class SharedFinality {
     const ofFeed = this.#ofFeed()
     const shared = isSame(ofFeed, finalized) ? finalized : this.#confirmed
 
-    // A node that is catching up cannot be compared with the feed. Assume that it shares the blocks from before the
-    // feed's start, because a fork would hardly be older.
+    // A node that is catching up cannot be compared with the feed. Assume that it has the same blocks up to
+    // the feed's start, because it is unlikely to have forked before that.
     const isBehind = head !== undefined && head.number < (ofFeed?.number ?? 0)
     const assumedNumber = shared === undefined && isBehind ? this.#feedStart() : 0
 
-    // A feed without finality has block 0 as its finalized block, so that block does not count.
+    // Ignore block 0, which is the finalized block of a feed without finality.
     const number = Math.min(shared?.number ?? assumedNumber, finalized.number)
     return number > 0 ? { number, epoch: this.#epoch } : undefined
   }

@@ -1,6 +1,7 @@
 /**
- * The budget that a master spends on its node for portable calls (P11). It is a token bucket for each use, so that callers
- * can starve neither the probes nor the samples. A call costs one unit, and one more for each million gas.
+ * The budget for the requests that a master sends its node for portable calls (P11 in
+ * docs/internals/promises.md). Each use has its own token bucket, so that callers can starve neither the
+ * probes nor the samples. A call costs one unit, and one more for each million gas.
  */
 import { LRUCache } from 'lru-cache'
 import type { Clock } from '#base/io/clock.ts'
@@ -8,8 +9,9 @@ import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { TokenBucket } from '#base/lib/token-bucket.ts'
 
 /**
- * `costly` is for probes of older blocks and for checks with much gas, whose debt would otherwise keep the cheap ones
- * waiting. The limit in flight makes each use slow down with the node.
+ * The limits of each use. `costly` is for probes of older blocks and for checks with much gas, which would
+ * otherwise overdraw a bucket and block the cheap ones. The limit in flight lowers a use's rate when the node
+ * is slow.
  */
 const SHARES = {
   probes: { unitsPerSecond: 50, inFlightMax: 3 },
@@ -22,6 +24,7 @@ export type Share = keyof typeof SHARES
 /** The part of a share that one caller may use. */
 const CALLER_PART = 0.5
 const CALLERS_MAX = 1_024
+/** A bucket holds the units of this many seconds. */
 const BURST_SECONDS = 2
 
 interface Limits {
@@ -34,7 +37,7 @@ interface Bucket {
   inFlight: number
 }
 
-/** Ends the work, and takes any further units. A negative number returns some. */
+/** Ends the work, and charges any further units. A negative number is a refund. */
 export type Release = (furtherUnits?: number) => void
 
 /** Decides which probes and checks a master may make now. */
@@ -47,7 +50,10 @@ export class Budget {
     this.#clock = clock
   }
 
-  /** Takes units from a share, which may go into debt. Returns undefined if it, or the caller's part of it, is used up. */
+  /**
+   * Takes units from a share, whose balance may become negative. Returns undefined if the share, or the
+   * caller's part of it, is used up.
+   */
   spend(share: Share, units: number, caller?: CallerKey): Release | undefined {
     const limits = SHARES[share]
     const buckets = [this.#open(this.#shares, share, limits)]
@@ -72,7 +78,10 @@ export class Budget {
     }
   }
 
-  /** Returns true if a share has half of its burst left, and would still have room for more work in flight. */
+  /**
+   * Returns true if a share has more than half of its burst left, and one more call would not reach its limit
+   * in flight.
+   */
   hasSpare(share: Share): boolean {
     const limits = SHARES[share]
     const bucket = this.#open(this.#shares, share, limits)
@@ -82,7 +91,7 @@ export class Budget {
     return units > (BURST_SECONDS * limits.unitsPerSecond) / 2 && bucket.inFlight + 1 < limits.inFlightMax
   }
 
-  /** Returns a bucket if it has room. */
+  /** Finds or creates a bucket. Returns undefined if it has no units left, or is at its limit in flight. */
   #open(
     buckets: { get(key: string): Bucket | undefined; set(key: string, bucket: Bucket): unknown },
     key: string,
@@ -92,8 +101,7 @@ export class Budget {
     const bucket = buckets.get(key) ?? { units: new TokenBucket(rate), inFlight: 0 }
     buckets.set(key, bucket)
 
-    return bucket.units.tokensAt(this.#clock.nowMs()) > 0 && bucket.inFlight < inFlightMax
-      ? bucket
-      : undefined
+    const hasCapacity = bucket.units.tokensAt(this.#clock.nowMs()) > 0 && bucket.inFlight < inFlightMax
+    return hasCapacity ? bucket : undefined
   }
 }

@@ -14,7 +14,9 @@ import {
   toGethError,
 } from '#ethereum/rpc/dialect/client-errors.ts'
 
-/** An error after this time may be a timeout in unknown words. */
+/**
+ * An error that takes longer than this proves nothing, because it may be a timeout with an unknown message.
+ */
 const SLOW_MS = 1_000
 const SHOWN_CHARACTERS_MAX = 330
 
@@ -27,8 +29,9 @@ export type NodeCall = (
 export type Ask = (program: Program) => Promise<RpcOutcome>
 
 /**
- * The node's response to a check. `text` is the output, the revert data or the error's message. An `unclear` one proves
- * nothing, and would be the same if it were repeated, whereas a `transient` one would not.
+ * The node's response to a check. `text` is the output, the revert data or the error's message. `unclear` and
+ * `transient` responses prove nothing. Repeating the check would not change the former, but may change the
+ * latter.
  */
 export type NodeResponse =
   | { readonly kind: 'result' | 'revert' | 'error'; readonly text: string }
@@ -36,7 +39,7 @@ export type NodeResponse =
   | { readonly kind: 'transient' }
 export type ClearResponse = Extract<NodeResponse, { text: string }>
 
-/** The one thing that a difference refutes. */
+/** The account or function that is blamed for a difference. Calls that involve it are no longer portable. */
 export interface Culprit {
   readonly kind: 'sender' | 'contract' | 'recipient'
   readonly key: string
@@ -81,8 +84,9 @@ export async function probeBlock(
 }
 
 /**
- * Returns the node's response to a check. An error counts only if it recurs, and if the node serves another call with
- * the same input and as much output. That tells a limit on sizes in any wording.
+ * Returns the node's response to a check. An error counts only if it recurs, and if the node serves a control
+ * call with the same input and as much output. The control call detects a size limit, whatever its error
+ * message.
  */
 export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Promise<NodeResponse> {
   const startMs = clock.nowMs()
@@ -91,7 +95,9 @@ export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Pro
 
   const kind = classifyError(outcome.error)
   const { data = '0x', message } = toGethError('eth_call', outcome.error)
-  // A node or a proxy may leave out the data of a revert, or word the revert in its own way.
+
+  // Do not count a revert as a difference if the node or a proxy has omitted its data. Recognise one with an
+  // unknown message by its data.
   const lacksData = data === '0x' && outcome.error.data !== '0x' && check.isRevert && check.output !== '0x'
   if (kind === 'reverted') return lacksData ? UNCLEAR : hexResponse('revert', data)
   if (check.isRevert && outcome.error.data === check.output) return hexResponse('revert', check.output)
@@ -99,6 +105,7 @@ export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Pro
   if (isAboutTheServer(kind) || isMissingData(kind)) return TRANSIENT
   if (check.isRevert || clock.nowMs() > startMs + SLOW_MS) return UNCLEAR
 
+  // Send the control call, which only returns as many bytes as the check should.
   const control = programOf(assemble(`${check.output.length / 2 - 1} 0 RETURN`), {
     data: check.call.data ?? '0x',
   })
@@ -114,7 +121,10 @@ export function isEqual({ isRevert, output }: Comparison, theirs: ClearResponse)
   return theirs.kind === (isRevert ? 'revert' : 'result') && theirs.text === output
 }
 
-/** Returns the index of the first row in which the driver's outputs differ, or -1. */
+/**
+ * Compares two outputs of the driver, a contract that makes several calls and returns a row for each. Returns
+ * the index of the first row that differs, or -1.
+ */
 export function firstDifferentRow(ours: string, theirs: string): number {
   const rows = rowsOf(theirs)
   return rowsOf(ours).findIndex((row, i) => row.text !== rows[i]?.text)
@@ -130,7 +140,10 @@ export async function refusesSender({ call }: Program, theirs: ClearResponse, as
   return !isAboutTheServer(kind) && !isMissingData(kind)
 }
 
-/** Finds the cause of a sample's difference: the sender, the innermost callee that differs alone, or else the recipient. */
+/**
+ * Finds the cause of a sample's difference: the sender, the innermost callee that differs when it is called
+ * by itself, or else the recipient.
+ */
 export async function findCulprit(sample: Sample, theirs: ClearResponse, ask: Ask): Promise<Culprit> {
   const { sender, recipient, parts } = sample
   if (sender !== undefined && (await refusesSender(sample, theirs, ask)))

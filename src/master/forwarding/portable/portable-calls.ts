@@ -1,9 +1,11 @@
 /**
- * The master's part of portable calls (docs/internals/portable-calls.md). While replicas ask for reports, it probes each
- * new head of its node, beside the proving of that block and without delaying it. It also makes the replicas' checks at
- * the node, and keeps their outcomes, which every replica reads: the facts, and what samples have refuted.
+ * The master's part of portable calls (docs/internals/portable-calls.md, which defines profiles,
+ * fingerprints, facts and samples). While replicas ask for reports, the master probes each new head of its
+ * node, in parallel with the proving of that block. It also makes the replicas' checks at the node, and keeps
+ * their outcomes for all replicas: the confirmed or failed facts, and what samples have refuted.
  *
- * All of this has one budget (P11). A check that is over it is not made, and its call goes to the node as usual.
+ * All of this work has one budget (`budget.ts`). A check that exceeds it is not made, and its call is
+ * forwarded to the node as usual.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -44,20 +46,33 @@ import {
 } from './node-checks.ts'
 import { Refutations } from './refutations.ts'
 
+/** What a probe costs in units of the budget. */
 const PROBE_UNITS = 10
-/** A check with more gas is paid from the budget for costly work. */
+/** A check with more gas than this is charged to the share for costly work. */
 const COSTLY_GAS = 5_000_000
-/** How long a probe that the node has refused is not repeated, and how long probing outlasts the last report. */
+/**
+ * The pause before a failed probe is repeated. Probing also continues for this long after the last request
+ * for a report.
+ */
 const PAUSE_MS = 5_000
-/** How long a confirmation whose response has proven nothing is not repeated. */
+/** The pause before a confirmation is repeated whose response has proven nothing. */
 const UNCLEAR_MS = 60_000
-/** Replicas may be this many blocks behind the node, and still count as at its head. */
+/**
+ * A block counts as being at the head if it is at most this far below the node's head, because replicas lag a
+ * little.
+ */
 const HEAD_BLOCKS = 4
-/** The newest profiles go to every new replica. Older ones are kept for its requests, beyond the default state history. */
+/**
+ * How many of the newest profiles every new replica receives, and how many are kept for requests. The latter
+ * exceeds the default state history.
+ */
 const PROFILES_MAX = { reported: 4_096, kept: 16_384 }
-/** Callers choose the keys. A fact that is pushed out costs one check when it is next used. */
+/**
+ * How many facts are kept. A limit is needed because callers choose the keys. An evicted fact costs one check
+ * when it is next used.
+ */
 const FACTS_MAX = 16_384
-/** The faults of a probe that the node has responded to. */
+/** The faults of a probe which mean that the node has responded, but not with a profile. */
 const REFUSALS: readonly FaultCode[] = ['master/client-error', 'evm/not-portable']
 
 export interface PortableDeps {
@@ -79,9 +94,10 @@ interface Probe {
   /** The connection and the version of the node that it was sent to. */
   readonly node: string | undefined
   readonly done: Promise<CallProfile | undefined>
+  /** The time from which the probe may be repeated. Infinity unless it has failed. */
   retryMs: number
   profile?: CallProfile | undefined
-  /** True if the node has responded to it, but not with a profile. */
+  /** True if the node has responded to the probe, but not with a profile. */
   isRefused?: boolean
 }
 
@@ -95,51 +111,69 @@ interface StoredFact {
 export class PortableCalls {
   readonly #deps: PortableDeps
   readonly #budget: Budget
+
+  /** The probes by block hash. */
   readonly #probes = new LRUCache<string, Probe>({ max: PROFILES_MAX.kept })
-  /** The confirmations in flight, by their facts, so that replicas share them. */
-  readonly #confirming = new Map<string, Promise<void>>()
-  /** Reads only peek, so the newest is first. */
-  readonly #facts = new LRUCache<string, StoredFact>({ max: FACTS_MAX })
-  /** Oldest first. */
+  /** The profiles that reports carry, oldest first. */
   #profiles: { readonly sequence: number; readonly profile: CallProfile }[] = []
-  #refutations = new Refutations()
-  #epoch: string | undefined
-  /** Counts the changes that a report can carry. */
-  #sequence = 0
-  #refutedSequence = 0
+  /** The profile of the newest probed head, which has the current fingerprint. */
   #head: CallProfile | undefined
   /** The number of the first head that was probed. */
   #firstNumber: number | undefined
-  #problem: string | undefined
-  #samples = 0
+
+  /** The confirmations in flight, by their facts, so that replicas share them. */
+  readonly #confirming = new Map<string, Promise<void>>()
+  /** The facts by key. They are read only with `peek`, so that iteration yields the most recently written first. */
+  readonly #facts = new LRUCache<string, StoredFact>({ max: FACTS_MAX })
+  #refutations = new Refutations()
+
+  /** A random ID of this process, by which a replica's cursor from before a restart is recognised. */
+  #epoch: string | undefined
+  /** Counts the changes that a report can carry. */
+  #sequence = 0
+  /** The sequence number of the last change to `#refutations`. */
+  #refutedSequence = 0
+  /** When a replica last asked for a report. */
   #askedMs = Number.NEGATIVE_INFINITY
+
+  /** Why the last probe of a head has failed, if it has. */
+  #problem: string | undefined
+  /** How many samples have been compared. */
+  #samples = 0
 
   constructor(deps: PortableDeps) {
     this.#deps = deps
     this.#budget = new Budget(deps.clock)
   }
 
-  /** Probes the node's head, unless that has been done or nobody needs it, and then any blocks that it has passed over. */
+  /**
+   * Probes the node's head, unless that has been done or no replica needs it. Also probes one ancestor that
+   * was skipped.
+   */
   probeHead(): void {
     if (this.#deps.clock.nowMs() > this.#askedMs + PAUSE_MS) return
+
     const { rules, clientChain } = this.#deps.status() ?? {}
     if (rules === undefined || clientChain === undefined) return
 
     const [head, ...ancestors] = clientChain.blocks
     void this.#profileAt(head)
 
-    // None can be probed once the node has pruned it. Use only spare budget, so that the next head never waits.
+    // Probe a skipped block before the node prunes its state. Use only spare budget, so that the next head
+    // never waits.
     const first = this.#firstNumber ?? head.number
     const skipped = ancestors.find(({ number, hash }) => number > first && !this.#probes.has(hash))
     if (skipped !== undefined && this.#budget.hasSpare('probes')) void this.#profileAt(skipped, 'probes')
   }
 
-  /** Tells a replica what has changed since its last report. */
+  /** Returns what has changed since a replica's last report. */
   async report({ version, after, block, restored = [] }: ReportRequest): Promise<PortableReport> {
     const { clock, isEnabled, random } = this.#deps
-    const epoch = (this.#epoch ??= toHex(random.bytes(8)))
+    this.#epoch ??= toHex(random.bytes(8))
+    const epoch = this.#epoch
 
-    // Send a replica of another release only the setting. It forwards its calls at the blocks that it has no profile for.
+    // Send a replica of another release only whether portable calls are off. It then forwards the calls at
+    // blocks for which it has no profile.
     if (version !== PORTABLE_VERSION)
       return { cursor: { epoch, sequence: 0 }, isOff: !isEnabled(), profiles: [] }
 
@@ -147,6 +181,7 @@ export class PortableCalls {
     if (!isEnabled() && this.#head !== undefined) this.#restart(undefined)
     this.#updateCondition()
     this.#restore(restored)
+
     this.probeHead()
     const wanted = block && (await this.#reportOn(block))
 
@@ -169,15 +204,17 @@ export class PortableCalls {
     const { block, fingerprint, check } = request
     if (!this.#isCurrent(fingerprint)) return []
 
-    // Do not wait for the probe of a sample's block, because a call under a borrowed profile needs its sample most.
+    // Run a sample without waiting for its block's probe. Calls that were served with an earlier block's
+    // profile need sampling most.
     if (check.kind === 'sample') {
       await this.#withinBudget(request, 'samples', (ask) => this.#sample(check, request, ask))
       return []
     }
 
-    // The replica may have its profile from before the node was replaced.
+    // Check the block's fingerprint, because the replica's profile may be from before the node was replaced.
     if ((await this.#profileAt(block))?.fingerprint !== fingerprint) return []
 
+    // Confirm the facts unless all are settled: failed, or confirmed and not yet due for renewal.
     const isSettled = (key: string): boolean => {
       const [fact] = this.#factOf(key)
       return fact !== undefined && (!fact.isConfirmed || fact.ttlMs > RENEWAL_MS)
@@ -196,7 +233,10 @@ export class PortableCalls {
     return { state: this.#refutations.isSuspended ? 'suspended' : 'on', ...summary }
   }
 
-  /** Probes a block that a replica needs. If that fails, finds the profiles of the few blocks below it. */
+  /**
+   * Returns the profile of a block that a replica needs. If the node refuses the probe, returns the profiles
+   * of the few blocks below, which the replica can borrow.
+   */
   async #reportOn(block: BlockRef): Promise<Pick<PortableReport, 'profiles' | 'isUnprobeable'>> {
     const own = await this.#profileAt(block)
     if (own !== undefined) {
@@ -204,17 +244,22 @@ export class PortableCalls {
       return { profiles: [own], isUnprobeable: isOld && own.fingerprint !== this.#head?.fingerprint }
     }
 
-    // A busy node may still be probed later, and replicas have the newest profiles anyway.
+    // Return nothing if the probe may still succeed later. The replica already has the newest profiles.
     if (!this.#probes.peek(block.hash)?.isRefused) return { profiles: [] }
 
-    const isLender = ({ block: { number } }: CallProfile): boolean =>
+    const canBeBorrowed = ({ block: { number } }: CallProfile): boolean =>
       number < block.number && number >= block.number - BORROWED_BLOCKS
     const profiles: CallProfile[] = []
-    for (const { profile } of this.#probes.values()) if (profile && isLender(profile)) profiles.push(profile)
+    for (const { profile } of this.#probes.values()) {
+      if (profile && canBeBorrowed(profile)) profiles.push(profile)
+    }
     return { profiles, isUnprobeable: true }
   }
 
-  /** Takes back profiles from before a restart. They count as those of an earlier connection to the node. */
+  /**
+   * Stores the profiles that a replica has kept across this master's restart. They are treated like profiles
+   * from an earlier connection to the node.
+   */
   #restore(profiles: readonly CallProfile[]): void {
     for (const profile of profiles) {
       const { block, fingerprint } = profile
@@ -223,17 +268,19 @@ export class PortableCalls {
     }
   }
 
+  /** Returns whether a fingerprint is that of the node's head, and portable calls are not suspended. */
   #isCurrent(fingerprint: string): boolean {
     return fingerprint === this.#head?.fingerprint && !this.#refutations.isSuspended
   }
 
-  /** Returns a list with the fact, or an empty one. */
+  /** Returns a list with the fact of a key, or an empty list if it is unknown or has expired. */
   #factOf(key: string): Fact[] {
     const { isConfirmed = false, untilMs = 0 } = this.#facts.peek(key) ?? {}
     const ttlMs = untilMs - this.#deps.clock.nowMs()
     return untilMs > 0 && ttlMs > 0 ? [{ key, isConfirmed, ttlMs }] : []
   }
 
+  /** Returns the facts that have changed after a sequence number, oldest first. */
   #factsSince(since: number): Fact[] {
     const facts: Fact[] = []
     for (const [key, { sequence }] of this.#facts) {
@@ -271,6 +318,7 @@ export class PortableCalls {
     }
   }
 
+  /** Repeats a served call at the node, and refutes the culprit if the outcome differs. */
   async #sample(sample: Sample, { block, fingerprint }: CheckRequest, ask: Ask): Promise<void> {
     const { clock, metrics } = this.#deps
     const theirs = await responseTo(sample, ask, clock)
@@ -304,6 +352,7 @@ export class PortableCalls {
     return started
   }
 
+  /** Runs a confirmation at the node, and records its facts as confirmed or failed. */
   async #confirm(check: Confirmation, { fingerprint }: CheckRequest, ask: Ask): Promise<void> {
     const { clock, metrics } = this.#deps
     const { facts, sender, failureKey } = check
@@ -321,7 +370,8 @@ export class PortableCalls {
     })
     if (failed.length === 0) return this.#setFacts(facts, { isConfirmed: true, ttlMs: FACT_MS })
 
-    // A refused sender says nothing about the accounts that it calls, which other senders may still confirm.
+    // If the node refuses the sender, refute only the sender. Other senders may still confirm the accounts
+    // that it calls.
     const isRefused = sender !== undefined && (await refusesSender(check, theirs, ask))
     if (!this.#isCurrent(fingerprint)) return
     if (!isRefused) return fail(failed, FACT_MS)
@@ -337,7 +387,10 @@ export class PortableCalls {
     status()?.setCondition?.('master/call-differs', isActive, fields)
   }
 
-  /** Forgets all that the node has shown under another fingerprint. */
+  /**
+   * Forgets the profiles, facts and refutations, because the fingerprint has changed or portable calls were
+   * turned off.
+   */
   #restart(head: CallProfile | undefined): void {
     if (head === undefined) this.#probes.clear()
     this.#head = head
@@ -347,7 +400,10 @@ export class PortableCalls {
     this.#refutedSequence = ++this.#sequence
   }
 
-  /** Returns a block's profile, and probes the block if needed. Its depth decides which share pays, unless one is given. */
+  /**
+   * Returns a block's profile, and probes the block if needed. Unless `share` is given, the block's depth
+   * decides which share of the budget is charged.
+   */
   async #profileAt(block: BlockRef, share?: Share): Promise<CallProfile | undefined> {
     const { status, isEnabled, connectionId, clock } = this.#deps
     const { clientChain, profile } = status() ?? {}
@@ -362,7 +418,8 @@ export class PortableCalls {
     if (!isAtHead && known?.profile !== undefined && this.#isCurrent(known.profile.fingerprint))
       return known.profile
 
-    // Only a caller chooses an older block, so its probe must not take from those of new heads.
+    // Charge an older block to `costly`, because callers choose those blocks, and must not use up the budget
+    // for new heads.
     const release = this.#spend(share ?? (isAtHead ? 'probes' : 'costly'), PROBE_UNITS)
     if (release === undefined) return undefined
 
@@ -370,15 +427,23 @@ export class PortableCalls {
     const onFailure = (error: unknown): undefined => {
       if (!(error instanceof Fault)) throw error
 
-      // A node that lacks the state refuses the calls at once, which costs it next to nothing.
+      // Refund half if the node lacks the state, because it then refuses the calls at once.
       const isMissing = error.detail['isMissing'] === true
       if (isMissing) refund = PROBE_UNITS / 2
-      probe.retryMs = isMissing && isAtHead ? 0 : clock.nowMs() + PAUSE_MS
-      probe.isRefused = REFUSALS.includes(error.code) && !(isMissing && isAtHead)
+
+      // The state of a block at the head may appear at any moment, so allow an immediate retry.
+      const isTooEarly = isMissing && isAtHead
+      probe.retryMs = isTooEarly ? 0 : clock.nowMs() + PAUSE_MS
+      probe.isRefused = REFUSALS.includes(error.code) && !isTooEarly
       if (isAtHead && !isMissing) this.#problem = messageOf(error)
     }
+    const onProfile = (result: CallProfile | undefined): CallProfile | undefined => {
+      probe.profile = result
+      return result
+    }
+
     const done = this.#probe(block, isAtHead)
-      .then((result) => (probe.profile = result), onFailure)
+      .then(onProfile, onFailure)
       .finally(() => release(-refund))
 
     const probe: Probe = { node, done, retryMs: Number.POSITIVE_INFINITY }
@@ -386,6 +451,7 @@ export class PortableCalls {
     return done
   }
 
+  /** Probes a block, and adds its profile to the reports. Returns undefined if portable calls were turned off meanwhile. */
   async #probe(block: BlockRef, isAtHead: boolean): Promise<CallProfile | undefined> {
     const { call, status, isEnabled } = this.#deps
     const { profile: node, forks } = status() ?? {}
@@ -396,7 +462,7 @@ export class PortableCalls {
     })
     if (!isEnabled()) return undefined
 
-    // Probes may end out of order, and only the newest block decides the fingerprint.
+    // Take the fingerprint only from the newest block, because probes may end out of order.
     const newest = Math.min(this.#head?.block.number ?? 0, status()?.clientChain?.blocks[0].number ?? 0)
     if (isAtHead && block.number >= newest) {
       if (profile.fingerprint !== this.#head?.fingerprint) this.#restart(profile)
@@ -415,12 +481,16 @@ export class PortableCalls {
   }
 }
 
-/** Returns the facts that a response speaks against. Of the driver's rows, only the innermost that differs does. */
+/**
+ * Returns the facts that a response contradicts. If the check ran the driver with a row for each fact, only
+ * the innermost row that differs counts.
+ */
 function failedFacts(check: Confirmation, theirs: ClearResponse): readonly string[] {
   const { facts, isDriver } = check
   if (!isDriver || theirs.kind !== 'result') return isEqual(check, theirs) ? [] : facts
 
-  // The driver's first word is the gas at its start, which need not be equal.
+  // Compare the rows and not the whole output, because the driver's first word is the gas at its start, which
+  // may differ.
   const row = firstDifferentRow(check.output, theirs.text)
   if (row < 0) return []
   return rowsOf(check.output).length === facts.length ? facts.slice(row, row + 1) : facts

@@ -1,14 +1,15 @@
 /**
- * What the node has refuted under one fingerprint. Each difference refutes one culprit, whose calls then go to the node.
- * Several unrelated differences suggest that the chain differs in a way that the guard does not know, and suspend
- * portable calls.
+ * What the node has refuted under one fingerprint (docs/internals/portable-calls.md#sampling). Each
+ * difference between a served call and the node's response refutes one culprit, whose calls then go to the
+ * node. Several unrelated differences suspend portable calls, because they suggest that the chain differs in
+ * a way that replicas cannot detect.
  */
 import type { Sample } from '#ethereum/chain/call-profile.ts'
 import { type ClearResponse, type Culprit, shorten } from './node-checks.ts'
 
 /** The most culprits of one kind. Each kind has its own list, so that refused senders cannot push out a contract. */
 const CULPRITS_MAX = 1_024
-/** So many unrelated samples with another result within an hour suspend portable calls. */
+/** How many unrelated differences within an hour suspend portable calls. */
 const DIFFERENCES_MAX = 5
 const HOUR_MS = 3_600_000
 
@@ -21,7 +22,7 @@ export interface Difference {
 
 /** The refuted keys of one master, and the last difference for its operator. */
 export class Refutations {
-  /** Oldest first. */
+  /** The keys of each kind of culprit, oldest first. */
   readonly #culprits = {
     sender: new Set<string>(),
     contract: new Set<string>(),
@@ -56,7 +57,10 @@ export class Refutations {
     if (keys.size > CULPRITS_MAX) keys.delete(keys.values().next().value as string)
   }
 
-  /** Records that a served call has differed. */
+  /**
+   * Records that the node's response to a served call has differed, refutes the culprit, and may suspend
+   * portable calls.
+   */
   addDifference({ sample, theirs, blockNumber, atMs }: Difference, culprit: Culprit): void {
     const request = shorten(JSON.stringify(sample.call))
     const ours = `${sample.isRevert ? 'revert' : 'result'} ${shorten(sample.output)}`
@@ -64,11 +68,12 @@ export class Refutations {
     this.#last = { atMs, text }
     this.refute(culprit)
 
-    // Count nothing that a caller can repeat with any number of accounts: an error, which may be the node's policy for
-    // one address, and a difference in accounts that the caller has overridden.
+    // Do not count differences that a caller could provoke with any number of accounts: an error, which may
+    // be the node's policy for one address, a refused sender, and a difference under the caller's overrides.
     if (theirs.kind === 'error' || culprit.kind === 'sender' || sample.overrides !== undefined) return
 
-    // Calls that share an account may share a cause, which one caller could wrap in any number of contracts.
+    // Count calls that share an account only once, because a caller could wrap a single cause in any number
+    // of contracts.
     const keys = [sample.recipient, ...(sample.parts?.callees ?? [])]
     const accounts = new Set(keys.map((key) => /0x[\da-f]{40}/.exec(key)?.[0] ?? key))
     this.#unrelated = this.#unrelated.filter((earlier) => earlier.atMs > atMs - HOUR_MS)
