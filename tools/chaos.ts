@@ -108,5 +108,6 @@ async function runTables(): Promise<number> {
     console.log(`\nThe logs are in ${dir}. To repeat the failures: npm run test:chaos -- ${words.join(' ')}`)
   } else if (!keepsLogs) rmSync(dir, { recursive: true })
   console.log(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped`)
-  return counts.failed > 0 ? 1 : counts.skipped > 0 ? 3 : 0
+  if (counts.failed > 0) return 1
+  return counts.skipped > 0 ? 3 : 0
 }

@@ -57,18 +57,20 @@ const common = {
   },
 }
 
-const { counts, violations } = await (flags.file
-  ? checkFile(flags.file)
-  : flags.url
-    ? checkEndpoints(flags.url)
-    : flags.cycles
-      ? checkCycles(integerFlag(flags, 'cycles', 0))
-      : exitWithError(TOOL, 'pass --url, --cycles or --file'))
+const { counts, violations } = await runCheck()
 const wrong = counts.answers === 0 ? ['no request received a response'] : violations
 for (const [reason, count] of failures) console.log(`retried ${count} times: ${reason}`)
 for (const line of wrong) console.log(`violated: ${line}`)
 console.log(JSON.stringify({ ok: wrong.length === 0, ...counts }))
 process.exit(wrong.length === 0 ? 0 : 1)
+
+/** Runs the check that the flags select. */
+function runCheck(): Promise<Verdict> {
+  if (flags.file) return checkFile(flags.file)
+  if (flags.url) return checkEndpoints(flags.url)
+  if (flags.cycles) return checkCycles(integerFlag(flags, 'cycles', 0))
+  return exitWithError(TOOL, 'pass --url, --cycles or --file')
+}
 
 async function checkFile(path: string): Promise<Verdict> {
   const checker = new HistoryChecker()

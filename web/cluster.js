@@ -51,8 +51,14 @@ export function renderCluster({ gateways, feed, control, roundTrips, summary }) 
 /** @param {Gateway} gateway */
 function gatewayRow({ id, isCoordinator, service, reason, isReady, head, requestsPerSecond }) {
   const name = `${statusIcon(LEVELS[service])}${escapeHtml(id)}${isCoordinator ? ' <small>coordinates the head</small>' : ''}`
-  const ready = isReady === null ? '–' : isReady ? 'yes' : 'no'
+  const ready = formatYesNo(isReady)
   return `<tr><td>${name}</td><td title="${escapeHtml(reason ?? '')}">${escapeHtml(service)}</td><td>${ready}</td><td>${formatCount(head)}</td><td>${formatCount(requestsPerSecond)}</td></tr>`
+}
+
+/** Formats a flag, or returns a dash if it is unknown. @param {boolean | null} flag */
+function formatYesNo(flag) {
+  if (flag === null) return '–'
+  return flag ? 'yes' : 'no'
 }
 
 /** @param {string} label @param {readonly string[]} lines */

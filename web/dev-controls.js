@@ -43,8 +43,10 @@ async function injectFault(command) {
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify(command),
   }).catch(() => undefined)
-  const error =
-    response === undefined ? 'cannot reach the dashboard server' : response.ok ? '' : await response.text()
+
+  let error = ''
+  if (response === undefined) error = 'cannot reach the dashboard server'
+  else if (!response.ok) error = await response.text()
   byId('fault-error').textContent = error
 }
 

@@ -83,7 +83,12 @@ function tick() {
   }
   document.body.classList.toggle('disconnected', isDisconnected())
   document.body.classList.toggle('stale', isDisconnected() || isGatewayDown())
-  setHtml('connection', status === undefined ? 'connecting …' : isDisconnected() ? 'disconnected' : 'live')
+  setHtml('connection', connectionText())
+}
+
+function connectionText() {
+  if (status === undefined) return 'connecting …'
+  return isDisconnected() ? 'disconnected' : 'live'
 }
 
 function connect() {

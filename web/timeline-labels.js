@@ -58,13 +58,17 @@ export function renderBlockDetails(members, block) {
   }
   const rows = members.map((member, i) => {
     const at = arrivalTime(member, block)
-    const delayMs = at === null ? null : at - block.firstSeenAt
-    const text = delayMs === null ? '' : delayMs === 0 ? '0 ms' : `+${formatDuration(delayMs)}`
+    const text = at === null ? '' : formatDelay(at - block.firstSeenAt)
     const attributes = member.role === 'gateway' ? ' class="total"' : ''
     return `<div${attributes}>${text}</div>${i === lastRowAboveFeed(members) ? '<i></i>' : ''}`
   })
   setHtml('delays', rows.join(''))
   setHtml('block-summary', blockSummary(block))
+}
+
+/** @param {number} ms */
+function formatDelay(ms) {
+  return ms === 0 ? '0 ms' : `+${formatDuration(ms)}`
 }
 
 /** Returns when the block reached a member, or null if unknown. @param {Member} member @param {BlockTimeline} block */
@@ -76,16 +80,19 @@ function arrivalTime({ id, role }, { firstSeenAt, published, applied, servedAt }
 }
 
 /** @param {BlockTimeline} block */
-function blockSummary({ number, transactions, published, replaced, servedAt, firstSeenAt }) {
-  const outcome = replaced
-    ? 'reorged out'
-    : servedAt === null
-      ? 'propagating'
-      : `served after <b>${formatDuration(servedAt - firstSeenAt)}</b>`
+function blockSummary(block) {
+  const { number, transactions, published } = block
   return [
     `<b>Block ${formatCount(number)}</b>`,
     ...(transactions === null ? [] : [pluralize(transactions, 'transaction')]),
     ...(published === null ? [] : [`${formatBytes(published.bytes)} on the feed`]),
-    outcome,
+    blockOutcome(block),
   ].join(' · ')
+}
+
+/** @param {BlockTimeline} block */
+function blockOutcome({ replaced, servedAt, firstSeenAt }) {
+  if (replaced) return 'reorged out'
+  if (servedAt === null) return 'propagating'
+  return `served after <b>${formatDuration(servedAt - firstSeenAt)}</b>`
 }

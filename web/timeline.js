@@ -23,6 +23,11 @@ const ANIMATED_BLOCK_TIME_MIN_MS = 600
 const LATE_THRESHOLD_MIN_MS = 200
 /** A smaller width means that the browser has not laid out the page yet. */
 const CHART_WIDTH_MIN = 100
+/** The number of blocks by which each arrow key moves the selection. */
+const ARROW_KEY_STEPS = new Map([
+  ['ArrowLeft', -1],
+  ['ArrowRight', 1],
+])
 
 /**
  * @typedef {object} Layout
@@ -254,8 +259,8 @@ function selectBlock(hash) {
 
 byId('timeline').addEventListener('keydown', (event) => {
   if (event.key === 'Escape') return selectBlock(undefined)
-  const step = event.key === 'ArrowLeft' ? -1 : event.key === 'ArrowRight' ? 1 : 0
-  if (step === 0 || lastStatus === undefined) return
+  const step = ARROW_KEY_STEPS.get(event.key)
+  if (step === undefined || lastStatus === undefined) return
   event.preventDefault()
   const { blocks } = lastStatus
   const index = blocks.findIndex(({ hash }) => hash === selectedHash)

@@ -73,8 +73,10 @@ export class StatusChecker {
       const isAnswered = outcome.kind === 'responded' && outcome.items.every((item) => 'result' in item)
       const lag = isAnswered ? number - (outcome.head?.number ?? number) : Infinity
       const isLate = lag > LAG_BLOCKS.current || receivedMs - request.sentMs > TIMEOUT_MS / 2
+
       request.endedMs = receivedMs
-      request.outcome = lag > LAG_BLOCKS.stale ? 'failed' : isLate ? 'late' : 'served'
+      if (lag > LAG_BLOCKS.stale) request.outcome = 'failed'
+      else request.outcome = isLate ? 'late' : 'served'
     }
   }
 

@@ -39,13 +39,19 @@ export function handleRpc(
     handleSourceMethod(method, params, context) ??
     handleStateMethod(method, params, { ...context, find }) ??
     handleChainMethod(method, params, context)
-  const rest =
-    outcome === undefined
-      ? `"error":{"code":-32601,"message":"the method ${method} does not exist/is not available"}`
-      : typeof outcome === 'string'
-        ? `"result":${outcome}`
-        : `"error":{"code":-32000,"message":"${outcome.errorMessage}"}`
-  return { response: `{"jsonrpc":"2.0","id":${id},${rest}}`, subscribes: method === 'eth_subscribe' }
+
+  return {
+    response: `{"jsonrpc":"2.0","id":${id},${resultOrError(outcome, method)}}`,
+    subscribes: method === 'eth_subscribe',
+  }
+}
+
+/** Encodes the `result` or `error` member of a response. An undefined outcome means an unknown method. */
+function resultOrError(outcome: Outcome | undefined, method: string): string {
+  if (outcome === undefined)
+    return `"error":{"code":-32601,"message":"the method ${method} does not exist/is not available"}`
+  if (typeof outcome === 'string') return `"result":${outcome}`
+  return `"error":{"code":-32000,"message":"${outcome.errorMessage}"}`
 }
 
 /** Handles the methods that do not read state. Returns undefined for an unknown method. */
@@ -121,7 +127,8 @@ function logsOf(block: BuiltBlock | undefined): Outcome {
 }
 
 function blockText(block: BuiltBlock | undefined, full: unknown): string {
-  return block === undefined ? 'null' : full === true ? block.json.full : block.json.hashes
+  if (block === undefined) return 'null'
+  return full === true ? block.json.full : block.json.hashes
 }
 
 /** Returns a transaction or its receipt from the chain that ends in `head`. */

@@ -145,6 +145,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
   const store = new SimStore(world)
   const { isProduction } = options
   const control = createControlStore(isProduction ? options.gateways : 0, world, network)
+  const sharedStore = options.gateways > 1 ? store : undefined
   const gateways = times(
     options.gateways,
     (i) =>
@@ -159,7 +160,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
           isProduction,
           followNode: options.followNode,
           datadir: options.losesPower ? datadirOf(gatewayName(i), `gateway folder ${i}`) : undefined,
-          store: isProduction ? control : options.gateways > 1 ? store : undefined,
+          store: isProduction ? control : sharedStore,
           onStart: (started) => {
             running[i] = started
           },

@@ -182,12 +182,13 @@ export class RaftWalk {
           assignments: Array.from({ length: random.between(1, 4) }, drawAssignment),
         },
       })
-    const kind = this.#happens('transfer')
-      ? 'transfer'
-      : this.#happens('loss')
-        ? 'unreachable'
-        : 'snapshotFailed'
-    this.#step(node, { kind, member: random.pick(IDS) })
+    this.#step(node, { kind: this.#drawMemberEvent(), member: random.pick(IDS) })
+  }
+
+  /** Draws the kind of an event that a leader receives about one member. */
+  #drawMemberEvent(): 'transfer' | 'unreachable' | 'snapshotFailed' {
+    if (this.#happens('transfer')) return 'transfer'
+    return this.#happens('loss') ? 'unreachable' : 'snapshotFailed'
   }
 
   #deliver(message: Message): void {

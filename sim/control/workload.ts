@@ -181,7 +181,7 @@ export class Workload {
     { key, read }: { key: string; read: ReadConsistency },
   ): Promise<void> {
     const { nowMs } = this.#options
-    const ageMs = typeof read === 'object' ? read.staleMs : read === 'any' ? Number.POSITIVE_INFINITY : 0
+    const ageMs = allowedAgeMs(read)
     // A stale read is checked as a linearizable read with an earlier call time.
     const calledAt = Math.max(session.wroteAt, nowMs() - ageMs)
     const before = session.items.get(key)
@@ -252,4 +252,10 @@ export class Workload {
       else if (faultCode(error) !== 'control/too-old') throw error
     }
   }
+}
+
+/** Returns how old the result of a read with this consistency may be. */
+function allowedAgeMs(read: ReadConsistency): number {
+  if (typeof read === 'object') return read.staleMs
+  return read === 'any' ? Number.POSITIVE_INFINITY : 0
 }

@@ -32,13 +32,14 @@ export function stateDifference(
     const actualNonce = found === Lookup.found ? Number(bigintFrom(account.subarray(0, 8))) : 0
     if (actualNonce !== nonce) return `the nonce of ${address} is ${actualNonce}, expected ${nonce}`
   }
+
   const contract = view.account(contractAddress, account)
-  if (
-    contract === Lookup.missing
-      ? first?.code !== model.code
-      : (contract === Lookup.found) !== (model.code !== undefined)
-  )
-    return `the contract is ${contract === Lookup.missing ? 'missing' : model.code ? 'absent' : 'not deleted'}`
+  if (contract === Lookup.missing) {
+    if (first?.code !== model.code) return 'the contract is missing'
+  } else if ((contract === Lookup.found) !== (model.code !== undefined)) {
+    return `the contract is ${model.code ? 'absent' : 'not deleted'}`
+  }
+
   for (let slot = 1; slot <= SLOTS_MAX; slot++) {
     const expected = model.slots.get(slot) ?? 0n
     if (view.slot(contractAddress, slotOf(slot), word) === Lookup.missing) {

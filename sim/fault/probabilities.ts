@@ -159,9 +159,11 @@ export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities
     if ((name === 'stalls' || name === 'power') && fault === 'reorg')
       return (MAX_PROBABILITIES.reorg * intensity) / 2
     if (name === 'gaps' && fault !== 'gap') return isOn ? MAX_PROBABILITIES[fault] * intensity : 0
+    if (name !== 'unknown-forks') return MAX_PROBABILITIES[fault]
+
     // A deadline for the head applies only while the processes stay up, so some seeds must have few faults.
     const isLeftOut = !isOn && fault !== 'reorg'
-    return MAX_PROBABILITIES[fault] * (name !== 'unknown-forks' ? 1 : isLeftOut ? 0 : intensity)
+    return isLeftOut ? 0 : MAX_PROBABILITIES[fault] * intensity
   }
   return Object.fromEntries(FAULTS.map((fault) => [fault, of(fault)])) as Record<FaultName, number>
 }

@@ -114,7 +114,7 @@ class Playback {
   }
 
   moment(action: number, lines: readonly string[]): Moment {
-    const { nodes, dead, counts, nowMs } = this.world
+    const { nodes, counts, nowMs } = this.world
     const sent = this.#sent.splice(0)
     return {
       action,
@@ -127,7 +127,7 @@ class Playback {
         active: [...peers.active],
         passive: [...peers.passive],
         lazy: trees.lazyIn(String(this.#origin)),
-        state: dead.has(node) ? 'dead' : this.#slow.has(node) ? 'slow' : 'well',
+        state: this.#stateOf(node),
         isReached: counts.reached.has(node),
       })),
       broadcasts: this.#counts.map(({ sent: { gossip = 0, ihave = 0, prune = 0, graft = 0 }, reached }) => ({
@@ -138,6 +138,11 @@ class Playback {
         reached: reached.size,
       })),
     }
+  }
+
+  #stateOf(node: number): NodeView['state'] {
+    if (this.world.dead.has(node)) return 'dead'
+    return this.#slow.has(node) ? 'slow' : 'well'
   }
 
   #delayOf(message: Message): number | undefined {

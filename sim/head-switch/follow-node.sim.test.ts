@@ -26,8 +26,9 @@ async function setup(seed = 1) {
     }
     assert.equal(world.violation(), undefined)
     const sources = harness.gateways.flatMap(({ group }) => {
-      const isAtTip = group?.served()?.head.hash === harness.chain.headAt(0).head.hash
-      return group === undefined ? [] : !isAtTip ? 'behind' : isNodeHead(group.served()) ? 'node' : 'feed'
+      if (group === undefined) return []
+      if (group.served()?.head.hash !== harness.chain.headAt(0).head.hash) return 'behind'
+      return isNodeHead(group.served()) ? 'node' : 'feed'
     })
     return [...new Set(sources)].join()
   }

@@ -187,6 +187,11 @@ export function createSimulation(options: ScenarioOptions, world: World) {
     world,
   )
   const horizonBlocks = isDeep || hasHosts || losesPower ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
+  const drawGatewayCount = (): number => {
+    if (options.scenario === 'gateways' || hasZones) return 3
+    if (hasStalls || options.scenario === 'power') return world.random.child('gateways').pick([1, 3])
+    return 1
+  }
   const cluster = createCluster(
     {
       ...sizes,
@@ -198,12 +203,7 @@ export function createSimulation(options: ScenarioOptions, world: World) {
       dropsBlocks: options.scenario === 'dropped-blocks',
       requestTimeMaxMs: requestTimeoutMsOf(options),
       dishonesty,
-      gateways:
-        options.scenario === 'gateways' || hasZones
-          ? 3
-          : hasStalls || options.scenario === 'power'
-            ? world.random.child('gateways').pick([1, 3])
-            : 1,
+      gateways: drawGatewayCount(),
       losesPower,
       followNode: followsNode(options.scenario) && !(losesPower && world.seed % 3 === 0) ? 'auto' : 'never',
       isProduction: hasZones,

@@ -87,12 +87,11 @@ function drawQueries(random: Prng, seen: readonly BuiltBlock[], newest: BuiltBlo
       random.chance(0.7) ? sender(random.between(0, SENDERS - 1)) : address(0x9000 + random.between(0, 9)),
     )
   const queries: Query[] = [{ kind: 'blockNumber' }, { kind: 'latest' }]
-  const stateAt = (selector: BlockSelector): Query =>
-    random.chance(0.5)
-      ? { kind: 'balance', address: account(), selector }
-      : random.chance(0.5)
-        ? { kind: 'slot', slot: random.between(1, 6), selector }
-        : { kind: 'nonce', address: account(), selector }
+  const stateAt = (selector: BlockSelector): Query => {
+    if (random.chance(0.5)) return { kind: 'balance', address: account(), selector }
+    if (random.chance(0.5)) return { kind: 'slot', slot: random.between(1, 6), selector }
+    return { kind: 'nonce', address: account(), selector }
+  }
   queries.push(stateAt('latest'))
   if (random.chance(0.3))
     queries.push({ kind: 'blockTag', tag: 'finalized' }, { kind: 'blockTag', tag: 'safe' })
@@ -126,7 +125,8 @@ function drawProofQuery(random: Prng, seen: readonly BuiltBlock[]): Query {
 
 function drawSelector(random: Prng, seen: readonly BuiltBlock[]): BlockSelector {
   const block = seen.length > 0 && random.chance(0.6) ? random.pick(seen) : undefined
-  return block === undefined ? 'latest' : random.chance(0.5) ? block.number : { hash: block.hash }
+  if (block === undefined) return 'latest'
+  return random.chance(0.5) ? block.number : { hash: block.hash }
 }
 
 export function drawQueryAbout(

@@ -142,7 +142,10 @@ export class SimProcess {
       log: createSimLogger(this.name, this.#world, () => alive),
       signal: controller.signal,
       isAlive: () => alive,
-      disposition: () => (!alive ? 'drop' : this.#isPaused ? 'hold' : 'run'),
+      disposition: () => {
+        if (!alive) return 'drop'
+        return this.#isPaused ? 'hold' : 'run'
+      },
       hold: (event) => void this.#held.push(event),
       after: (delayMs, callback) => this.#world.scheduler.after(delayMs, incarnation, callback),
       onEnd: (cleanup) => void cleanups.push(cleanup),

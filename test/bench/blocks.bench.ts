@@ -121,7 +121,10 @@ interface Workload {
 /** Records all state that Drover reads for a block, as flat rows that both sides can use. */
 function flatten(recorded: RecordedBlock, all: Codes): Workload {
   const whole: StateView = recorded.state
-  const [accounts, slots, codes, hashes] = [{}, {}, {}, {}] as [Texts, Texts, Texts, Texts]
+  const accounts: Texts = {}
+  const slots: Texts = {}
+  const codes: Texts = {}
+  const hashes: Texts = {}
   const rows = new Map<string, Uint8Array>()
   const words = new Map<string, Map<string, Uint8Array>>()
   const state: StateView = {
@@ -174,7 +177,8 @@ async function measureAlternately(
   rounds: number,
   sides: { readonly calls: number; ours(): void; geth(): Promise<number> },
 ): Promise<Row> {
-  const [ours, geths] = [[], []] as [number[], number[]]
+  const ours: number[] = []
+  const geths: number[] = []
   for (let round = 0; round <= rounds; round++) {
     const us = cpuOf(() => {
       for (let i = 0; i < sides.calls; i++) sides.ours()

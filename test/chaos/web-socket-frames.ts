@@ -65,7 +65,9 @@ export function frameReader(on: FrameHandler): (bytes: Buffer) => void {
 /** The header's length, as far as the bytes received so far determine it. */
 function headerBytes(header: Buffer): number {
   const length = (header[1] ?? 0) & 0x7f
-  return 2 + (length === 126 ? 2 : length === 127 ? 8 : 0)
+  if (length === 126) return 2 + 2
+  if (length === 127) return 2 + 8
+  return 2
 }
 
 function payloadBytes(header: Buffer): number {
@@ -83,13 +85,20 @@ function validateHeader(header: Buffer): string | undefined {
   return undefined
 }
 
+/** Returns the 7-bit length field for a payload's length, and the size of the extended length after it. */
+function lengthEncoding(length: number): { readonly lengthField: number; readonly lengthBytes: number } {
+  if (length <= CONTROL_BYTES_MAX) return { lengthField: length, lengthBytes: 0 }
+  if (length < 65_536) return { lengthField: 126, lengthBytes: 2 }
+  return { lengthField: 127, lengthBytes: 8 }
+}
+
 /** Encodes a whole message as one masked frame. */
 export function clientFrame(opcode: number, payload: Buffer): Buffer {
   const { length } = payload
-  const lengthBytes = length <= CONTROL_BYTES_MAX ? 0 : length < 65_536 ? 2 : 8
+  const { lengthField, lengthBytes } = lengthEncoding(length)
   const frame = Buffer.alloc(2 + lengthBytes + 4 + length)
   frame[0] = FINAL | opcode
-  frame[1] = MASKED | (lengthBytes === 0 ? length : lengthBytes === 2 ? 126 : 127)
+  frame[1] = MASKED | lengthField
   if (lengthBytes === 2) frame.writeUInt16BE(length, 2)
   if (lengthBytes === 8) frame.writeBigUInt64BE(BigInt(length), 2)
   const mask = randomFillSync(frame, 2 + lengthBytes, 4).subarray(2 + lengthBytes, 6 + lengthBytes)

@@ -86,12 +86,8 @@ function attached() {
         new AbortController(),
       )
       const [item] = 'items' in got ? got.items : []
-      const json =
-        item?.kind === 'encoded'
-          ? fromUtf8(joinParts(item.parts))
-          : item?.kind === 'responded'
-            ? item.json
-            : assert.fail()
+      assert.ok(item?.kind === 'encoded' || item?.kind === 'responded')
+      const json = item.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item.json
       const block = String(params[method === 'eth_feeHistory' ? 1 : 0])
       const byHash = withView(whole, (one) =>
         block.length === 66 ? one.numberOf(block as never) : undefined,

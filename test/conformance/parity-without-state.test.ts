@@ -137,7 +137,8 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
       supplied = need && (await supply(need, new AbortController().signal))
       if (supplied !== undefined) continue
       if (item.kind === 'encoded') return JSON.parse(fromUtf8(joinParts(item.parts)))
-      return JSON.parse(item.kind === 'forward' ? item.otherwise : 'json' in item ? item.json : assert.fail())
+      if (item.kind === 'forward') return JSON.parse(item.otherwise)
+      return JSON.parse('json' in item ? item.json : assert.fail())
     }
   }
 }

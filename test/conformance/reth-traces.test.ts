@@ -43,7 +43,10 @@ test('every recorded trace of reth is equal, also across reorgs', needs('reth'),
       const isEqual = isDeepStrictEqual(result, response?.result)
       const [theirs, ours] = withMovedSubtraces([request.method], response?.result as never, result as never)
       assert.equal(firstDifference(theirs, ours, { words: 'count' }), undefined, JSON.stringify(request))
-      const kind = `${request.method}${result == null ? ' after a reorg' : isEqual ? '' : ' with misplaced subtraces'}`
+
+      let kind = request.method
+      if (result == null) kind += ' after a reorg'
+      else if (!isEqual) kind += ' with misplaced subtraces'
       counts[kind] = (counts[kind] ?? 0) + 1
     }
   }

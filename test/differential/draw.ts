@@ -42,11 +42,8 @@ export const address: Draw = ({ prng, facts }) => {
   if (drawn < 0.75) return prng.pick(facts.addresses)
   if (drawn < 0.85) return `0x${prng.between(0, 0x12).toString(16).padStart(40, '0')}`
   const other = toHex(prng.bytes(20))
-  return drawn < 0.95
-    ? other
-    : prng.chance(0.5)
-      ? other.toUpperCase().replace('X', 'x')
-      : other.replace('x', 'X')
+  if (drawn < 0.95) return other
+  return prng.chance(0.5) ? other.toUpperCase().replace('X', 'x') : other.replace('x', 'X')
 }
 export const hash: Draw = ({ prng, facts }) => {
   const drawn = prng.unit()

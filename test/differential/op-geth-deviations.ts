@@ -98,7 +98,8 @@ function isSameTrace({ request, geth, ours }: ResponsePair, edits: readonly Edit
     return edits.reduce((each, edit) => edit(each), node)
   }
   if (!request.method.startsWith('debug_trace')) return false
-  const [theirs, own] = [edited(geth), edited(ours)] as [RpcReply, RpcReply]
+  const theirs = edited(geth) as RpcReply
+  const own = edited(ours) as RpcReply
   if (/"limit":[1-9]/.test(jsonText(request.params))) {
     // Shorter hex words let one more step fit under the limit.
     const lengths = stepsIn(own).map(({ length }) => length)

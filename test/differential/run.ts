@@ -43,20 +43,29 @@ const BATCH_MAX = 6
 /** A gateway that forwards JavaScript has no reason to differ from geth on a tracer. */
 const WITH_JAVASCRIPT = { 'javascript-tracer': () => false }
 
+/** Returns the deviations that follow from the kind of node and from what the gateway forwards. */
+function deviationsOf(facts: Facts): PairOptions['deviations'] {
+  if (facts.isOpGeth) return OP_GETH_DEVIATIONS
+  return facts.forwards === 'all' ? WITH_JAVASCRIPT : {}
+}
+
+/** Returns the share of requests that go to the gateway instead of the replica. */
+function gatewayShareOf(urls: Urls, attached: PairOptions['attached']): number {
+  if (attached !== undefined) return 1
+  return urls.gateway === urls.replica ? 0 : GATEWAY_SHARE
+}
+
 export async function runDifferential(
   { requests, seed, from = 0, only, urls, facts, attached, deviations }: DifferentialOptions,
   log: (line: string) => void,
 ): Promise<DifferentialReport> {
   const pair = createNodePair(urls, facts.sides, {
-    deviations: {
-      ...(facts.isOpGeth ? OP_GETH_DEVIATIONS : facts.forwards === 'all' ? WITH_JAVASCRIPT : {}),
-      ...deviations,
-    },
+    deviations: { ...deviationsOf(facts), ...deviations },
     attached,
   })
   const allowed = new Map<Deviation, number>()
   const shown = new Map<string, number>()
-  const gatewayShare = attached !== undefined ? 1 : urls.gateway === urls.replica ? 0 : GATEWAY_SHARE
+  const gatewayShare = gatewayShareOf(urls, attached)
   let different = 0
   let next = from
   const worker = async (): Promise<void> => {

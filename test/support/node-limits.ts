@@ -87,7 +87,10 @@ export function drawParams(method: string, chain: Chain, random: ReturnType<type
     return signatureOf(methodOf(method) as Method).params.map(
       ({ name, type, isList }) => values[name] ?? (isList ? [] : (values[type] ?? {})),
     )
-  const first = /Logs$/.test(method) ? range : /_call$/.test(method) ? call() : number
+
+  let first: unknown = number
+  if (/Logs$/.test(method)) first = range
+  else if (/_call$/.test(method)) first = call()
   return TRACER_OPTIONS.has(method) ? [first, '0x0', values['options']] : [first]
 }
 

@@ -5,15 +5,17 @@ import {
   CLIENT_SUBSCRIPTIONS,
   CLIENT_TRACERS,
   PASS_THROUGH,
+  type PassThroughMethod,
 } from '#ethereum/rpc/pass-through/table.ts'
 import { effectsOf, principalOf, SUBSCRIPTIONS } from '#ethereum/rpc/methods/effects.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 
 export function renderForwardedMethods(): string {
   const costs = parseCosts([])
-  const methods = [...PASS_THROUGH].map(([name, { clients, blocks, readsHead, off, workload }]) => {
+  const methods = [...PASS_THROUGH].map(([name, method]) => {
+    const { clients, blocks, readsHead } = method
     const pins = [...blocks.map(blockText), ...(readsHead ? ["the node's head"] : [])].join('; ')
-    return `| \`${name}\` | ${clients} | ${pins} | ${off ? `off: ${off}` : workload === 'unbounded' ? 'needs `unboundedCalls`' : 'on'} | ${costs.get(name)} |`
+    return `| \`${name}\` | ${clients} | ${pins} | ${defaultText(method)} | ${costs.get(name)} |`
   })
   const tracers = [...CLIENT_TRACERS].map(
     ([name, { clients, isJavaScript }]) =>
@@ -65,6 +67,12 @@ export function renderEffects(): string {
 |---|---|---|
 ${rows.join('\n')}
 `
+}
+
+/** Describes whether a gateway forwards a method by default. */
+function defaultText({ off, workload }: PassThroughMethod): string {
+  if (off) return `off: ${off}`
+  return workload === 'unbounded' ? 'needs `unboundedCalls`' : 'on'
 }
 
 function blockText({ index, field, by, fallback }: BlockParam): string {

@@ -14,6 +14,13 @@ const SOURCE = /^\/(sim|src)(\/[\w-]+)+\.ts$/
 const PAGE = /^\/[\w-]+\.(html|css|js)$/
 const TYPES: Readonly<Record<string, string>> = { '.html': 'text/html', '.css': 'text/css' }
 
+/** Returns the file for a URL's path, or undefined if the playground does not serve such a path. */
+function fileOf(path: string): string | undefined {
+  if (SOURCE.test(path)) return join(ROOT, path)
+  if (PAGE.test(path)) return join(ROOT, 'web', 'playground', path)
+  return undefined
+}
+
 /**
  * Starts the playground's HTTP server.
  *
@@ -22,12 +29,9 @@ const TYPES: Readonly<Record<string, string>> = { '.html': 'text/html', '.css': 
 export async function servePlayground(port: number): Promise<{ readonly url: string; close(): void }> {
   const server = createServer((request, response) => {
     const path = (request.url ?? '/').replace(/^\/(\?.*)?$/, '/index.html')
-    const file = SOURCE.test(path)
-      ? join(ROOT, path)
-      : PAGE.test(path)
-        ? join(ROOT, 'web', 'playground', path)
-        : ''
-    if (!existsSync(file)) return void response.writeHead(404).end()
+    const file = fileOf(path)
+    if (file === undefined || !existsSync(file)) return void response.writeHead(404).end()
+
     const text = readFileSync(file, 'utf8')
     response.writeHead(200, { 'content-type': `${TYPES[extname(path)] ?? 'text/javascript'}; charset=utf-8` })
     response.end(SOURCE.test(path) ? stripTypeScriptTypes(text) : text)

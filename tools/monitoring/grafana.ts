@@ -270,13 +270,20 @@ function metricPanel({ name, kind, help, labels }: Metric): Panel {
     )
   const rate = `rate(${name}{${SELECTED}}[$__rate_interval])`
   const shown = isByKey ? `topk(${KEYS_SHOWN}, sum by (${names.join(', ')}) (${rate}))` : rate
-  return panel([[shown, legend]], unit === 'bytes' ? 'Bps' : unit === 's' ? 'none' : 'cps')
+  return panel([[shown, legend]], rateUnitOf(unit))
 }
 
 function unitOf(name: string): string {
   if (name.endsWith('_ratio')) return 'percentunit'
   if (name.endsWith('_timestamp_seconds')) return 'none'
-  return name.includes('_seconds') ? 's' : name.includes('_bytes') ? 'bytes' : 'none'
+  if (name.includes('_seconds')) return 's'
+  return name.includes('_bytes') ? 'bytes' : 'none'
+}
+
+/** Returns Grafana's unit for the rate per second of a counter that has the given unit. */
+function rateUnitOf(unit: string): string {
+  if (unit === 'bytes') return 'Bps'
+  return unit === 's' ? 'none' : 'cps'
 }
 
 function quantile(q: number, name: string, matchers: string): string {

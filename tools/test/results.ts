@@ -36,8 +36,11 @@ export class TestResults {
   finishFile(file: string, progress: string, cost: Cost): void {
     const results = this.#results.filter((each) => each.file === file)
     const isSkipped = results.length > 0 && results.every(({ kind }) => kind === 'skipped')
-    const verdict = this.hasFailed(file) ? 'FAIL' : isSkipped ? 'skip' : 'ok  '
-    if (!isSkipped && !this.hasFailed(file)) this.costs.set(file, cost)
+    let verdict = 'ok  '
+    if (this.hasFailed(file)) verdict = 'FAIL'
+    else if (isSkipped) verdict = 'skip'
+    else this.costs.set(file, cost)
+
     const counts = countsOf(results).filter((count) => !count.startsWith('0 '))
     const details = [...counts, `${cost.seconds.toFixed(1)} s`, `CPU ${cost.cpuSeconds.toFixed(1)} s`].join(
       ', ',

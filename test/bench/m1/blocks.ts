@@ -155,7 +155,12 @@ function makeLog(world: World, random: () => number, bytes?: number): Log {
   const event = random() < 0.6 ? 0 : zipf(random, EVENTS)
   const party = (): Uint8Array =>
     concatBytes(new Uint8Array(12), addressOf(Math.floor(random() * world.accounts)))
-  const parties = event === 0 ? [party(), party()] : random() < 0.5 ? [party()] : []
+  const drawParties = (): Uint8Array[] => {
+    if (event === 0) return [party(), party()]
+    return random() < 0.5 ? [party()] : []
+  }
+  const parties = drawParties()
+
   return {
     address: addressOf(zipf(random, world.contracts)),
     topics: [slotKey(0, event), ...parties],

@@ -74,9 +74,9 @@ async function offer(
     socket.on('data', (text: string) => {
       response += text
       if (!/[\]}]\n$/.test(response)) return
-      counts[
-        response.startsWith('200', 9) ? 'served' : response.startsWith('503', 9) ? 'refused' : 'broken'
-      ]++
+      if (response.startsWith('200', 9)) counts.served++
+      else if (response.startsWith('503', 9)) counts.refused++
+      else counts.broken++
       if (response.includes('"full"')) counts.full++
       busy.delete(socket)
       if (response.includes('connection: close')) socket.destroy()

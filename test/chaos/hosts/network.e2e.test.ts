@@ -28,7 +28,8 @@ describe('HostNetwork', { skip: missingForNetwork() ?? false }, () => {
       script,
     ]
     const { code, stdout } = await network.host(from).run(words)
-    return code === 0 ? stdout : code === 124 ? 'hangs' : 'refused'
+    if (code === 0) return stdout
+    return code === 124 ? 'hangs' : 'refused'
   }
   const timed = async (from: string, to: string): Promise<number> => {
     const startMs = performance.now()

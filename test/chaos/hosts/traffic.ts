@@ -214,7 +214,8 @@ export class Traffic {
     if (error === undefined)
       while (!chain.included.has(hash) && chain.height < last && !this.#isOver) await sleep(PROBE_EVERY_MS)
     transaction.error = error
-    transaction.outcome = error !== undefined ? 'refused' : chain.included.has(hash) ? 'included' : 'lost'
+    if (error !== undefined) transaction.outcome = 'refused'
+    else transaction.outcome = chain.included.has(hash) ? 'included' : 'lost'
     // The sender's later transactions must not be stuck behind this one.
     if (transaction.outcome !== 'included' && !this.#isOver) await chain.broadcast(raw)
     this.#idle.push(sender)

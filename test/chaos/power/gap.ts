@@ -64,7 +64,8 @@ export async function runGapTrial({
     scenario: createScenario(world, Math.max(1, Math.ceil(keys / 100 / GAP_BLOCKS) - SYSTEM_SLOTS)),
   })
   stack.defer(() => network.stop())
-  const [node = assert.fail(), twin] = [network.clients[0], network.builder.http]
+  const node = network.clients[0] ?? assert.fail()
+  const twin = network.builder.http
   const grow = async (blocks: number): Promise<void> => {
     for (let i = 0; i < blocks; i++) await network.block()
     await waitFor('the node to import all blocks', WAIT_MS, () => node.isUpToDate || undefined)
@@ -175,7 +176,8 @@ export async function runGapTrial({
 /** Each block mints tokens for other holders. One in fifty also creates a contract, and clears a slot. */
 function createScenario(world: World, mints: number): Scenario {
   const payer = new Wallet('payer')
-  const [chain, nonces]: [BuiltBlock[], number[]] = [[], []]
+  const chain: BuiltBlock[] = []
+  const nonces: number[] = []
   let holder = 0
   const block: Scenario['block'] = async (on) => {
     nonces.push(payer.nonce)

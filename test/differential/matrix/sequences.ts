@@ -119,10 +119,12 @@ class Sequence {
   async calls(): Promise<void> {
     const prng = this.#prng
     const calls: Call[] = []
-    for (let left = prng.between(1, CALLS_MAX); left > 0; left--)
-      calls.push(
-        prng.chance(0.5) ? await this.#send() : prng.chance(0.3) ? this.#filterCall() : this.#lookup(),
-      )
+    for (let left = prng.between(1, CALLS_MAX); left > 0; left--) {
+      if (prng.chance(0.5)) calls.push(await this.#send())
+      else if (prng.chance(0.3)) calls.push(this.#filterCall())
+      else calls.push(this.#lookup())
+    }
+
     if (prng.chance(0.6)) await this.#compare(calls, true)
     else for (const call of calls) await this.#compare([call], false)
   }

@@ -91,7 +91,8 @@ function ownExamples(block: Block): Readonly<Record<string, unknown[][]>> {
 function blockParams(method: string, { number, hash, transactions }: Block): unknown[] {
   const params: unknown[] = []
   for (const { index, by, isHashOnly, field } of methodOf(method)?.blocks ?? []) {
-    const value = by === 'transaction' ? transactions[0]?.hash : isHashOnly ? hash : number
+    const block = isHashOnly ? hash : number
+    const value = by === 'transaction' ? transactions[0]?.hash : block
     params[index] ??= field ? { [field]: value } : value
   }
   return hasTrait(method, 'signs') ? [] : params

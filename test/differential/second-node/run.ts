@@ -46,7 +46,8 @@ export type Replies = Map<Case | string, Reply>
 
 /** Asks a gateway for each case, a few at a time. A call that stalls gets a response that says so. */
 export async function askAll(url: string, cases: readonly Case[]): Promise<Replies> {
-  const [replies, queue]: [Replies, Iterable<Case>] = [new Map(), cases.values()]
+  const replies: Replies = new Map()
+  const queue: Iterable<Case> = cases.values()
   const work = async (): Promise<void> => {
     for (const one of queue) {
       const startMs = performance.now()

@@ -84,7 +84,7 @@ export class OpDevnet implements BlockProducer {
       : node.rpc('eth_getHeaderByNumber', 'latest')
     const { hash: parentHash, number: below } = (await requested) as { hash: Hex; number: Hex }
     const number = Number(below) + 1
-    const version = isAtLeast(forkAt(number), 'isthmus') ? 4 : isAtLeast(forkAt(number), 'ecotone') ? 3 : 2
+    const version = engineVersionOf(forkAt(number))
     const choose = (
       headBlockHash: Hex,
       { safe = ZERO32, finalized = ZERO32 }: Finality,
@@ -165,4 +165,10 @@ function timeOf(number: number): number {
 
 function forkAt(number: number): OpFork {
   return FORKS[Math.floor(number / BLOCKS_PER_FORK)] ?? 'jovian'
+}
+
+/** Returns the version of the Engine API's payload methods that a fork requires. */
+function engineVersionOf(fork: OpFork): number {
+  if (isAtLeast(fork, 'isthmus')) return 4
+  return isAtLeast(fork, 'ecotone') ? 3 : 2
 }

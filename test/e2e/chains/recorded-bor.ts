@@ -155,10 +155,14 @@ export async function startRecordedBor(recording: Recording, bor: object = {}): 
       createClock(),
     ),
   )
+  const numberOf = (key: unknown): number => {
+    if (key === 'latest') return head
+    return key === 'finalized' ? head - FINALITY_LAG : Number(key)
+  }
   const find = (selector: unknown): ChainBlock | undefined => {
     const { blockHash, blockNumber } = Object(selector) as Record<string, unknown>
     const key = blockHash ?? blockNumber ?? selector
-    const number = key === 'latest' ? head : key === 'finalized' ? head - FINALITY_LAG : Number(key)
+    const number = numberOf(key)
     return blocks.find((one) => one.number <= head && (one.block.hash === key || one.number === number))
   }
   const recorded = indexAnswers(recording)

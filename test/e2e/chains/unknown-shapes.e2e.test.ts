@@ -261,7 +261,8 @@ test('hidden or added withdrawals, ommers and receipts are refused by a master a
 
 test('neither a node nor a frame can change or hide a proven field', async () => {
   const client = build({ transactions: [{ ...TRANSACTION, receipt: 'extra fields' }] })
-  const [transaction = {}, receipt = {}] = [client.block.transactions[0], client.receipts[0]]
+  const [transaction = {}] = client.block.transactions
+  const [receipt = {}] = client.receipts
   const [log = {}] = receipt['logs'] as object[]
   const free = ['size', 'transactions', 'logs', 'gasUsed', 'effectiveGasPrice', 'contractAddress']
   // Each wrong value is one that the object has in another field, or would be believable there.

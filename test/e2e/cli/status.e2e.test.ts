@@ -53,7 +53,8 @@ test('one status for the cluster, whichever member is asked', {
   const { url: page } = await start('dashboard', '--port=0', `--gateway=${gateway}`, `--join=${feed}`)
   await untilServing(gateway, 1)
   const { replicas, masters } = await fetchStatus(gateway)
-  const [replica = '', master = ''] = [replicas[0]?.address, masters[0]?.address]
+  const replica = replicas[0]?.address ?? ''
+  const master = masters[0]?.address ?? ''
   const proxy = await openProxy(replica)
   stack.defer(proxy.close)
   const store = `127.0.0.3:${await freePort()}`

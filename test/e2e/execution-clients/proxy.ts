@@ -47,7 +47,9 @@ export async function startProfileProxy(
   profile: Profile,
   enodeWithoutSnap?: string,
 ): Promise<ProfileProxy> {
-  const [calls, notOffered, outOfReach] = [new Map(), new Map(), new Map()] as [Counts, Counts, Counts]
+  const calls: Counts = new Map()
+  const notOffered: Counts = new Map()
+  const outOfReach: Counts = new Map()
   const client = new ProfiledClient(geth.http, profile, enodeWithoutSnap ?? (await freePort()))
   const subscribe = createSubscriptions(geth.webSocket)
   const server = await startRpcServer(profile.transport, async (call, connection) => {

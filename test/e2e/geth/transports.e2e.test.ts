@@ -203,7 +203,9 @@ async function overHttp2(url: string): Promise<string> {
 
 async function open(url: string) {
   const socket = new WebSocket(url).on('error', () => {})
-  const [results, cursors, responses]: [string[], string[], unknown[]] = [[], [], []]
+  const results: string[] = []
+  const cursors: string[] = []
+  const responses: unknown[] = []
   let closed: string | undefined
   socket.on('close', (code, reason) => (closed = `closed with ${code} ${String(reason)}`))
   socket.on('message', (bytes: Buffer) => {

@@ -350,7 +350,9 @@ test('fetchChunks fetches missed chunks first, then hot ones, and replaces a dam
 test('prune keeps the newest snapshot with a checkpoint, and does not count one that lacks a chunk', async () => {
   const { take, repository, objects } = await liveStore(8)
   const forMasters = await take({ checkpointAt: async () => Uint8Array.of(1) })
-  const [, whole, broken] = [await take(), await take(), await take()]
+  await take()
+  const whole = await take()
+  const broken = await take()
   await objects.remove(chunkName(broken.joinPoint.hash))
   await prune(repository, { keep: 1, dropGeneration: 1 }, lock)
   assert.deepEqual((await repository.list()).found, [broken, whole, forMasters])
@@ -360,10 +362,8 @@ test('a prune and a writer exclude each other until the lock of a killed one exp
   let nowMs = 0
   const { objects } = memoryRepository(1, () => nowMs)
   const deps = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
-  const [writer] = [
-    await lockRepository(objects, 'write', deps),
-    await lockRepository(objects, 'write', deps),
-  ]
+  const writer = await lockRepository(objects, 'write', deps)
+  await lockRepository(objects, 'write', deps)
   await assert.rejects(lockRepository(objects, 'prune', deps), { code: 'snapshot/busy' })
   nowMs = 121_000
   await lockRepository(objects, 'prune', deps)

@@ -149,7 +149,8 @@ test('a reset drops the blocks that --block-history will not reach', () => {
 test('a store that the feed has left behind retains its blocks at a join point, wherever it is killed', () => {
   const finality = { safe: refOf(blockAt(130).block.header), finalized: refOf(blockAt(130).block.header) }
   const point = { ...startAt(130), joined: { position: 50, machine: Uint8Array.of(1), finality, side: [] } }
-  for (let [transactions, isKilled] = [0, true]; isKilled; transactions++) {
+  let isKilled = true
+  for (let transactions = 0; isKilled; transactions++) {
     const { kv, store } = createStore(120, Number.POSITIVE_INFINITY)
     backfill(store, 110)
     try {

@@ -27,7 +27,8 @@ test('parseInPieces and extractResult agree with JSON.parse, however a response 
     (result, order, indent, pieceBytes) => {
       const members = { jsonrpc: '2.0', id: 7, result, error: null }
       const text = `${JSON.stringify(Object.fromEntries(order.map((name) => [name, members[name]])), null, indent)}\n`
-      const [values, pieces]: [unknown[], Uint8Array[]] = [[], []]
+      const values: unknown[] = []
+      const pieces: Uint8Array[] = []
       feed(
         parseInPieces((value) => values.push(value)),
         text,

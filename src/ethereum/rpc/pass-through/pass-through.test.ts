@@ -32,13 +32,13 @@ test('every method of geth, reth, Base and BSC is listed, needs its exact name, 
   const text = readFileSync(new URL('./testdata/client-methods.txt', import.meta.url), 'utf8')
   const sections = [...text.matchAll(/^\[([\w-]+)\]\n([^[]+)/gm)]
   assert.equal(sections.length, 3)
+
+  const sectionOf = (method: string): string => {
+    if (methodOf(method)) return 'listed'
+    return forbiddenBecause(method) ? 'refused' : 'by-name'
+  }
   for (const [, expected, names = ''] of sections)
-    for (const method of names.trim().split(/\s+/))
-      assert.equal(
-        methodOf(method) ? 'listed' : forbiddenBecause(method) ? 'refused' : 'by-name',
-        expected,
-        method,
-      )
+    for (const method of names.trim().split(/\s+/)) assert.equal(sectionOf(method), expected, method)
 })
 
 test("of the methods of Base's node, only those that execute no transactions are bounded", () => {

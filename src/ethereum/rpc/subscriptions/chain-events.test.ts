@@ -76,13 +76,15 @@ function rig(...heads: readonly string[]) {
     },
     learn(...positions: readonly number[]) {
       for (const position of positions) {
-        const [from, to] = [chains[position - 2], chains[position - 1]] as [BlockRef[], BlockRef[]]
+        const from = chains[position - 2] as BlockRef[]
+        const to = chains[position - 1] as BlockRef[]
         events.addMove({ position, change: changeOf(from, to), isDirect: true })
       }
     },
     /** Reports a move whose intermediate blocks no master has seen arrive. */
     learnUnseen(position: number) {
-      const [from, to] = [chains[position - 2], chains[position - 1]] as [BlockRef[], BlockRef[]]
+      const from = chains[position - 2] as BlockRef[]
+      const to = chains[position - 1] as BlockRef[]
       events.addMove({ position, change: changeOf(from, to) })
     },
     serve(position: number) {
