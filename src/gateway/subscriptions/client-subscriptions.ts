@@ -113,8 +113,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
         resolve()
 
         used.readers--
-        if (used.readers > 0) return
-        if (usage.delete(params)) permits.release(used.callerKey)
+        if (used.readers === 0 && usage.delete(params)) permits.release(used.callerKey)
       }
       return { started, stop }
     },
