@@ -1,11 +1,12 @@
 /**
- * Checks a cluster file from one machine (docs/production/three-machines.md#2-check-each-machine). All checks run at once, so that dropped
- * packets cost a few seconds in all. Each resolves only the options that it needs, so one mistake does not hide the rest.
+ * Checks a cluster file from one machine (docs/production/three-machines.md#2-check-each-machine). All checks
+ * run concurrently, so that a firewall which drops packets delays the result by only one timeout. Each check
+ * resolves only the options that it needs, so that one invalid option does not hide the other findings.
  */
-import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import type { ClusterFile, Machine } from '#service/cluster-file/cluster-file.ts'
 import { ROLES } from '#service/cluster-file/layout.ts'
 import { type ClusterContext, requireMachine } from '#service/cluster-file/machine.ts'
-import { clusterOptions, repositoryOptions } from '#service/cluster-file/processes.ts'
+import { clusterOptions, type Process, repositoryOptions } from '#service/cluster-file/processes.ts'
 import { isOneHost, optionsIn } from '#service/cluster-file/topology.ts'
 import { withoutOverridden } from '#service/cluster-file/overrides.ts'
 import { environmentName, resolveOptions } from '#service/options/parse.ts'
@@ -34,13 +35,14 @@ export async function checkCluster(
   )
   const valuesOf: ValuesOf = <T extends OptionTable>(table: T): OptionValues<T> =>
     resolveOptions(table, { args: [], environment, file: shared }).values
-  // A file without machines does not say what runs here, but the Helm chart does.
-  const component = environment['POD_COMPONENT']
-  const roles: readonly string[] =
-    machine?.processes.map(({ role }) => role) ?? (component ? [component] : ROLES)
+
+  const roles = rolesOf(machine)
   const usesFeed = roles.some((role) => !['gateway', 'dashboard', 'control'].includes(role))
-  // Loading the Kafka library blocks this thread for most of a second, which would distort the round trips.
+
+  // Load the Kafka library before the checks start. Loading blocks this thread for most of a second, which would
+  // distort the round-trip times that they measure.
   if (usesFeed && file.feed.kind === 'kafka') await import('#cluster/feed/kafka/check.ts')
+
   const groups = await Promise.all([
     attempt('machine', () =>
       file.machines.length === 0 ? [] : checkMachineResources(requireMachine(cluster), file),
@@ -55,52 +57,76 @@ export async function checkCluster(
   return [...describeFile(file), ...groups.flat()]
 }
 
-/** Says what the cluster does not survive. */
+/**
+ * Returns the roles that run on this machine. If the cluster file lists no machines, the role comes from
+ * `POD_COMPONENT`, which the Helm chart sets. Without that variable, all roles are assumed.
+ */
+function rolesOf(machine: Machine | undefined): readonly string[] {
+  if (machine !== undefined) return machine.processes.map(({ role }) => role)
+
+  const component = process.env['POD_COMPONENT']
+  return component ? [component] : ROLES
+}
+
+/** Returns the findings about the file itself: its warnings, and which failures the cluster would not survive. */
 function describeFile(file: ClusterFile): Finding[] {
   const { path, machines, feed, control, warnings } = file
+  const findings: Finding[] = [{ topic: 'file', status: 'ok', text: `${path} is valid` }]
+  for (const text of warnings) findings.push({ topic: 'file', status: 'limited', text })
+
+  if (feed.kind === 'embedded' && (machines.length < 2 || isOneHost(machines)))
+    findings.push({
+      topic: 'feed',
+      status: machines.length > 0 ? 'ok' : 'limited',
+      text: 'The feed is embedded. While its host is down, replicas get no new blocks, and if its disk is lost, every replica must copy the state again. Kafka avoids both.',
+    })
+
   const voters =
     optionsIn(file.document, 'control')['members']?.text.split(',').length ??
     machines.filter(({ roles }) => roles.includes('gateway')).length
-  const findings: (Finding | false)[] = [
-    { topic: 'file', status: 'ok', text: `${path} is valid` },
-    ...warnings.map((text) => ({ topic: 'file', status: 'limited', text }) as const),
-    feed.kind === 'embedded' &&
-      (machines.length < 2 || isOneHost(machines)) && {
-        topic: 'feed',
-        status: machines.length > 0 ? 'ok' : 'limited',
-        text: 'The feed is embedded. While its host is down, replicas get no new blocks, and if its disk is lost, every replica must copy the state again. Kafka avoids both.',
-      },
-    control.kind === 'built-in' &&
-      voters >= 3 && {
-        topic: 'control',
-        status: 'ok',
-        text: 'The built-in store has three voters among the gateways, and survives the loss of one. While two are down, the other gateways serve only finalized blocks and transactions.',
-      },
-  ]
-  return findings.filter((finding) => finding !== false)
+  if (control.kind === 'built-in' && voters >= 3)
+    findings.push({
+      topic: 'control',
+      status: 'ok',
+      text: 'The built-in store has three voters among the gateways, and survives the loss of one. While two are down, the other gateways serve only finalized blocks and transactions.',
+    })
+
+  return findings
 }
 
+/** Checks every process that has an internal address or, if the file lists no machines, the seeds of `--join`. */
 async function checkProcesses({ file, machine }: ClusterContext, valuesOf: ValuesOf): Promise<Finding[]> {
   const values = valuesOf({ ...secretOptions, ...tlsOptions, join: gossipOptions.join })
   const deps: PeerDeps = { file, secret: resolveSecret(values), transport: transportFor(values) }
+
   const seeds = file.machines.length === 0 ? values.join : []
-  const checks = [
-    ...seeds.map((address) => attempt('seed', async () => [await checkPeer({ address }, deps)])),
-    ...file.machines.flatMap((one) =>
-      one.processes.flatMap(({ address, ...process }) => {
-        if (address === undefined) return []
-        const id = process.options['id']?.text ?? ''
-        const name = process.role === 'feed' || process.role === 'dashboard' ? process.role : id
-        const peer = { address, id, name, machine: one }
-        return attempt(peer.id, async () =>
-          one.address === machine?.address
-            ? checkOwnProcess({ address, ...process }, peer, deps)
-            : [await checkPeer(peer, deps)],
-        )
-      }),
-    ),
-  ]
+  const checks = seeds.map((address) => attempt('seed', async () => [await checkPeer({ address }, deps)]))
+
+  for (const host of file.machines) {
+    for (const member of host.processes) {
+      const { address } = member
+      if (address === undefined) continue
+
+      const peer = { address, id: idOf(member), name: handshakeNameOf(member), machine: host }
+      const check = async (): Promise<Finding[]> => {
+        if (host.address === machine?.address) return checkOwnProcess(member, peer, deps)
+        return [await checkPeer(peer, deps)]
+      }
+      checks.push(attempt(peer.id, check))
+    }
+  }
+
   const findings = (await Promise.all(checks)).flat()
-  const own = machine?.processes.map(({ options }) => options['id']?.text) ?? []
-  return [...suspectOwnNetwork(findings.filter(({ topic }) => !own.includes(topic))), ...findings]
+  const ownIds = machine?.processes.map(({ options }) => options['id']?.text) ?? []
+  const remoteFindings = findings.filter(({ topic }) => !ownIds.includes(topic))
+  return [...suspectOwnNetwork(remoteFindings), ...findings]
+}
+
+function idOf({ options }: Process): string {
+  return options['id']?.text ?? ''
+}
+
+/** Returns the name that a process sends in its handshake. */
+function handshakeNameOf(member: Process): string {
+  return member.role === 'feed' || member.role === 'dashboard' ? member.role : idOf(member)
 }

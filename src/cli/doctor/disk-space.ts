@@ -1,4 +1,7 @@
-/** Tells an operator beforehand what the free space of a volume is enough for (docs/production/requirements.md#disk-space). */
+/**
+ * Checks, before anything is started, what the free space of a volume is enough for
+ * (docs/production/requirements.md#disk-space).
+ */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
@@ -6,6 +9,7 @@ import { floorOf, type FloorOptions, LOW_FLOOR_BYTES } from '#base/io/storage/di
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
+/** A volume to check, and what will be written to it. */
 export interface DiskPlan extends FloorOptions {
   readonly path: string
   /** The number of replicas that have yet to copy the state to this volume. */
@@ -15,8 +19,8 @@ export interface DiskPlan extends FloorOptions {
 /**
  * Returns the finding on a volume.
  *
- * @param copyBytes what each copy has yet to write, or 0 if that is not known
- * @param localStoreBytes the same for a master's local store
+ * @param copyBytes the bytes that each copy of the state has yet to write, or 0 if that is not known
+ * @param localStoreBytes the bytes that a master's local store has yet to write
  */
 export function checkDiskSpace(
   plan: DiskPlan,
@@ -34,38 +38,48 @@ export function checkDiskSpace(
     remedy:
       'free up space, use another data directory or, if no node shares the volume, lower --min-free-disk',
   })
-  if (free < floorOf('blocks', plan))
+
+  const blocksFloor = floorOf('blocks', plan)
+  if (free < blocksFloor)
     return {
-      ...short('failed', `no blocks are stored with less than ${inGb(floorOf('blocks', plan))}`),
+      ...short('failed', `no blocks are stored with less than ${inGb(blocksFloor)}`),
       code: 'store/disk-low',
     }
   if (free < floor) return short('limited', `copies, caches and backfill pause with less than ${inGb(floor)}`)
-  if (free < floor + copies * copyBytes)
+
+  const bytesForCopies = floor + copies * copyBytes
+  if (free < bytesForCopies)
     return short(
       'limited',
-      `${copies === 1 ? 'a replica needs' : `${copies} replicas need`} ${inGb(floor + copies * copyBytes)} to copy the state. A copy that cannot fit does not start, and its replica fetches state on demand`,
+      `${copies === 1 ? 'a replica needs' : `${copies} replicas need`} ${inGb(bytesForCopies)} to copy the state. A copy that cannot fit does not start, and its replica fetches state on demand`,
     )
-  const allBytes = floor + copies * copyBytes + localStoreBytes
+
+  const allBytes = bytesForCopies + localStoreBytes
   if (free < allBytes)
     return short('limited', `at least ${inGb(allBytes)} are needed for the master to have a local store`)
+
   const unknown =
     copies > 0 && copyBytes === 0 ? ". The size of this chain's state is not known in advance" : ''
   return { topic: 'disk', status: 'ok', text: `${text}, and copies pause at ${inGb(floor)}${unknown}` }
 }
 
 /**
- * Returns the default floor for `path`, which is low if filling its volume would leave the node the usual one. That is
- * known only if geth's data is beside its socket. Device numbers would not show it, because volumes can share a pool.
+ * Returns the default of `--min-free-disk` for `path`. It is `LOW_FLOOR_BYTES` if the node would still have
+ * `usualBytes` free after Drover has filled the volume of `path`, and otherwise `usualBytes`.
+ *
+ * The node's free space is known only if geth's data directory is beside its IPC socket. The function
+ * compares free space rather than device numbers, because different volumes can share a storage pool.
  */
 export function defaultFloorBeside(clientUrl: string, path: string, usualBytes: number): number {
-  const data = join(dirname(clientUrl.slice('ipc:'.length)), 'geth/chaindata')
-  const isApart = (one: string): boolean =>
-    existsSync(one) && freeDiskBytes(one) - freeDiskBytes(path) > usualBytes
-  return clientUrl.startsWith('ipc:') && [data, join(data, 'ancient')].every(isApart)
-    ? LOW_FLOOR_BYTES
-    : usualBytes
+  if (!clientUrl.startsWith('ipc:')) return usualBytes
+
+  const chainData = join(dirname(clientUrl.slice('ipc:'.length)), 'geth/chaindata')
+  const hasOwnSpace = (directory: string): boolean =>
+    existsSync(directory) && freeDiskBytes(directory) - freeDiskBytes(path) > usualBytes
+  return [chainData, join(chainData, 'ancient')].every(hasOwnSpace) ? LOW_FLOOR_BYTES : usualBytes
 }
 
+/** Formats a number of bytes as gigabytes, with one decimal. */
 export function inGb(bytes: number): string {
   return `${(bytes / 1e9).toFixed(1)} GB`
 }

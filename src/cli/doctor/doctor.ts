@@ -42,8 +42,8 @@ const options = {
 
 type Values = OptionValues<typeof options>
 
-/** The overall result for each status, from the worst to the best. */
-const VERDICTS = [
+/** The exit code and the last line of the report for each status. The worst status, which comes first, decides. */
+const CONCLUSIONS = [
   {
     status: 'failed',
     exitCode: 1,
@@ -70,6 +70,8 @@ const VERDICTS = [
   },
   { status: 'ok', exitCode: 0, client: 'Drover works with this node.', cluster: 'All checks have passed.' },
 ] as const
+
+/** Replaces the last line of a report without failures if no block could be proven. */
 const UNPROVEN = 'Nothing has failed, but only a proven block shows that Drover works with this node.'
 
 const command = defineCommand({
@@ -86,12 +88,16 @@ const command = defineCommand({
   async run({ values, origins, cluster }) {
     const native = checkNativeModules()
     if (cluster !== undefined && origins.clientUrl !== 'flag') return reportCluster(cluster, values, native)
+
     if (values.clientUrl !== undefined) {
       const { clientUrl: url, dataPath, freeDiskBytesMin: given } = values
+
+      // Without a cluster file, use the same default for --min-free-disk as `drover dev` would.
       const isDevDefault = cluster === undefined && origins.freeDiskBytesMin === 'default'
       const freeDiskBytesMin = isDevDefault ? defaultFloorBeside(url, dataPath, given) : given
       return reportClient(url, { ...values, freeDiskBytesMin }, native)
     }
+
     throw new Fault(
       'options/missing',
       '--client is required without a cluster file: name the node, or write the file with drover init',
@@ -99,27 +105,34 @@ const command = defineCommand({
   },
 })
 
-/** A mistake in the cluster file is found before the command runs, and is reported like any other finding. */
+/**
+ * The `doctor` command. Loading an invalid cluster file throws before `command` runs, so this wrapper catches
+ * that error and reports it like any other finding.
+ */
 export const doctorCommand: Command = {
   ...command,
   run: (args, registry) =>
     command.run(args, registry).catch((error: unknown) => {
       if (!(error instanceof Fault) || error.code !== 'options/config-file') throw error
+
       const findings = [{ topic: 'file', status: 'failed', text: error.message, code: error.code } as const]
       const json = parseCommandLine(options, args).flags['json'] === 'true'
       print('cluster', { title: 'The cluster file cannot be used', findings, json }, {})
     }),
 }
 
+/** Examines only the node at `url`, and prints the report. */
 async function reportClient(url: string, values: Values, native: readonly Finding[]): Promise<void> {
   const copies = values.genesisPath === undefined ? 1 : 0
   const examining = examine(url, values, { disk: { ...values, path: resolve(values.dataPath), copies } })
   const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
+
   const client = redactUrl(url)
   const title = `${profile?.version ?? 'Unnamed node'} at ${client}, block ${profile?.head}`
   print('client', { title, findings: [...findings, ...native], json: values.json }, { client, profile })
 }
 
+/** Checks this machine's part of the cluster file, including its node, and prints the report. */
 async function reportCluster(
   cluster: ClusterContext,
   values: Values,
@@ -132,22 +145,26 @@ async function reportCluster(
     const text = `${profile.version ?? 'Unnamed node'} at ${redactUrl(url)}, block ${profile.head}`
     return [{ topic: 'node', status: 'ok', text }, ...findings]
   }
-  // Without machines, nothing says whether the socket of a master's node belongs here.
+
+  // Skip an IPC socket if the file lists no machines, because the node may run on a different machine.
   const url = machine === undefined && values.clientUrl?.startsWith('ipc:') ? undefined : values.clientUrl
   const findings = await checkCluster(cluster, async () => (url ? attempt('node', () => checkNode(url)) : []))
+
   const title = `Cluster ${file.cluster}${machine ? `, from ${machine.name}` : ''}`
   print(
     'cluster',
     { title, findings: [...findings, ...native], json: values.json },
     { cluster: file.cluster, machine: machine?.name },
   )
+
+  // The findings name flags, so list the keys of the cluster file that correspond to them.
   const { describeKeys } = await import('#service/cluster-file/flag-keys.ts')
-  const keys = describeKeys(
-    findings.flatMap(({ status, text, remedy = '' }) => (status === 'ok' ? [] : [text, remedy])),
-  )
+  const problems = findings.filter(({ status }) => status !== 'ok')
+  const keys = describeKeys(problems.flatMap(({ text, remedy = '' }) => [text, remedy]))
   if (keys !== undefined && !values.json) process.stdout.write(`\n${keys}`)
 }
 
+/** Runs all checks of a node, including the slow ones. */
 async function examine(
   url: string,
   values: Values,
@@ -165,21 +182,25 @@ async function examine(
   return { profile, findings: [...findings, ...checkBlockHistory(profile, cluster?.file)] }
 }
 
-/** Prints the findings with their verdict, and sets the exit code. `fields` are further fields of the JSON. */
+/**
+ * Prints the findings with their conclusion, and sets the exit code. `fields` are added to the JSON output.
+ */
 function print(
   subject: 'client' | 'cluster',
   { title, findings, json }: { title: string; findings: readonly Finding[]; json: boolean },
   fields: object,
 ): void {
-  const verdict = VERDICTS.find((one) => findings.some(({ status }) => status === one.status)) ?? VERDICTS[4]
+  const worst =
+    CONCLUSIONS.find((one) => findings.some(({ status }) => status === one.status)) ?? CONCLUSIONS[4]
   const isUnproven = findings.some(({ topic, status }) => topic === PROOF_TOPIC && status === 'unknown')
-  const conclusion = isUnproven && verdict.exitCode === 0 ? UNPROVEN : verdict[subject]
+  const conclusion = isUnproven && worst.exitCode === 0 ? UNPROVEN : worst[subject]
+
   process.stdout.write(
     json
-      ? `${JSON.stringify({ status: verdict.status, findings, ...fields }, null, 2)}\n`
+      ? `${JSON.stringify({ status: worst.status, findings, ...fields }, null, 2)}\n`
       : `${title}\n\n${renderFindings(findings)}\n\n${conclusion}\n`,
   )
-  process.exitCode = verdict.exitCode
+  process.exitCode = worst.exitCode
 }
 
 /** Reports a node that cannot be examined at all as a finding, so that a script always gets JSON. */

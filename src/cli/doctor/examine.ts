@@ -62,7 +62,7 @@ export interface ExamineOptions {
   readonly expected: ExpectedChain | undefined
   /** Whether to prove a block, to try each change source, and to find out if replicas can sync from the node. */
   readonly isThorough: boolean
-  /** The volume to check, except beside a dev node. */
+  /** The volume whose free space is checked. The check is skipped for a dev node. */
   readonly disk?: DiskPlan | undefined
   readonly file?: ClusterFile | undefined
 }
@@ -73,7 +73,18 @@ export interface Examination {
   readonly findings: readonly (Finding & { readonly code?: FaultCode })[]
 }
 
+/** The chain and the rules with which a block can be proven. */
 type Subject = Pick<RulesSubject, 'chain' | 'feed'>
+
+/** The finding on a chain's rules, with the results that later checks depend on. */
+type RulesFinding = Examination['findings'][number] & {
+  /** False if a master would follow the chain without rules. Defaults to true. */
+  readonly hasRules?: boolean
+  /** Set if an active or scheduled fork is unknown or untested. */
+  readonly hasUntrustedForks?: true
+  /** Missing if the rules could not be determined. */
+  readonly subject?: Subject
+}
 
 /**
  * Connects to a node and examines it.
@@ -84,87 +95,110 @@ type Subject = Pick<RulesSubject, 'chain' | 'feed'>
 export async function examineClient(options: ExamineOptions): Promise<Examination> {
   const { clientUrl: url, clientTimeoutMs: timeoutMs, genesis, file } = options
   await requireClient(url)
+
   const scope = openScope('examine node')
   try {
     const clock = createClock()
     const http = createHttpClient()
     scope.defer(() => http.close())
     const deps = { clock, http, random: createRandom(), webSocket: createSocketClient(), log: silent }
+
     const connect = async (): Promise<ExecutionClient> => {
       const client = createExecutionClient({ url, timeoutMs }, deps)
       const connected = new AbortController()
       scope.spawn('client', (signal) => client.run(() => connected.abort(), signal))
       await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))
       if (client.connected()) return retryingClient(client, clock)
+
+      // A node that rejects an essential method never counts as connected, so check for that cause first.
       await requireMethods(retryingClient(client, clock), clock)
       throw new Fault('master/client-lost', client.disconnectReason?.() ?? 'cannot connect to the node')
     }
-    // An oversized witness closes its connection, so it gets its own, as in a master.
+
+    // Fetch witnesses over a second connection, as a master does, because an oversized one closes its connection.
     const [client, heavy] = await Promise.all([connect(), connect()])
     await requireMethods(client, clock)
+
+    // Find out which methods, history and settings the node has.
     const hasProvenStore = (): boolean => genesis !== undefined
     const profiles = await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log: silent })
     const profile = profiles.now()
     const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
     await tracker?.probe()
-    const needsPeer = options.isThorough && genesis === undefined && !profile.isDev
+
+    // Check the chain and its rules, which decide which of the other checks can run.
     const {
       hasRules = true,
       hasUntrustedForks,
       subject,
       ...rules
     } = await checkRules(client, profile, options)
+    const hasTrustedRules = hasRules && !hasUntrustedForks
     const isUsable = rules.status === 'ok' || rules.status === 'limited'
-    const isReady = isUsable && !profile.isDev && profile.notReadyReason === undefined
-    const isDecisive = genesis === undefined && lacksOnlyExecutionState(profile)
-    const checksSources = isReady && (options.isThorough || isDecisive)
+    const isUsableRealNode = isUsable && !profile.isDev
+    const isReady = isUsableRealNode && profile.notReadyReason === undefined
+
+    // Probe the sources of state changes. A quick examination does so only if a master could not work without one.
+    const needsChangeSource = genesis === undefined && lacksOnlyExecutionState(profile)
+    const checksSources = isReady && (options.isThorough || needsChangeSource)
     const proven = new AbortController()
     const sharedPeer = createReadOnlyPeer(client, { url, clock }, anySignal(proven.signal, scope.signal))
     const proving = { heavy, profile: profiles, sharedPeer, clock, log: silent }
     const sources = checksSources ? await probeChangeSources(client, proving) : undefined
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
 
+    // Try to subscribe to the node's chain notifications.
     const notifications = new ChainNotifications(url, deps)
     const refusal = sources && (await notifications.subscribe())
     notifications.close()
 
+    // Prove a block, unless the node's profile already shows that a master would fail or wait.
     const served = findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource })
     const mayProve =
       options.isThorough && isUsable && !served.some(({ status }) => /failed|waiting/.test(status))
-    const proof = mayProve && subject ? [await checkBlockProof(client, { ...proving, ...subject })] : []
+    const proof: Finding[] = []
+    if (mayProve && subject)
+      proof.push(await checkBlockProof(client, { ...proving, chain: subject.chain, feed: subject.feed }))
     proven.abort() // frees the peer slot for `checkStateSync`
-    const genesisHash = isUsable && !profile.isDev ? (await fetchGenesisHeader(client)).hash : undefined
-    const findings = [
-      rules,
-      ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
-      ...served.map((finding) =>
-        finding.status === 'failed' ? { ...finding, code: 'master/no-state' satisfies FaultCode } : finding,
-      ),
-      ...proof,
-      ...(isReady && options.isThorough
-        ? await checkPortableCalls(client, hasRules && !hasUntrustedForks, file)
-        : []),
-      ...(isReady && options.isThorough ? await checkFlashblocks(client, clock) : []),
-      ...(isReady ? [await checkOutage(client, profile, { hasRules })] : []),
-      ...(sources ? [changeSourcesFinding(sources, profile)] : []),
-      ...(sources
-        ? notificationFindings({ ...sources, refusal, hasRules: hasRules && !hasUntrustedForks }, profile)
-        : []),
-      ...(tracker ? settingsFindings(tracker.now()) : []),
-      ...(options.disk && genesisHash
-        ? [checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes)]
-        : []),
-      ...(needsPeer && genesisHash ? [describeLocalProving(genesisHash, profile, { hasRules })] : []),
-      ...(needsPeer
-        ? [await checkStateSync(client, { url, profile, clock, file, genesisHash }, scope.signal)]
-        : []),
-    ]
+
+    // Run the remaining checks, and list all findings in the order in which they are printed.
+    const genesisHash = isUsableRealNode ? (await fetchGenesisHeader(client)).hash : undefined
+    const findings: Examination['findings'][number][] = [rules]
+    if (isUsableRealNode) findings.push(...(await checkHead(client, clock.wallMs())))
+    findings.push(...served.map(withFaultCode), ...proof)
+
+    if (isReady && options.isThorough) {
+      findings.push(...(await checkPortableCalls(client, hasTrustedRules, file)))
+      findings.push(...(await checkFlashblocks(client, clock)))
+    }
+    if (isReady) findings.push(await checkOutage(client, profile, { hasRules }))
+
+    if (sources) {
+      findings.push(changeSourcesFinding(sources, profile))
+      findings.push(...notificationFindings({ ...sources, refusal, hasRules: hasTrustedRules }, profile))
+    }
+    if (tracker) findings.push(...settingsFindings(tracker.now()))
+    if (options.disk && genesisHash)
+      findings.push(checkDiskSpace(options.disk, estimateStore(genesisHash).stateBytes))
+
+    const checksStateSync = options.isThorough && genesis === undefined && !profile.isDev
+    if (checksStateSync) {
+      if (genesisHash) findings.push(describeLocalProving(genesisHash, profile, { hasRules }))
+      findings.push(await checkStateSync(client, { url, profile, clock, file, genesisHash }, scope.signal))
+    }
+
     return { profile, findings }
   } finally {
     await scope.close()
   }
 }
 
+/** Adds the code with which a master would exit to a failed finding on the node's profile. */
+function withFaultCode(finding: Finding): Examination['findings'][number] {
+  return finding.status === 'failed' ? { ...finding, code: 'master/no-state' satisfies FaultCode } : finding
+}
+
+/** Returns a finding if the node is behind its public network. */
 async function checkHead(client: ExecutionClient, wallMs: number): Promise<Finding[]> {
   const [genesis, head] = await Promise.all([fetchGenesisHeader(client), fetchHead(client)])
   const finding = head && checkHeadAge({ genesisHash: genesis.hash, head }, wallMs)
@@ -176,13 +210,7 @@ async function checkRules(
   client: ExecutionClient,
   { isDev, notReadyReason }: ClientProfile,
   { genesis: file, expected }: ExamineOptions,
-): Promise<
-  Examination['findings'][number] & {
-    readonly hasRules?: boolean
-    readonly hasUntrustedForks?: true
-    readonly subject?: Subject
-  }
-> {
+): Promise<RulesFinding> {
   const topic = 'rules'
   try {
     const chainId = await fetchChainId(client)
@@ -190,36 +218,44 @@ async function checkRules(
       ? fetchGenesisHeader(client)
       : identify(client, file, { isDev }))
     checkExpectedChain(expected, { chainId, genesis })
+
     const name = `${presetNameOf(genesis.hash) ?? 'custom chain'} (chain ID ${chainId})`
     if (notReadyReason !== undefined && file === undefined)
       return { topic, status: 'waiting', text: `${name}; its rules are checked once the node is ready` }
+
+    // Determine the rules as a master would. A genesis file takes precedence over --chain.
     const given = file
       ? ({ source: '--genesis', config: file.config } as const)
       : expected?.config && ({ source: '--chain', config: expected.config } as const)
     const chain = { chainId, genesis, isDev, given }
-    const verdict = await fetchRules(client, chain)
-    requireAgreement(verdict)
-    const subject = { chain, feed: { ...verdict, base: verdict.head } }
-    const text = `${name}; source: ${verdict.source}; confirmed by: ${verdict.confirmedBy}`
-    const { noRules } = verdict.config
-    const forks = describeUntrustedForks(verdict.config, verdict.head)
-    const [missing] = verdict.missingAtClient
+    const chosen = await fetchRules(client, chain)
+    requireAgreement(chosen)
+
+    const subject = { chain, feed: { ...chosen, base: chosen.head } }
+    const text = `${name}; source: ${chosen.source}; confirmed by: ${chosen.confirmedBy}`
+    const forks = describeUntrustedForks(chosen.config, chosen.head)
     const limited = (why: string, remedy?: string) =>
       ({ topic, status: 'limited', text: `${text}; ${why}`, remedy, subject }) as const
-    if (noRules !== undefined || verdict.confirmedBy === 'nothing') {
-      const { text: why, remedy } = await describeMissingRules(client, verdict)
+
+    // Report only the most serious limit of these rules.
+    if (chosen.config.noRules !== undefined || chosen.confirmedBy === 'nothing') {
+      const { text: why, remedy } = await describeMissingRules(client, chosen)
       return { ...limited(why, remedy), hasRules: false }
     }
-    const end = describeEndOfRules(verdict.config, verdict.head)
+
+    const end = describeEndOfRules(chosen.config, chosen.head)
     if (end) return { topic, status: 'ok', text: `${text}; ${end}`, subject, hasRules: false }
     if (forks) return { ...limited(forks.text, forks.remedy), hasUntrustedForks: true }
+
+    const [missing] = chosen.missingAtClient
     if (missing)
       return limited(
         `the node does not schedule ${describeFork(missing)}`,
         'upgrade the node before that fork',
       )
-    if (verdict.rejected.some(({ source }) => source !== 'node config'))
-      return limited(`rejected: ${describeRejections(verdict)}`)
+    if (chosen.rejected.some(({ source }) => source !== 'node config'))
+      return limited(`rejected: ${describeRejections(chosen)}`)
+
     return { topic, status: 'ok', text, subject }
   } catch (error) {
     if (!(error instanceof Fault)) throw error

@@ -1,12 +1,16 @@
 /**
- * Finds out whether a node has flashblocks. Such a node has the receipt of a transaction before the block that
- * includes it. That shows over any connection, whereas its subscriptions need a WebSocket or IPC.
+ * Finds out whether a node has flashblocks, by checking whether it returns the receipt of a transaction
+ * before the block that includes it. This test works over any connection, whereas the flashblock
+ * subscriptions need a WebSocket or IPC.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
-/** Between a block and the next flashblock, `pending` is the latest block. The attempts outlast that gap. */
+/**
+ * How often the test is tried. Between a block and the next flashblock, `pending` is the latest block and the
+ * test is inconclusive, so the attempts together must take longer than that interval.
+ */
 const ATTEMPTS = 4
 const INTERVAL_MS = 200
 

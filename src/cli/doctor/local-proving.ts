@@ -1,9 +1,12 @@
-/** Tells an operator what a master's local store costs and saves (docs/concepts/guarantees.md#what-is-verified). */
+/** Describes what a master's local store costs and saves (docs/concepts/guarantees.md#what-is-verified). */
 import { canStart, type ClientProfile } from '#master/profile/profile.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { estimateStore, STORE_BYTES_PER_LEAF } from '#store/size-estimate.ts'
 
-/** Seconds to copy a million accounts and slots and to build their trie, at the default duty cycle and at 100. */
+/**
+ * The seconds needed to copy a million accounts and slots and to build their trie, with the default
+ * `--sync-duty-cycle` and with 100.
+ */
 const SECONDS_PER_MILLION = { byDefault: 85, fastest: 16 }
 
 /** Returns the finding on local proving. A master works without it, so it is always `ok`. */
@@ -12,18 +15,28 @@ export function describeLocalProving(
   profile: ClientProfile,
   { hasRules }: { readonly hasRules: boolean },
 ): Finding {
-  const estimate = estimateStore(genesisHash)
-  const { byDefault, fastest } = SECONDS_PER_MILLION
-  const hours = (seconds: number): number => Math.round((seconds * estimate.leaves) / 1e6 / 3_600)
-  const cost =
-    estimate.leaves === 0
-      ? `${STORE_BYTES_PER_LEAF} MB of disk and ${byDefault} s (${fastest} s with --sync-duty-cycle 100) per million accounts and slots`
-      : `${Math.round(estimate.bytes / 1e9)} GB of disk and ${hours(byDefault)} hours (${hours(fastest)} with --sync-duty-cycle 100)`
-  const gain = !hasRules
-    ? 'Without rules it cannot execute blocks on that copy. It proves there the changes that a node lists, as reth does, which spares the node a witness, and uses it to heal a gap in the feed'
-    : canStart(profile)
-      ? 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
-      : 'It can then follow this node as it is, but only on a feed that another master has started'
+  const cost = describeCost(genesisHash)
+  const gain = describeGain(profile, hasRules)
   const text = `if replicas have the full state and the disk has room, each master with --local-proving auto (the default) copies it and builds its trie, which takes about ${cost}. ${gain}`
   return { topic: 'local proving', status: 'ok', text }
+}
+
+/** Describes the disk space and time that a local store takes: in total if the state's size is known, else as a rate. */
+function describeCost(genesisHash: string): string {
+  const estimate = estimateStore(genesisHash)
+  const { byDefault, fastest } = SECONDS_PER_MILLION
+  if (estimate.leaves === 0)
+    return `${STORE_BYTES_PER_LEAF} MB of disk and ${byDefault} s (${fastest} s with --sync-duty-cycle 100) per million accounts and slots`
+
+  const hours = (seconds: number): number => Math.round((seconds * estimate.leaves) / 1e6 / 3_600)
+  return `${Math.round(estimate.bytes / 1e9)} GB of disk and ${hours(byDefault)} hours (${hours(fastest)} with --sync-duty-cycle 100)`
+}
+
+/** Describes what a master gains from a local store beside this node. */
+function describeGain(profile: ClientProfile, hasRules: boolean): string {
+  if (!hasRules)
+    return 'Without rules it cannot execute blocks on that copy. It proves there the changes that a node lists, as reth does, which spares the node a witness, and uses it to heal a gap in the feed'
+  if (canStart(profile))
+    return 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
+  return 'It can then follow this node as it is, but only on a feed that another master has started'
 }

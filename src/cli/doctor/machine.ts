@@ -20,16 +20,33 @@ import { checkDiskSpace, inGb } from './disk-space.ts'
 import { attempt } from './report.ts'
 
 const GB = 1e9
-/** For blocks of mainnet's size (docs/production/requirements.md#mainnet). */
+/**
+ * The memory that each role needs with blocks of mainnet's size (docs/production/requirements.md#mainnet).
+ */
 const MEMORY_BYTES: Partial<Record<Process['role'], number>> = {
   replica: 2 * GB,
   master: GB,
   gateway: GB / 4,
 }
+/** With less free space than this, the check of a volume fails for any role. */
 const DISK_BYTES_MIN = GB / 4
-/** An HTTP server keeps a tenth of the limit for other uses. */
+/**
+ * The limit on open files at which an HTTP server can accept its default number of connections. The server
+ * reserves a tenth of the limit for other uses.
+ */
 const OPEN_FILES_MIN = httpLimits.connectionsMax.value / 0.9
+/** Matches the flags that name a file with a secret. */
 const SECRET_FILES = /^(.*(secret|token)-file|.*-key|engine-jwt)$/
+
+/** A directory that a process of this machine writes to. */
+interface Output {
+  readonly owner: Process
+  readonly path: string
+  /** Why the directory is not writable, or undefined if it is. */
+  readonly error: string | undefined
+  /** The directory itself or, if it has yet to be created, its nearest ancestor that exists. */
+  readonly existing: string
+}
 
 /** Returns the findings about this machine, apart from its ports. */
 export async function checkMachineResources(machine: Machine, file: ClusterFile): Promise<Finding[]> {
@@ -42,23 +59,27 @@ export async function checkMachineResources(machine: Machine, file: ClusterFile)
   ]
 }
 
-/** Returns the text of a process's option, which a variable overrides. */
+/** Returns the text of a process's option. An environment variable overrides the cluster file. */
 export function textOf({ options }: Process, flag: string): string | undefined {
   return process.env[environmentName(flag)] ?? options[flag]?.text
 }
 
+/** Returns the finding that names this machine and its roles. */
 async function describeMachine(machine: Machine): Promise<Finding> {
   const { name, address, processes } = machine
   const roles = processes.map(({ command }) => command).toReversed()
-  const isHidden = !isLoopback(machine) && (await resolvesToLoopback(address))
-  const note = isHidden
+
+  const isLoopbackHere = !isLoopback(machine) && (await resolvesToLoopback(address))
+  const note = isLoopbackHere
     ? `. Here ${address} resolves to a loopback address, which works only if the other machines resolve it to this one; drover doctor there checks that`
     : ''
   return { topic: 'machine', status: 'ok', text: `${name}, at ${address}, runs ${roles.join(', ')}${note}` }
 }
 
+/** Checks that the input files of this machine's processes are valid, and that other users cannot access the secrets. */
 async function checkFiles(machine: Machine): Promise<Finding[]> {
   await checkContents(machine)
+
   const paths = machine.processes.flatMap((one) =>
     Object.keys(one.options).flatMap((flag) => (SECRET_FILES.test(flag) && textOf(one, flag)) || []),
   )
@@ -67,76 +88,89 @@ async function checkFiles(machine: Machine): Promise<Finding[]> {
   )
   if (exposed.length === 0)
     return [{ topic: 'files', status: 'ok', text: 'all are readable, and the secrets are private' }]
+
   const text = `every user of this machine has access to ${exposed.join(', ')}`
   return [{ topic: 'files', status: 'limited', text, remedy: `chmod o= ${exposed.join(' ')}` }]
 }
 
-/** Returns one finding for each file system, and one for each place that is not writable. */
+/** Returns one finding for each file system, and one for each reason why directories are not writable. */
 async function checkDisks({ processes }: Machine, { chain }: ClusterFile): Promise<Finding[]> {
-  const topic = 'disk'
-  const directories = processes.flatMap((owner) =>
-    outputsOf(owner).map(({ path, isOwn }) => {
+  const outputs = processes.flatMap((owner) =>
+    outputsOf(owner).map(({ path, isOwn }): Output => {
       const error = whyUnwritable(path, isOwn ? { user: otherOwnerOf(path) } : { contents: 'none' })
       return { owner, path, error, existing: nearestExisting(path) }
     }),
   )
-  const groups = Map.groupBy(directories, (one) => one.error ?? statSync(one.existing).dev)
-  const findings = [...groups.values()].map(async (group): Promise<Finding | []> => {
-    const [first] = group
-    if (first === undefined) return []
-    const where = [...new Set(group.map(({ path }) => (group.length > 1 ? dirname(path) : path)))].join(', ')
-    if (first.error !== undefined) {
-      const remedy =
-        'give it and its files to the user that runs Drover, and run drover doctor as that user; or change datadir'
-      return { topic, status: 'failed', text: `cannot write to ${where}: ${first.error}`, remedy }
-    }
-    const free = freeDiskBytes(first.existing)
-    const text = `${where} is writable, with ${inGb(free)} free`
-    if (free < DISK_BYTES_MIN)
-      return { topic, status: 'failed', text, remedy: 'free up space, or change datadir' }
-    const { flag, default: usual } = floorOptions.freeDiskBytesMin
-    const floors = group.flatMap(({ owner }) =>
-      owner.role === 'gateway' ? [] : (parseBytes(textOf(owner, flag) ?? usual) ?? 0),
-    )
-    if (floors.length === 0) return { topic, status: 'ok', text }
-    const replica = group.find(
-      ({ owner }) => owner.role === 'replica' && (textOf(owner, 'state') ?? 'on-demand') !== 'on-demand',
-    )
-    const { bytes, stateBytes } = estimateStore(chain === '1' ? 'mainnet' : chain.toLowerCase())
-    const master = group.find(
-      ({ owner }) =>
-        owner.role === 'master' && textOf(owner, 'local-proving') !== 'off' && !textOf(owner, 'genesis'),
-    )
-    const copyBytes = replica && textOf(replica.owner, 'trie') === 'true' ? bytes : stateBytes
-    const leftBytes = replica ? await bytesToReach(replica.path, copyBytes) : 0
-    const copies = replica && (leftBytes > 0 || copyBytes === 0) ? 1 : 0
-    return checkDiskSpace(
-      { path: (replica ?? first).path, freeDiskBytesMin: Math.max(...floors), copies },
-      leftBytes,
-      master && (await bytesToReach(master.path, bytes)),
-    )
-  })
+
+  const groups = Map.groupBy(outputs, (one) => one.error ?? statSync(one.existing).dev)
+  const findings = [...groups.values()].map((group) => checkVolume(group, chain))
   return (await Promise.all(findings)).flat()
+}
+
+/** Checks a group of directories that share a file system, or that are unwritable for the same reason. */
+async function checkVolume(group: readonly Output[], chain: ClusterFile['chain']): Promise<Finding | []> {
+  const topic = 'disk'
+  const [first] = group
+  if (first === undefined) return []
+
+  const where = [...new Set(group.map(({ path }) => (group.length > 1 ? dirname(path) : path)))].join(', ')
+  if (first.error !== undefined) {
+    const remedy =
+      'give it and its files to the user that runs Drover, and run drover doctor as that user; or change datadir'
+    return { topic, status: 'failed', text: `cannot write to ${where}: ${first.error}`, remedy }
+  }
+
+  const free = freeDiskBytes(first.existing)
+  const text = `${where} is writable, with ${inGb(free)} free`
+  if (free < DISK_BYTES_MIN)
+    return { topic, status: 'failed', text, remedy: 'free up space, or change datadir' }
+
+  // Collect the --min-free-disk of each process. A volume that only gateways use needs no further check.
+  const { flag, default: usual } = floorOptions.freeDiskBytesMin
+  const floors = group
+    .filter(({ owner }) => owner.role !== 'gateway')
+    .map(({ owner }) => parseBytes(textOf(owner, flag) ?? usual) ?? 0)
+  if (floors.length === 0) return { topic, status: 'ok', text }
+
+  // Estimate how much a replica's copy of the state and a master's local store have yet to write.
+  const replica = group.find(({ owner }) => isReplicaWithFullState(owner))
+  const master = group.find(({ owner }) => isMasterThatCopiesState(owner))
+  const { bytes, stateBytes } = estimateStore(chain === '1' ? 'mainnet' : chain.toLowerCase())
+  const copyBytes = replica && textOf(replica.owner, 'trie') === 'true' ? bytes : stateBytes
+  const leftBytes = replica ? await bytesToReach(replica.path, copyBytes) : 0
+  const isSizeUnknown = copyBytes === 0
+  const copies = replica && (leftBytes > 0 || isSizeUnknown) ? 1 : 0
+
+  return checkDiskSpace(
+    { path: (replica ?? first).path, freeDiskBytesMin: Math.max(...floors), copies },
+    leftBytes,
+    master && (await bytesToReach(master.path, bytes)),
+  )
+}
+
+function isReplicaWithFullState(owner: Process): boolean {
+  return owner.role === 'replica' && (textOf(owner, 'state') ?? 'on-demand') !== 'on-demand'
+}
+
+/** Returns whether a process is a master that will copy the state into a local store, rather than start at genesis. */
+function isMasterThatCopiesState(owner: Process): boolean {
+  return owner.role === 'master' && textOf(owner, 'local-proving') !== 'off' && !textOf(owner, 'genesis')
 }
 
 function checkMemory({ processes }: Machine): Finding {
   const bytes = Math.min(process.constrainedMemory() || Infinity, totalmem())
   const needed = processes.reduce((sum, { role }) => sum + (MEMORY_BYTES[role] ?? 0), 0)
   const text = `${inGb(bytes)}; with blocks of mainnet's size, these roles need ${inGb(needed)} besides the node`
-  return bytes >= needed
-    ? { topic: 'memory', status: 'ok', text }
-    : { topic: 'memory', status: 'limited', text, remedy: 'add memory, or move a role to another machine' }
+
+  if (bytes >= needed) return { topic: 'memory', status: 'ok', text }
+  return { topic: 'memory', status: 'limited', text, remedy: 'add memory, or move a role to another machine' }
 }
 
 function checkOpenFiles(): Finding {
   const limit = openFilesMax()
   const text = `each process may open ${limit} files and connections`
-  return limit >= OPEN_FILES_MIN
-    ? { topic: 'open files', status: 'ok', text }
-    : {
-        topic: 'open files',
-        status: 'limited',
-        text,
-        remedy: 'ulimit -n 65536, or LimitNOFILE=65536 in the unit',
-      }
+  if (limit >= OPEN_FILES_MIN) return { topic: 'open files', status: 'ok', text }
+
+  const remedy = 'ulimit -n 65536, or LimitNOFILE=65536 in the unit'
+  return { topic: 'open files', status: 'limited', text, remedy }
 }

@@ -9,7 +9,10 @@ type Client = Pick<ExecutionClient, 'request'>
 
 const EFFECT = 'so the node would serve traces, fees and some calls'
 
-/** Explains a verdict that nothing has confirmed. There is no remedy for a chain that needs another rule set. */
+/**
+ * Explains why a chain has no confirmed rules, and how to supply them. The remedy is omitted if the chain
+ * needs a rule set that this release lacks, because no config file can help then.
+ */
 export async function describeMissingRules(
   client: Client,
   verdict: RulesVerdict,
@@ -19,6 +22,7 @@ export async function describeMissingRules(
     return {
       text: `this release has no rule set for BNB Smart Chain, ${EFFECT}. Its own reads are forwarded, but eth_newFinalizedHeaderFilter and eth_newVotesFilter are refused: callers must subscribe to newFinalizedHeaders and newVotes instead`,
     }
+
   const text = `${noRules ?? describeRejections(verdict)}, ${EFFECT}`
   if (otherChain(json) !== undefined) return { text }
   if (isOwnConfigRejected(verdict)) return { text, remedy: COMPLETE_CONFIG_REMEDY }
@@ -28,13 +32,16 @@ export async function describeMissingRules(
   }
 }
 
-/** Recognises BNB Smart Chain without the admin API, by the header that all validators (-3) have confirmed. */
+/**
+ * Recognises BNB Smart Chain without the admin API, by calling its method `eth_getFinalizedHeader`. The
+ * argument -3 requests the header that all validators have confirmed.
+ */
 async function servesParlia(client: Client): Promise<boolean> {
   try {
     const outcome = await client.request('eth_getFinalizedHeader', [-3])
     return 'result' in outcome && outcome.result instanceof Object && 'hash' in outcome.result
   } catch (error) {
-    // A proxy may block an unknown method by closing the connection.
+    // Treat a failed request as "no", because a proxy may block an unknown method by closing the connection.
     if (error instanceof Fault) return false
     throw error
   }

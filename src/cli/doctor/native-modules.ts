@@ -14,6 +14,7 @@ export function checkNativeModules(): Finding[] {
   logFallbacksTo(silent)
   installCommittedWasm()
   loadNative('lmdb')
+
   return [...nativeFailures()].map(([name, reason]) => ({
     topic: `native ${name}`,
     status: 'limited',

@@ -6,8 +6,9 @@ import { type ClientProfile, oldestAt, stateSourceOf } from '#master/profile/pro
 import { remedyFor } from '#master/profile/remedies.ts'
 import { TRIE_DEPTH_BLOCKS } from '#master/chain/start-block.ts'
 
-/** The reboot of a machine takes about this long. */
+/** The shortest outage that the masters should survive. The reboot of a machine takes about this long. */
 const OUTAGE_SECONDS_MIN = 120
+/** The maximum number of recent blocks over which the block time is averaged. */
 const SAMPLE_BLOCKS = 128
 
 /**
@@ -29,9 +30,11 @@ export async function checkOutage(
       status: 'ok',
       text: 'of any length is safe, because the node is not known to prune state',
     }
-  // The oldest block may be pruned at any moment, so the sample covers at most the newer half.
-  const from =
-    head - Math.min(SAMPLE_BLOCKS, Math.max(0, Math.ceil((head - oldestAt(profile.blocks, head)) / 2)))
+
+  // Measure the block time on at most the newer half of the node's blocks, because the oldest may be pruned at any
+  // moment.
+  const halfOfRetained = Math.max(0, Math.ceil((head - oldestAt(profile.blocks, head)) / 2))
+  const from = head - Math.min(SAMPLE_BLOCKS, halfOfRetained)
   const blockTimeMs = await fetchBlockTimeMs(client, from, head)
   if (blockTimeMs === undefined)
     return {
@@ -39,9 +42,11 @@ export async function checkOutage(
       status: 'unknown',
       text: `the longest safe one is ${blocks} blocks, but the chain is too short to time them`,
     }
+
   const seconds = Math.floor((blocks * blockTimeMs) / 1_000)
   const text = `all masters can safely be down for ${seconds} s (${blocks} blocks of ${Math.round(blockTimeMs) / 1_000} s); a longer outage leaves a gap to bridge`
   if (seconds >= OUTAGE_SECONDS_MIN) return { topic, status: 'ok', text }
+
   const remedy = `run a master on a second machine; or ${remedyFor('state', profile)}`
   return { topic, status: 'limited', text, remedy }
 }
@@ -49,13 +54,16 @@ export async function checkOutage(
 /** Returns how far below its head a node supplies the trie nodes that prove a block. */
 function provableDepth(profile: ClientProfile, hasRules: boolean): number {
   const { witness, stateproofs } = profile
-  // A node whose witnesses list their keys builds them from its flat history, for as long as it has the values.
+
+  // The trie sets no limit if the node's witnesses list their keys. Such a node builds witnesses from its flat history,
+  // for as long as it has the values.
   if (witness.kind === 'offered' && witness.hasKeys) return Number.POSITIVE_INFINITY
 
   const source = hasRules ? stateSourceOf(profile) : undefined
   if (source === undefined) return TRIE_DEPTH_BLOCKS
 
-  // Any other needs the trie, which it may prune long before the values. No node says how far back it builds a witness.
+  // Any other node needs its trie, which it may prune long before the values. Nodes do not report how far
+  // back they can build a witness, so assume the proof window, but at least geth's depth.
   return source === 'proofs' ? windowOf(stateproofs) : Math.max(TRIE_DEPTH_BLOCKS, windowOf(stateproofs))
 }
 
@@ -65,12 +73,13 @@ async function fetchBlockTimeMs(
   from: number,
   to: number,
 ): Promise<number | undefined> {
-  // The timestamp of a genesis block is arbitrary.
+  // Start at block 1 at the earliest, because the timestamp of a genesis block is arbitrary.
   const [first, last] = await Promise.all([fetchHead(client, Math.max(1, from)), fetchHead(client, to)])
   if (first === undefined || last === undefined || last.timestamp <= first.timestamp) return undefined
   return (1_000 * (last.timestamp - first.timestamp)) / (last.number - first.number)
 }
 
+/** Returns for how many blocks the node keeps some data: 0 if it does not serve it, and infinity if it has no window. */
 function windowOf(retention: ClientProfile['state']): number {
   return retention.kind === 'refused' ? 0 : (retention.window ?? Number.POSITIVE_INFINITY)
 }

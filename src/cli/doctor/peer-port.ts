@@ -1,4 +1,4 @@
-/** Checks whether replicas can sync the state from a node, by reading the greeting of its P2P port. */
+/** Checks whether replicas can sync the state from a node, by reading the Hello message of its P2P port. */
 import { randomBytes } from 'node:crypto'
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { clientHostOf } from '#service/runtime/client-address.ts'
@@ -24,7 +24,10 @@ export interface PeerPortDeps {
   readonly file: ClusterFile | undefined
 }
 
-/** Returns the finding on state sync. Without a source, replicas still work, so it never fails. */
+/**
+ * Returns the finding on state sync. Its status is never `failed`, because replicas also work without a
+ * source.
+ */
 export async function checkPeerPort(
   client: ExecutionClient,
   { url, profile, clock, file }: PeerPortDeps,
@@ -33,23 +36,26 @@ export async function checkPeerPort(
   const processes = file?.machines.flatMap((machine) => machine.processes)
   if (processes?.some(({ role, options }) => role === 'replica' && options['state-sync-enode']?.text))
     return { topic, status: 'ok', text: 'from the nodes in stateSyncEnode, which doctor does not contact' }
-  const onDemand = (why: string, own?: string): Finding => ({
+
+  const onDemand = (why: string, nodeRemedy?: string): Finding => ({
     topic,
     status: 'limited',
     text: `${why}, so replicas fetch state on demand`,
-    remedy: own === undefined ? OTHER_SOURCES : `${own}; or ${OTHER_SOURCES}`,
+    remedy: nodeRemedy === undefined ? OTHER_SOURCES : `${nodeRemedy}; or ${OTHER_SOURCES}`,
   })
   const enableSnap = remedyFor('snap', profile)
   const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
+
   try {
     const info = await client.request('admin_nodeInfo', [])
     const enode = 'result' in info ? (info.result as { readonly enode?: unknown } | null)?.enode : undefined
-    // Its address is of no use if the node cannot serve snap anyway.
-    if (typeof enode !== 'string')
-      return onDemand(
-        'the node serves no admin_nodeInfo, which has its P2P address',
-        enableSnap && remedyFor('admin', profile),
-      )
+    if (typeof enode !== 'string') {
+      // Suggest the admin API only if this kind of node can serve snap/1, because its address is useless otherwise.
+      const enableAdmin = enableSnap && remedyFor('admin', profile)
+      return onDemand('the node serves no admin_nodeInfo, which has its P2P address', enableAdmin)
+    }
+
+    // Dial the host of the node's RPC endpoint first, and then the address that the node advertises.
     const [nearest, advertised] = dialCandidates(parseEnode(enode), clientHostOf(url))
     const greet = (address: typeof nearest) =>
       readPeerHello(address as NonNullable<typeof nearest>, { dialer, clock }, signal)
@@ -57,6 +63,7 @@ export async function checkPeerPort(
       if (advertised === undefined || !(error instanceof Fault) || error.code !== 'peer/lost') throw error
       return greet(advertised)
     })
+
     if (servesState) return { topic, status: 'ok', text: "from the node's P2P port (snap/1)" }
     return onDemand(
       `the node's P2P port offers ${capabilities.join(', ') || 'nothing'} but no snap/1`,

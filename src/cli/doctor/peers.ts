@@ -1,6 +1,7 @@
 /**
- * Checks another process of the cluster with a handshake on its `status` service. A process that has not started is
- * unknown, and no failure, because machines start in any order. One that runs and rejects this machine is.
+ * Checks another process of the cluster with a handshake on its `status` service. A process that has not
+ * started is reported as `unknown`, because machines start in any order. A process that runs but rejects this
+ * machine is reported as `failed`.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterFile, Machine } from '#service/cluster-file/cluster-file.ts'
@@ -22,23 +23,37 @@ import { dial } from '#cluster/net/dial.ts'
 import { STATUS_VERSIONS } from '#cluster/net/versions.ts'
 import { formatMs, inTime } from './report.ts'
 
-/** Time for two heartbeats. The first follows the handshake, whose work inflates its round trip. */
+/**
+ * How long to wait for a measurement of the round trip. It covers two heartbeats, because the first directly
+ * follows the handshake, whose work inflates its round trip.
+ */
 const MEASURE_MS = 600
-/** A busy member may answer its first heartbeat late. */
+/** How often that wait is repeated, because a busy member may respond to its first heartbeat late. */
 const MEASURE_WAITS_MAX = 5
+/** The delay before a connection that was reset is tried again. */
 const RESET_PAUSE_MS = 1_000
-/** Consistency does not depend on clocks, but the age of the head and the schedule of snapshots do. */
+/**
+ * The largest difference between two clocks that is not reported. Consistency does not depend on clocks, but
+ * the age of the head and the schedule of snapshots do.
+ */
 const CLOCK_OFFSET_MS_MAX = 2_000
 
-const SILENT: FaultCode = 'net/unreachable'
+/** The code of a finding on a peer that did not respond at all, not even by refusing the connection. */
+const NO_RESPONSE: FaultCode = 'net/unreachable'
 
 type PeerFinding = Finding & { readonly code?: FaultCode }
 
-/** A seed in a file without machines has only an address. */
+/**
+ * A process to check. If the cluster file lists no machines, it is a seed of `--join`, and only its address
+ * is known.
+ */
 export interface Peer {
   readonly address: string
   readonly id?: string
-  /** The name in its handshake. The feed host and the dashboard give their role. */
+  /**
+   * The name that the process should send in its handshake. For the feed host and the dashboard, it is their
+   * role.
+   */
   readonly name?: string
   readonly machine?: Machine
 }
@@ -49,10 +64,14 @@ export interface PeerDeps {
   readonly transport: Transport
 }
 
+/** The result of a successful handshake. */
 export interface Greeting {
   readonly name: string
   readonly about: About | undefined
-  /** This machine's wall clock before and after the handshake, in which the peer read its own. */
+  /**
+   * This machine's wall clock before and after the handshake. The peer read its own clock between these
+   * times.
+   */
   readonly betweenMs: readonly [number, number]
   readonly roundTripMs: number | undefined
 }
@@ -61,28 +80,38 @@ export interface Greeting {
 export async function checkPeer(peer: Peer, deps: PeerDeps): Promise<PeerFinding> {
   const { address, id = 'seed', machine } = peer
   const host = splitAddress(address)?.host ?? ''
-  const [isHidden, outcome] = await Promise.all([
+  const [isLoopbackHere, outcome] = await Promise.all([
     machine !== undefined && !isLoopback(machine) && resolvesToLoopback(host),
     greetAgainAfterReset(address, deps),
   ])
-  if (isHidden) {
+
+  if (isLoopbackHere) {
     const text = `${host} resolves to a loopback address here, but it is another machine`
     return { topic: id, status: 'failed', text, remedy: 'correct /etc/hosts or DNS' }
   }
   return outcome instanceof Fault ? explainFailure(peer, outcome) : judgeGreeting(peer, outcome, deps)
 }
 
-/** Returns a finding about this machine if none of several processes elsewhere has even refused a connection. */
+/**
+ * Returns a finding about this machine's own network if there are at least two processes on other machines
+ * and none of them has responded, not even by refusing the connection.
+ */
 export function suspectOwnNetwork(others: readonly PeerFinding[]): Finding[] {
-  if (others.length < 2 || others.some(({ code }) => code !== SILENT)) return []
+  if (others.length < 2 || others.some(({ code }) => code !== NO_RESPONSE)) return []
+
   const remedy = "check this machine's own network and firewall first"
   return [{ topic: 'network', status: 'limited', text: 'this machine reaches no other machine', remedy }]
 }
 
-/** The doctor on another machine listens on its ports for a moment, and resets a connection once. A firewall keeps doing so. */
+/**
+ * Performs the handshake, and retries once if the connection is reset. A `drover doctor` on the other machine
+ * causes one reset, because it briefly listens on that machine's ports, whereas a firewall resets every
+ * connection.
+ */
 async function greetAgainAfterReset(address: string, deps: PeerDeps): Promise<Greeting | Fault> {
   const outcome = await greet(address, deps)
   if (errnoOf(outcome) !== 'ECONNRESET') return outcome
+
   await sleep(RESET_PAUSE_MS)
   return greet(address, deps)
 }
@@ -91,6 +120,7 @@ async function greetAgainAfterReset(address: string, deps: PeerDeps): Promise<Gr
 export async function greet(address: string, { secret, transport }: PeerDeps): Promise<Greeting | Fault> {
   const done = new AbortController()
   const startMs = Date.now()
+
   try {
     const dialling = dial(
       { address, service: 'status', versions: STATUS_VERSIONS, role: 'operator', name: 'doctor', secret },
@@ -107,6 +137,8 @@ export async function greet(address: string, { secret, transport }: PeerDeps): P
       done.signal,
     )
     const { connection, ...greeting } = await inTime(address, dialling)
+
+    // Wait until a heartbeat has measured the round trip.
     for (let waits = 0; waits < MEASURE_WAITS_MAX; waits++) {
       await sleep(MEASURE_MS)
       if (connection.roundTrip.minMs() !== undefined) break
@@ -131,31 +163,35 @@ export function judgeGreeting(
     const remedy = `correct the address of ${machine?.name} or its port mapping, and use the same file everywhere`
     return { topic, status: 'failed', text: `${address} leads to ${name}`, remedy }
   }
+
   const { release = 'unknown', wallMs = afterMs, fileDigest } = about ?? {}
-  const offsetMs = wallMs - afterMs + (roundTripMs ?? 0) / 2
-  // Only an offset that a slow handshake cannot explain counts.
+  const problems: { text: string; remedy: string }[] = []
+
+  // Compare the peer's clock with both ends of the handshake, so that a slow handshake does not count as an offset.
   const isClockOff = wallMs < beforeMs - CLOCK_OFFSET_MS_MAX || wallMs > afterMs + CLOCK_OFFSET_MS_MAX
-  const problems = [
-    isClockOff && { text: 'the clocks differ', remedy: 'run NTP on both machines' },
-    // Sources do not know whether they have been changed.
-    release.replace('.dirty', '') !== ownBuild().replace('.dirty', '') && {
+  if (isClockOff) problems.push({ text: 'the clocks differ', remedy: 'run NTP on both machines' })
+
+  // Ignore the suffix `.dirty`, because a process that runs from sources cannot detect uncommitted changes.
+  if (release.replace('.dirty', '') !== ownBuild().replace('.dirty', ''))
+    problems.push({
       text: `this is release ${ownBuild()}`,
       remedy: 'finish the upgrade (docs/operations/upgrade.md)',
-    },
-    // Without machines, an orchestrator may give each role a file of its own.
-    id !== undefined &&
-      fileDigest !== undefined &&
-      fileDigest !== digestOfFile(file.path) && {
-        text: 'its cluster file differs from this one',
-        remedy: 'copy the current file to every machine, and send SIGHUP to drover run',
-      },
-  ].filter((problem) => problem !== false)
-  const facts = [
-    `${id === undefined ? name : 'running'} at ${address}`,
-    `release ${release}`,
-    ...(roundTripMs === undefined ? [] : [`round trip ${formatMs(roundTripMs)}`]),
-    `clock ${offsetMs <= -50 ? '-' : '+'}${(Math.abs(offsetMs) / 1_000).toFixed(1)}s`,
-  ]
+    })
+
+  // Do not compare the cluster file with that of a seed, because an orchestrator may give each role its own file.
+  const isSeed = id === undefined
+  if (!isSeed && fileDigest !== undefined && fileDigest !== digestOfFile(file.path))
+    problems.push({
+      text: 'its cluster file differs from this one',
+      remedy: 'copy the current file to every machine, and send SIGHUP to drover run',
+    })
+
+  const offsetMs = wallMs - afterMs + (roundTripMs ?? 0) / 2
+  const sign = offsetMs <= -50 ? '-' : '+' // avoids "-0.0s"
+  const facts = [`${isSeed ? name : 'running'} at ${address}`, `release ${release}`]
+  if (roundTripMs !== undefined) facts.push(`round trip ${formatMs(roundTripMs)}`)
+  facts.push(`clock ${sign}${(Math.abs(offsetMs) / 1_000).toFixed(1)}s`)
+
   const text = [facts.join(', '), ...problems.map((problem) => problem.text)].join('; ')
   if (problems.length === 0) return { topic, status: 'ok', text }
   return { topic, status: 'limited', text, remedy: problems.map(({ remedy }) => remedy).join('; ') }
@@ -166,6 +202,7 @@ export function isStarting({ code, detail }: Fault): boolean {
   return code === 'net/unreachable' && detail['stage'] === 'handshake'
 }
 
+/** Returns the finding on a process whose handshake has failed, with the most likely cause. */
 async function explainFailure({ address, id, machine }: Peer, fault: Fault): Promise<PeerFinding> {
   const { code, message } = fault
   const found = (status: Finding['status'], text: string, remedy?: string): Finding => ({
@@ -176,18 +213,25 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
   })
   const rejection = message.includes(address) ? message : `${address}: ${message}`
   const sameFiles = 'give every machine the same secret and tls folder, from one run of drover init'
+
+  // A wrong port and rejected credentials are mistakes in the configuration.
   const isUnreachable = fault.detail['stage'] === 'connect'
   const server = isUnreachable ? undefined : await identifyServer(address)
   if (server === 'http')
     return found('failed', `${address} is an HTTP port`, 'correct the address or the port mapping')
   if (/^handshake\/(secret|tls)$/.test(code)) return found('failed', rejection, sameFiles)
   if (code.startsWith('handshake/')) return found('failed', rejection)
+
+  // The process may only be down, or not ready yet.
   if (errnoOf(fault) === 'ECONNREFUSED')
     return found('unknown', `not started yet: ${address} refuses connections`)
   if (isStarting(fault)) return found('unknown', `starting or stopping at ${address}`)
-  // Under an orchestrator, a name may exist only while its process does.
+
+  // A host name that does not resolve is no failure for a seed, because under an orchestrator the name may exist only
+  // while its process runs.
   if (DNS_ERRNO.test(errnoOf(fault)))
     return found(machine ? 'failed' : 'unknown', message, dnsRemedy(message))
+
   if (code === 'net/timeout' || isUnreachable)
     return {
       ...found(
@@ -195,9 +239,11 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
         message,
         `if that machine is up, open port ${splitAddress(address)?.port} in the firewall`,
       ),
-      code: SILENT,
+      code: NO_RESPONSE,
     }
-  // The connection was accepted and closed. Docker's proxy does that for a port on which nothing listens.
+
+  // The connection was accepted and then closed. A Drover process does that if the credentials do not match, and
+  // Docker's proxy does it for a port on which nothing listens.
   return server === 'internal'
     ? found('failed', rejection, sameFiles)
     : found('unknown', `not started yet: ${address} closes connections, as a proxy would`)
@@ -206,5 +252,8 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
 /** Finds out, without credentials, what listens at an address. Returns undefined if that is unknown. */
 export async function identifyServer(address: string): Promise<'internal' | 'http' | undefined> {
   const port = await identifyPort(parseSocketAddress(address), { tryTls: false })
-  return port && (port.kind !== undefined && PORTS[port.kind].flags[0] === 'listen' ? 'internal' : 'http')
+  if (port === undefined) return undefined
+
+  const isInternal = port.kind !== undefined && PORTS[port.kind].flags[0] === 'listen'
+  return isInternal ? 'internal' : 'http'
 }

@@ -1,4 +1,7 @@
-/** Probes the node's head as a master does for portable calls, and reports which calls that leaves at the node. */
+/**
+ * Probes the node's head as a master does for portable calls, and reports which calls the node would still
+ * serve.
+ */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import type { CallProfile } from '#ethereum/chain/call-profile.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -7,7 +10,10 @@ import { fetchHead } from '#master/client/fetch.ts'
 import { probeBlock } from '#master/forwarding/portable/node-checks.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
-/** What no replica can bound without rules, so that the node gets it only with `unboundedCalls`. */
+/**
+ * The requests whose cost no replica can bound without rules. Gateways forward them to the node only with
+ * `--forward-methods unboundedCalls`.
+ */
 const REFUSED = [
   'the trace of a call that the node keeps, that has txIndex, or that exceeds 8 MiB',
   'struct logs if the node does not limit their size, as with reth',
@@ -20,7 +26,8 @@ const REFUSED_TRACES = `It also serves the traces and simulations that it offers
 /**
  * Returns the finding about portable calls.
  *
- * @param areRulesTrusted if so, the finding only matters after a fork that this release does not know
+ * @param areRulesTrusted whether the chain has trusted rules. If so, the finding matters only after an
+ * unknown fork.
  */
 export async function checkPortableCalls(
   client: ExecutionClient,
@@ -43,9 +50,10 @@ export async function checkPortableCalls(
     const served = profile.hasEstimates ? 'eth_call and eth_estimateGas' : 'eth_call'
     const kept = `${profile.hasEstimates ? '' : 'all estimates, and '}calls that: ${keptCalls(profile).join('; ')} (docs/internals/portable-calls.md#the-guard has all conditions)`
     const text = `the probe of the node's EVM succeeds. ${when}, replicas serve ${served}. The node keeps ${kept}. ${REFUSED_TRACES}`
-    return [
-      { topic, status: areRulesTrusted || !profile.unconfirmed.includes('SLOAD') ? 'ok' : 'limited', text },
-    ]
+
+    // If the probe does not confirm SLOAD, every call that reads storage goes to the node.
+    const isLimited = !areRulesTrusted && profile.unconfirmed.includes('SLOAD')
+    return [{ topic, status: isLimited ? 'limited' : 'ok', text }]
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     return [
@@ -54,8 +62,12 @@ export async function checkPortableCalls(
   }
 }
 
-/** Lists the calls that a profile leaves at the node, each as the end of "the calls that …". */
+/**
+ * Lists the calls that the node must serve under this profile. Each entry completes the phrase "calls that
+ * …".
+ */
 function keptCalls({ block, unconfirmed, environment }: CallProfile): string[] {
+  // `unconfirmed` mixes opcodes (upper case), addresses of precompiles, and other features (lower case).
   const opcodes = new Set(unconfirmed.filter((name) => /^[A-Z]/.test(name)))
   if (Number(environment.NUMBER) !== block.number) opcodes.add('BLOCKHASH')
   const precompiles = unconfirmed.filter((name) => name.startsWith('0x'))
@@ -67,6 +79,7 @@ function keptCalls({ block, unconfirmed, environment }: CallProfile): string[] {
     "reach the chain's own precompiles or native contracts",
     'have block overrides, blobs or authorizations',
   ]
+
   if (opcodes.size > 0) kept.push(`run ${[...opcodes].join(', ')}`)
   if (precompiles.length > 0) kept.push(`use the precompiles ${precompiles.join(', ')}`)
   if (unconfirmed.includes('value')) kept.push('move value')

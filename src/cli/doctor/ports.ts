@@ -1,6 +1,7 @@
 /**
- * Checks the ports of a process on this machine. If it is not running, they must be free, and its advertised address must
- * lead to its internal port. That is tried with a listener of our own, which verifies a port mapping before the first start.
+ * Checks the ports of a process on this machine. If the process is not running, its ports must be free, and
+ * its advertised address must lead to its internal port. The check opens a temporary listener and connects to
+ * it through that address, which verifies a port mapping before the first start.
  */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -17,6 +18,7 @@ import type { Finding } from '#master/profile/findings.ts'
 import { textOf } from './machine.ts'
 import { greet, identifyServer, isStarting, judgeGreeting, type Peer, type PeerDeps } from './peers.ts'
 
+/** How long to wait for the token that is sent to the advertised address. */
 const DIAL_BACK_MS = 4_000
 
 /** Returns the findings about one process of this machine. */
@@ -33,36 +35,43 @@ export async function checkOwnProcess(
     text: `its advertised address, ${address}, does not lead to ${listen} on this machine: ${reason}`,
     remedy: `correct the machine's address or ${own.role}.advertise; or map that port, also for connections from this machine`,
   })
-  const inUse = (flag: string, at: string, error: unknown): Finding => ({
-    topic,
-    status: 'failed',
-    text: `cannot listen on ${at}: ${(error as NodeJS.ErrnoException).code === 'EADDRINUSE' ? 'another program uses it' : networkReason(error)}`,
-    remedy: `stop the process that uses the port; or change ${own.role}.${keyOf(flag)}`,
-  })
+  const inUse = (flag: string, at: string, error: unknown): Finding => {
+    const isTaken = (error as NodeJS.ErrnoException).code === 'EADDRINUSE'
+    return {
+      topic,
+      status: 'failed',
+      text: `cannot listen on ${at}: ${isTaken ? 'another program uses it' : networkReason(error)}`,
+      remedy: `stop the process that uses the port; or change ${own.role}.${keyOf(flag)}`,
+    }
+  }
+
+  // If the internal port is taken, check whether the expected process is already running on it.
   const internal = await tryListen(listen)
   if (internal instanceof Error) {
     const [local, advertised] = await Promise.all([greet(localAddressOf(listen), deps), greet(address, deps)])
-    if (local instanceof Fault && isStarting(local))
-      return [{ topic, status: 'unknown', text: `starting or stopping at ${listen}` }]
-    if (local instanceof Fault)
-      return /^handshake\/(secret|tls)$/.test(local.code) &&
+
+    if (local instanceof Fault) {
+      if (isStarting(local)) return [{ topic, status: 'unknown', text: `starting or stopping at ${listen}` }]
+
+      const hasOtherCredentials =
+        /^handshake\/(secret|tls)$/.test(local.code) &&
         (await identifyServer(localAddressOf(listen))) !== 'http'
-        ? [
-            {
-              topic,
-              status: 'failed',
-              text: `${listen}: ${local.message}`,
-              remedy: 'restart it with the current secret and certificates',
-            },
-          ]
-        : [inUse('listen', listen, internal)]
+      if (!hasOtherCredentials) return [inUse('listen', listen, internal)]
+
+      const remedy = 'restart it with the current secret and certificates'
+      return [{ topic, status: 'failed', text: `${listen}: ${local.message}`, remedy }]
+    }
+
     if (local.name !== peer.name) return [inUse('listen', listen, `${local.name} uses it`)]
-    return [
-      advertised instanceof Fault ? unreachable(advertised.message) : judgeGreeting(peer, advertised, deps),
-    ]
+    if (advertised instanceof Fault) return [unreachable(advertised.message)]
+    return [judgeGreeting(peer, advertised, deps)]
   }
+
+  // The process is not running. Check that its advertised address leads to the temporary listener.
   const reason = await dialBack(internal, address).finally(() => internal.close())
   const failures = reason === undefined ? [] : [unreachable(reason)]
+
+  // Check that its HTTP ports are free.
   const listeners = httpListenersOf(own)
   for (const { flag, at } of listeners) {
     const server = await tryListen(at)
@@ -70,24 +79,30 @@ export async function checkOwnProcess(
     else server.close()
   }
   if (failures.length > 0) return failures
+
   const ports = [listen, ...listeners.map(({ at }) => at)].map((at) => at.replace(/.*:/, ''))
   return [
     { topic, status: 'ok', text: `not started yet; ${address} leads here; free ports: ${ports.join(', ')}` },
   ]
 }
 
+/** Returns the enabled HTTP listeners of a process, each with the flag of its port and its `HOST:PORT`. */
 function httpListenersOf(own: Process): { readonly flag: string; readonly at: string }[] {
   const specs = Object.values<OptionSpec>(PROCESS_OPTIONS[own.role as Member])
   const valueOf = (flag: string): string | undefined => {
     const spec = specs.find((one) => one.flag === flag)
     return spec && (textOf(own, flag) ?? spec.default)
   }
-  return HTTP_LISTENERS.flatMap(([flag, hostFlag]) => {
+
+  const enabled = HTTP_LISTENERS.filter(([flag]) => Number(valueOf(flag)) > 0)
+  return enabled.map(([flag, hostFlag]) => {
+    // Put an IPv6 address in brackets, unless it already has them.
     const host = (valueOf(hostFlag) ?? '127.0.0.1').replace(/^([^[]*:.*)$/, '[$1]')
-    return Number(valueOf(flag)) > 0 ? { flag, at: `${host}:${valueOf(flag)}` } : []
+    return { flag, at: `${host}:${valueOf(flag)}` }
   })
 }
 
+/** Listens on an address. Returns the server, or the error if that fails. */
 async function tryListen(address: string): Promise<net.Server | Error> {
   const server = net.createServer((socket) => socket.on('error', () => {}).unref())
   return once(server.listen(parseSocketAddress(address)), 'listening').then(
@@ -106,10 +121,12 @@ async function dialBack(server: net.Server, address: string): Promise<string | u
       socket.destroy()
     }),
   )
+
   const socket = net.connect(parseSocketAddress(address))
   socket.on('error', (error) => resolve(networkReason(error)))
   socket.on('close', () => resolve('another server accepted the connection')).resume()
   socket.write(token)
+
   const timer = setTimeout(
     () => resolve(socket.connecting ? 'no response' : 'another server accepted the connection'),
     DIAL_BACK_MS,

@@ -19,7 +19,10 @@ import { createTrials, type TrialDeps } from '#master/prove/trial.ts'
 import { inTime } from './report.ts'
 
 export const PROOF_TOPIC = 'block proof'
-/** How many blocks are searched for a transaction. They are well within the state that a master requires. */
+/**
+ * The number of recent blocks that are searched for a transaction. A master needs the state of more
+ * blocks, so a usable node has the state of these.
+ */
 const SEARCHED_BLOCKS_MAX = 8
 const TIMEOUT_MS = 60_000
 
@@ -30,15 +33,21 @@ export async function checkBlockProof(client: ExecutionClient, deps: Deps): Prom
   const { isDev, given } = deps.chain
   await using scope = openScope('prove block')
   const found = await inTime('the node', proveRecentBlock(client, deps, scope), TIMEOUT_MS).catch(toUnknown)
-  // A dev node's state may have been edited. Only a master has a store, and makes a node at its peer limit admit it.
+
+  // Report a failure as `unknown` if a master might still succeed. A dev node's state may have been edited without a
+  // block. Unlike this check, a master with --genesis has a store, and any master can add itself as a trusted peer of a
+  // node that is at its peer limit.
   const mayWork = isDev || given?.source === '--genesis' || found.text.includes('admin_addTrustedPeer')
   if (found.status !== 'failed' || !mayWork) return found
   return { ...found, status: 'unknown', text: `a master may have other means, but here ${found.text}` }
 }
 
+/** Proves a recent block and, if a new feed would be attached, also finds its start block. */
 async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scope): Promise<Finding> {
   const { profile, clock } = deps
-  const bestEffortCalls = { request: async () => [] } // access lists only save rounds of proofs
+
+  // Skip the optional requests for access lists, which would only reduce the number of rounds of proofs.
+  const bestEffortCalls = { request: async () => [] }
   const trialDeps = { ...deps, bestEffortCalls, executor: startExecutor(deps, scope), signal: scope.signal }
   const tryOne = createTrials(client, trialDeps)
 
@@ -47,8 +56,8 @@ async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scop
   if (block === undefined) return unknown('the node has no block yet whose parent state it serves')
 
   const trial = await tryOne(block)
-  if (trial.kind !== 'proven')
-    return trial.kind === 'failed' ? failed(block, trial.reason) : unknown(trial.reason)
+  if (trial.kind === 'failed') return failed(block, trial.reason)
+  if (trial.kind !== 'proven') return unknown(trial.reason)
   if (!block.transactions && (await hasSameState(client, block)))
     return unknown('the latest block changes no state')
 
@@ -76,6 +85,7 @@ function startExecutor({ clock }: Deps, scope: Scope): ExecutorClient {
   return createExecutorClient(createMailbox(port1))
 }
 
+/** Returns whether a block has the same state root as its parent. */
 async function hasSameState(client: ExecutionClient, { number }: BlockRef): Promise<boolean> {
   const [parent, header] = await Promise.all([
     fetchHeaderAt(client, number - 1),
@@ -88,6 +98,7 @@ async function hasSameState(client: ExecutionClient, { number }: BlockRef): Prom
 async function chooseBlock(client: ExecutionClient, oldest: number): Promise<ClientHead | undefined> {
   const head = await fetchHead(client)
   if (head === undefined || head.number <= oldest) return undefined
+
   for (let number = head.number; number > Math.max(oldest, head.number - SEARCHED_BLOCKS_MAX); number--) {
     const block = await fetchHead(client, number)
     if (block?.transactions) return block
@@ -95,6 +106,7 @@ async function chooseBlock(client: ExecutionClient, oldest: number): Promise<Cli
   return head
 }
 
+/** Turns a Fault into a finding, which is `unknown` unless the Fault reports that a block could not be proven. */
 function toUnknown(error: unknown): Finding {
   if (!(error instanceof Fault)) throw error
   if (error.detail['trial'] === 'failed') return { topic: PROOF_TOPIC, status: 'failed', text: error.message }

@@ -9,9 +9,14 @@ import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { ClientPeer } from '#master/client/client-peer.ts'
 
+/** The response that stands in for that of `admin_addTrustedPeer`, which is never sent to the node. */
 const NOT_SENT = { error: { code: CODE.server, message: 'only a master makes this call' } }
 
-/** @param signal closes the connection */
+/**
+ * Creates the peer connection that a master would use, but without calling `admin_addTrustedPeer`.
+ *
+ * @param signal closes the connection
+ */
 export function createReadOnlyPeer(
   client: ExecutionClient,
   { url, clock }: { url: string; clock: Clock },
@@ -22,6 +27,7 @@ export function createReadOnlyPeer(
     request: async (method, params) =>
       method === 'admin_addTrustedPeer' ? NOT_SENT : client.request(method, params),
   }
+
   const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
   return new ClientPeer(
     readOnly,

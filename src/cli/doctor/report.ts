@@ -3,10 +3,16 @@ import { Fault } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
-/** Longer than each check takes when its packets are dropped, so that its own, more precise message is the usual one. */
+/**
+ * The default time limit of a check. It exceeds the checks' own network timeouts, whose messages are more
+ * precise and should therefore come first.
+ */
 export const CHECK_TIMEOUT_MS = 8_000
 
-/** Runs a check. A Fault becomes a failed finding, whose message already says what to do. */
+/**
+ * Runs a check. If it throws a Fault, returns a failed finding with the Fault's message, which includes the
+ * remedy.
+ */
 export async function attempt(
   topic: string,
   check: () => readonly Finding[] | Promise<readonly Finding[]>,
@@ -27,6 +33,7 @@ export async function inTime<T>(what: string, work: Promise<T>, timeoutMs = CHEC
   return Promise.race([work, promise]).finally(() => clearTimeout(timer))
 }
 
+/** Formats a duration in milliseconds, with one decimal if it is below 10. */
 export function formatMs(ms: number): string {
   return `${ms.toFixed(ms < 10 ? 1 : 0)} ms`
 }

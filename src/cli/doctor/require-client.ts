@@ -1,6 +1,6 @@
 /**
- * Checks `--client` with one `eth_chainId` request and explains the most likely mistake. A master would retry a
- * wrong address forever.
+ * Checks `--client` with one `eth_chainId` request and explains the most likely mistake. Without this check,
+ * a master would retry a wrong address forever.
  */
 import { globSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,7 @@ import { redactUrl } from '#base/lib/url-format.ts'
 const TIMEOUT_MS = 5_000
 const RESPONSE_BYTES_MAX = 65_536
 const REQUEST = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_chainId', params: [] })
-/** geth prunes the body of block 0 with its old history, but keeps the header. */
+/** Requests only the header of block 0, because geth prunes the body with its old history. */
 const GENESIS_REQUEST = JSON.stringify({
   jsonrpc: '2.0',
   id: 1,
@@ -20,6 +20,7 @@ const GENESIS_REQUEST = JSON.stringify({
   params: ['0x0'],
 })
 
+/** The result of an `eth_chainId` request. It is `ok` without a chain ID if the node returned an error or null. */
 type Outcome =
   | { readonly kind: 'ok'; readonly chainId?: bigint }
   | { readonly kind: 'notJsonRpc'; readonly status: number | undefined }
@@ -50,35 +51,44 @@ export async function fetchGenesisHash(url: string): Promise<string | undefined>
     const hash: unknown = JSON.parse(text)?.result?.hash
     return typeof hash === 'string' ? hash : undefined
   } catch {
-    return undefined // the chain ID still names the chain
+    return undefined // the hash is optional, because the chain ID also identifies the chain
   }
 }
 
+/** Returns what is wrong with an `ipc:` address, or undefined if a node responds there. */
 async function checkSocket(url: string, timeoutMs: number): Promise<string | undefined> {
   const path = url.slice('ipc:'.length)
   const remedy = 'start the node and use the IPC path that it logs, or use a URL'
+
   try {
     if (statSync(path).isSocket()) return explain(await requestChainId(url, timeoutMs))
   } catch (error) {
     const isHidden = (error as NodeJS.ErrnoException).code === 'EACCES'
     return isHidden ? "is not accessible: run this command as the node's user" : `does not exist: ${remedy}`
   }
+
+  // The path exists, but is no socket. It may be the node's data directory, so look for a socket inside it.
   const [inside] = globSync('*.ipc', { cwd: path })
   return `is not a socket: ${inside === undefined ? remedy : `use ${join(path, inside)}`}`
 }
 
+/** Returns what is wrong with an HTTP or WebSocket URL, or undefined if a node responds there. */
 async function checkPort(url: string, timeoutMs: number): Promise<string | undefined> {
   const outcome = await requestChainId(url, timeoutMs)
   if (outcome.kind !== 'failed' && outcome.kind !== 'notJsonRpc') return explain(outcome)
+
+  // Try the other protocol on the same port, because the URL may only have the wrong scheme.
   const isWebSocket = url.startsWith('ws')
   const otherUrl = isWebSocket ? url.replace(/^ws/, 'http') : url.replace(/^http/, 'ws')
   const other = await requestChainId(otherUrl, timeoutMs)
   if (other.kind === 'ok')
     return `serves only ${isWebSocket ? 'HTTP' : 'WebSocket'}: use ${redactUrl(otherUrl)}`
-  // An HTTP status says more than a failed upgrade does.
+
+  // Prefer the outcome of the HTTP request, because its status is more informative than a failed WebSocket upgrade.
   return explain(isWebSocket && other.kind === 'notJsonRpc' ? other : outcome)
 }
 
+/** Describes a failed outcome and its remedy. Returns undefined for `ok`. */
 function explain(outcome: Outcome): string | undefined {
   switch (outcome.kind) {
     case 'ok':
@@ -104,28 +114,32 @@ async function requestChainId(url: string, timeoutMs: number): Promise<Outcome> 
   const startedMs = performance.now()
   try {
     if (!url.startsWith('http')) return outcomeOf(await requestOverSocket(url, REQUEST, timeoutMs), undefined)
+
     const { status, text } = await httpRequest(url, { body: REQUEST, timeoutMs })
-    return status === 401 || status === 403 || status === 429
-      ? { kind: 'notJsonRpc', status }
-      : outcomeOf(text, status)
+    const isDenied = status === 401 || status === 403 || status === 429
+    return isDenied ? { kind: 'notJsonRpc', status } : outcomeOf(text, status)
   } catch (error) {
-    // Timers may fire a little early.
+    // Recognise a timeout by the elapsed time, with a margin because timers may fire a little early.
     if (performance.now() - startedMs > 0.9 * timeoutMs) return { kind: 'timeout' }
-    // The socket clients put the address before the reason.
+
+    // Keep only the reason from the message of a WebSocket or IPC error, which begins with the address.
     return { kind: 'failed', reason: messageOf(error).replace(/^.*? cannot be (reached|opened): /, '') }
   }
 }
 
+/** Sends one request over WebSocket or IPC. Returns the response, or an empty string if the connection is lost. */
 async function requestOverSocket(url: string, request: string, timeoutMs: number): Promise<string> {
   const connection = await createSocketClient().connect(url, {
     timeoutMs,
     messageBytesMax: RESPONSE_BYTES_MAX,
   })
+
   const { promise, resolve, reject } = Promise.withResolvers<string>()
   const timer = setTimeout(() => reject(new Error('timed out')), timeoutMs)
   connection.onLost(() => resolve(''))
   connection.onMessage(resolve)
   connection.send(request)
+
   try {
     return await promise
   } finally {
@@ -134,6 +148,7 @@ async function requestOverSocket(url: string, request: string, timeoutMs: number
   }
 }
 
+/** Classifies the body of a response to `eth_chainId`. */
 function outcomeOf(text: string, status: number | undefined): Outcome {
   let response: { result?: unknown; error?: { message?: unknown } } | null
   try {
@@ -141,9 +156,12 @@ function outcomeOf(text: string, status: number | undefined): Outcome {
   } catch {
     return { kind: 'notJsonRpc', status }
   }
+
   if (typeof response?.result === 'string' && /^0x[\da-f]+$/i.test(response.result))
     return { kind: 'ok', chainId: BigInt(response.result) }
-  // requireMethods finds out whether such a node lacks the method or is still starting.
+
+  // Accept an error or null, because it is valid JSON-RPC. `requireMethods` later finds out whether the node lacks the
+  // method or is still starting.
   const isRefusal = typeof response?.error?.message === 'string' || response?.result === null
   return isRefusal ? { kind: 'ok' } : { kind: 'notJsonRpc', status }
 }

@@ -32,10 +32,12 @@ export type ValuesOf = <T extends OptionTable>(table: T) => OptionValues<T>
 /** Returns the findings about a feed on Kafka. @throws Fault options/*, net/timeout */
 export async function checkBrokers({ feed, chainId }: ClusterFile, valuesOf: ValuesOf): Promise<Finding[]> {
   if (feed.kind !== 'kafka') return []
+
   const { checkKafka } = await import('#cluster/feed/kafka/check.ts')
   const values = valuesOf(feedOptions)
   const address = parseKafkaAddress(feed.address)
   const topic = topicOf(address, BigInt(chainId ?? 0))
+
   const { brokers } = address
   const checking = checkKafka({
     brokers,
@@ -49,7 +51,10 @@ export async function checkBrokers({ feed, chainId }: ClusterFile, valuesOf: Val
   })
 }
 
-/** Turns the check of Kafka into findings. One broker that is down is a limit, and an unusable topic a failure. */
+/**
+ * Turns the check of Kafka into findings. An unreachable broker is `limited`, and an unusable topic is
+ * `failed`.
+ */
 export function judgeKafka(
   { brokers, brokerCount, topic, problem, warnings }: KafkaCheck,
   { name, listed }: { readonly name: string; readonly listed: readonly string[] },
@@ -58,16 +63,19 @@ export function judgeKafka(
     const { address } = broker
     if (!('error' in broker))
       return { topic: 'broker', status: 'ok', text: `${address}, round trip ${formatMs(broker.roundTripMs)}` }
+
     const remedy = listed.includes(address)
       ? (dnsRemedy(broker.error) ?? 'start the broker, open its port, or correct feed.kafka')
       : "a broker advertises this address: make it reachable, or correct that broker's advertised.listeners"
     return { topic: 'broker', status: 'limited', text: `${address}: ${broker.error}`, remedy }
   })
+
   const found = (status: Finding['status'], text: string, remedy?: string): Finding[] => [
     ...rows,
     { topic: 'feed', status, text, remedy },
     ...warnings.map((warning) => ({ topic: 'feed', status: 'limited', text: warning }) as const),
   ]
+
   if (rows.every(({ status }) => status !== 'ok')) return found('failed', 'no broker responds')
   if (problem !== undefined) return found('failed', problem)
   if (topic === undefined && listed.length >= REDUNDANT && brokerCount < REDUNDANT)
@@ -76,24 +84,27 @@ export function judgeKafka(
       `Kafka reports ${brokerCount} of ${REDUNDANT} brokers, and the first master creates ${name} only once all have joined`,
       'start the others, and check that all belong to one cluster',
     )
+
   const copies = topic?.replicas.length ?? Math.min(brokerCount, REDUNDANT)
   const text = topic
     ? `${name} has the required settings, and ${topic.inSync.length} of ${copies} copies in sync`
     : `${name} does not exist yet; the first master creates it`
-  if (topic !== undefined && (topic.leader < 0 || (copies >= REDUNDANT && topic.inSync.length < 2)))
-    return found('failed', `${text}, so it takes no records`, 'start its brokers')
-  return copies >= REDUNDANT && listed.length > 1
-    ? found('ok', text)
-    : found(
-        'limited',
-        `${text}. The loss of one broker can stop the head`,
-        'run three brokers, and list them in feed.kafka',
-      )
+  const rejectsWrites =
+    topic !== undefined && (topic.leader < 0 || (copies >= REDUNDANT && topic.inSync.length < 2))
+  if (rejectsWrites) return found('failed', `${text}, so it takes no records`, 'start its brokers')
+
+  if (copies >= REDUNDANT && listed.length > 1) return found('ok', text)
+  return found(
+    'limited',
+    `${text}. The loss of one broker can stop the head`,
+    'run three brokers, and list them in feed.kafka',
+  )
 }
 
 /** Returns the findings about a control store on etcd. @throws Fault options/* */
 export async function checkControlStore({ control }: ClusterFile, valuesOf: ValuesOf): Promise<Finding[]> {
   if (control.kind !== 'etcd') return []
+
   const values = valuesOf(controlOptions)
   const { scheme, ...target } = parseControl(values.control ?? '')
   const gateway = createEtcdGateway(readEtcdTls(values, scheme))
@@ -104,21 +115,21 @@ export async function checkControlStore({ control }: ClusterFile, valuesOf: Valu
 /** Turns the checks of etcd's members into findings. A member can complete its read only with a quorum. */
 export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
   const rows = members.map((member): Finding => {
-    if (!('error' in member))
-      return {
-        topic: 'etcd',
-        status: 'ok',
-        text: `${member.address} completes a quorum read${member.isCompacted === undefined ? '; too few revisions yet to check auto-compaction' : ''}`,
-      }
+    if (!('error' in member)) {
+      const note = member.isCompacted === undefined ? '; too few revisions yet to check auto-compaction' : ''
+      return { topic: 'etcd', status: 'ok', text: `${member.address} completes a quorum read${note}` }
+    }
+
     const remedy = dnsRemedy(member.error) ?? 'start the member, open its port, or correct control.etcd'
     return { topic: 'etcd', status: 'limited', text: `${member.address}: ${member.error}`, remedy }
   })
+
   const found = (status: Finding['status'], text: string, remedy: string): Finding[] => [
     ...rows,
     { topic: 'control', status, text, remedy },
   ]
+
   const healthy = members.flatMap((member) => ('error' in member ? [] : member))
-  const distinct = new Set(healthy.map(({ memberId }) => memberId)).size + members.length - healthy.length
   if (healthy.length === 0)
     return found(
       'failed',
@@ -131,6 +142,7 @@ export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
       'these members belong to different etcd clusters, so gateways could serve different heads',
       'list the members of one cluster in control.etcd',
     )
+
   if (healthy.some(({ isCompacted }) => isCompacted === false))
     rows.push({
       topic: 'control',
@@ -138,6 +150,9 @@ export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
       text: 'etcd keeps its old revisions, so gateways stop recording their head there before they fill its quota',
       remedy: COMPACTION_REMEDY,
     })
+
+  // Count members by ID, because several addresses may lead to the same one. Each unreachable address counts as one.
+  const distinct = new Set(healthy.map(({ memberId }) => memberId)).size + members.length - healthy.length
   if (distinct >= REDUNDANT) return rows
   return found(
     'limited',
@@ -146,24 +161,33 @@ export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
   )
 }
 
-/** Returns the findings about the snapshot storage. A machine that takes snapshots writes where its jobs do. */
+/**
+ * Returns the findings about the snapshot storage. Every machine checks that it can list the snapshots, and a
+ * machine that takes snapshots also checks that it can write them.
+ */
 export async function checkSnapshots(machine: Machine | undefined, valuesOf: ValuesOf): Promise<Finding[]> {
   const values = valuesOf(repositoryOptions)
   const [location] = values.snapshots
   if (location === undefined) return []
+
   const topic = 'snapshots'
   const job = machine?.processes.find(({ role }) => role === 'snapshot')
   const isFolder = locationKind(location) === 'folder'
+
   await using scope = openScope('check snapshots')
   const store = await openLocation(location, values, scope.signal)
   const count = (await inTime(store.address, store.list('manifests'))).length
+
+  // A folder must be writable for the current user, and for the owner of the snapshot job's data directory.
   const remedy =
     'give the directory and its folders the group drover, with one ID on all machines, and mode 2770'
   const error = isFolder && job && whyUnwritable(location, { contents: 'folders' })
   if (error) return [{ topic, status: 'failed', text: `cannot write to ${location}: ${error}`, remedy }]
+
   const user = job && otherOwnerOf(textOf(job, 'datadir') ?? '')
-  const doubt = isFolder && user && whyUnwritable(location, { user, contents: 'folders' })
-  if (doubt) return [{ topic, status: 'limited', text: doubt, remedy }]
+  const ownerError = isFolder && user && whyUnwritable(location, { user, contents: 'folders' })
+  if (ownerError) return [{ topic, status: 'limited', text: ownerError, remedy }]
+
   if (isFolder && !existsSync(location)) {
     return [
       {
@@ -174,9 +198,11 @@ export async function checkSnapshots(machine: Machine | undefined, valuesOf: Val
       },
     ]
   }
-  // The folders that root would create in an empty directory could keep a later owner out.
-  if (job && !(isFolder && process.geteuid?.() === 0))
-    await inTime(store.address, probeWrites(store, createRandom()))
+
+  // Test a write, except as root in a folder: root would create subfolders that the job's user might be unable to use.
+  const isRootInFolder = isFolder && process.geteuid?.() === 0
+  if (job && !isRootInFolder) await inTime(store.address, probeWrites(store, createRandom()))
+
   return [
     {
       topic,

@@ -8,7 +8,10 @@ import { checkPeerPort, type PeerPortDeps } from './peer-port.ts'
 
 const topic = 'state sync'
 
-/** Returns the finding on state sync. Without a source, replicas still work, so it never fails. */
+/**
+ * Returns the finding on state sync. Its status is never `failed`, because replicas also work without a
+ * source.
+ */
 export async function checkStateSync(
   client: ExecutionClient,
   { genesisHash, ...deps }: PeerPortDeps & { readonly genesisHash: BlockHash | undefined },
@@ -19,6 +22,7 @@ export async function checkStateSync(
     .filter(({ role }) => role === 'replica')
   const valuesOf = (flag: string): string[] =>
     replicas?.flatMap(({ options }) => options[flag]?.text || []) ?? []
+
   const [rethDataPath] = valuesOf('reth-datadir')
   const files = createRethFiles({ rethDataPath, stateSyncEnodes: valuesOf('state-sync-enode') })
   const found = genesisHash && findDatabase(files, { genesisHash, hashAt: () => undefined })
@@ -27,6 +31,8 @@ export async function checkStateSync(
 
   const overPeers = await checkPeerPort(client, deps, signal)
   if (found === undefined || overPeers.status === 'ok') return overPeers
+
+  // Neither source works. Report the problem with reth's database, because one was found.
   if (rethDataPath !== undefined && found.fault.code === 'reth-db/not-readable')
     return {
       topic,

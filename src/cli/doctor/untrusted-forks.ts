@@ -5,8 +5,9 @@ import type { ChainPoint } from '#ethereum/chain/fork/trust.ts'
 import { LACKING_RULES_REMEDY } from '#master/rules/chain-config.ts'
 
 /**
- * Names the active and upcoming forks that are unknown or untested, and what to do about them. Returns undefined if
- * there are none. A running cluster may trust them all the same, by its evidence or its setting.
+ * Names the active and upcoming forks that are unknown or untested, and what to do about them. Returns
+ * undefined if there are none. The result reflects only what this release knows: a running cluster may still
+ * trust such a fork, because it has verified the rules or is configured to.
  */
 export function describeUntrustedForks(
   { unknownForks, untestedForks = [], json }: ChainConfig,
@@ -16,19 +17,23 @@ export function describeUntrustedForks(
   const unknown = unknownForks.filter(isActive)
   const untested = untestedForks.findLast(isActive)
   const upcoming = [...unknownForks, ...untestedForks].filter((fork) => !isActive(fork))
+
   const names = (forks: readonly ScheduledFork[]): string => forks.map(describeFork).join(', ')
   const ahead = `the node schedules ${names(upcoming)}, for which this release has no trusted rules`
   const reason =
     unknown.length > 0
       ? `this release does not know ${names(unknown)}`
       : untested && `the rules of ${describeFork(untested)} have never run against a real node`
-  if (reason === undefined)
-    return upcoming.length === 0
-      ? undefined
-      : {
-          text: ahead,
-          remedy: 'upgrade drover before that fork, or the node will serve traces, fees and some calls',
-        }
+
+  // If all active forks are trusted, only upcoming ones can need a warning.
+  if (reason === undefined) {
+    if (upcoming.length === 0) return undefined
+    return {
+      text: ahead,
+      remedy: 'upgrade drover before that fork, or the node will serve traces, fees and some calls',
+    }
+  }
+
   return {
     text: `${reason}, so the node may have to serve traces, fees and some calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
     remedy: unknown.some((fork) => lacksRules(fork, json))

@@ -12,7 +12,7 @@ import { describeDifference, listNames } from '#cluster/status/problems.ts'
 import { progressBar } from '#service/runtime/output/progress.ts'
 import { medianMs } from '#ethereum/chain/header/timestamps.ts'
 
-/** Rows of one table. `--members` lifts the limit. */
+/** The maximum number of rows in one table. `--members` lifts the limit. */
 export const ROWS_MAX = 10
 const ROUND_TRIPS_MAX = 3
 
@@ -28,16 +28,19 @@ export function renderGateways({ gateways }: ClusterStatus, rowsMax = ROWS_MAX):
     rowsMax,
     ({ service, isReady }) => service === 'serving' && isReady === true,
   )
+
   const reasons = Map.groupBy(shown, ({ reason }) => reason)
+  const reasonLines = [...reasons]
+    .filter(([reason]) => reason !== null)
+    .map(([reason, all]) => `  ${listNames(all.map(({ id }) => id))}: ${reason}`)
+
   return [
     ...formatColumns([
       ['gateway', 'callers get', 'ready', 'head', 'req/s', 'host'],
       ...shown.map(gatewayRow),
     ]),
     ...rest,
-    ...[...reasons].flatMap(([reason, all]) =>
-      reason === null ? [] : `  ${listNames(all.map(({ id }) => id))}: ${reason}`,
-    ),
+    ...reasonLines,
   ]
 }
 
@@ -50,90 +53,100 @@ function gatewayRow({
   requestsPerSecond,
   host,
 }: Gateway): string[] {
-  const ready = isReady === null ? '–' : isReady ? 'yes' : 'no'
   return [
     isCoordinator ? `${id} (coordinator)` : id,
     service,
-    ready,
+    yesOrNo(isReady),
     `${head ?? '–'}`,
     `${requestsPerSecond ?? '–'}`,
     host ?? '–',
   ]
 }
 
+function yesOrNo(value: boolean | null): string {
+  if (value === null) return '–'
+  return value ? 'yes' : 'no'
+}
+
 /** Renders one line each for the feed, the control store, the round trips and the releases, if they are known. */
 export function renderServices({ feed, control, roundTrips, releases }: Network): readonly string[] {
-  const reachable = (members: readonly Endpoint[]): string => {
-    const lost = members.flatMap(({ id, isReachable }) => (isReachable ? [] : id))
-    return `${members.length - lost.length} of ${members.length} reachable${lost.length > 0 ? ` (not ${listNames(lost)})` : ''}`
-  }
+  const lines: string[] = []
+  if (feed !== null) lines.push(`feed       ${feedText(feed)}`)
+  if (control !== null) lines.push(`control    ${controlText(control)}`)
+
   const trips = roundTrips.slice(0, ROUND_TRIPS_MAX).map(({ from, to, ms }) => `${from} to ${to} ${ms} ms`)
   const shorter = roundTrips.length - trips.length
-  const feedText =
-    feed?.kind === 'kafka'
-      ? `Kafka, ${reachable(feed.members)}`
-      : feed?.members.map(({ id, isReachable }) => `${id}${isReachable ? '' : ' (unreachable)'}`).join(', ')
-  const quorum = control?.hasQuorum
-    ? control.leader === null
-      ? ''
-      : `, leader ${control.leader}`
-    : ', no quorum'
-  return [
-    ...(feedText === undefined ? [] : [`feed       ${feedText}`]),
-    ...(control === null ? [] : [`control    ${control.kind}, ${reachable(control.members)}${quorum}`]),
-    ...(trips.length === 0
-      ? []
-      : [`round trip ${trips.join(', ')}${shorter > 0 ? `, and ${shorter} shorter` : ''}`]),
-    ...releases.map(
-      ({ release, ids }) => `release    ${release}${releases.length > 1 ? ` on ${listNames(ids)}` : ''}`,
-    ),
-  ]
+  if (trips.length > 0)
+    lines.push(`round trip ${trips.join(', ')}${shorter > 0 ? `, and ${shorter} shorter` : ''}`)
+
+  for (const { release, ids } of releases)
+    lines.push(`release    ${release}${releases.length > 1 ? ` on ${listNames(ids)}` : ''}`)
+  return lines
+}
+
+function feedText({ kind, members }: NonNullable<Network['feed']>): string {
+  if (kind === 'kafka') return `Kafka, ${reachableText(members)}`
+  return members.map(({ id, isReachable }) => `${id}${isReachable ? '' : ' (unreachable)'}`).join(', ')
+}
+
+function controlText({ kind, members, hasQuorum, leader }: NonNullable<Network['control']>): string {
+  const text = `${kind}, ${reachableText(members)}`
+  if (!hasQuorum) return `${text}, no quorum`
+  return leader === null ? text : `${text}, leader ${leader}`
+}
+
+/** Counts the reachable members of a service, and names the others. */
+function reachableText(members: readonly Endpoint[]): string {
+  const lost = members.filter(({ isReachable }) => !isReachable).map(({ id }) => id)
+  const text = `${members.length - lost.length} of ${members.length} reachable`
+  return lost.length > 0 ? `${text} (not ${listNames(lost)})` : text
 }
 
 /**
- * Chooses at most `max` rows, in their order, preferring those that are not well.
+ * Chooses at most `max` rows to show, preferring the unhealthy ones. The rows keep their order.
  *
- * @returns the rows, and a line that counts the others if there are any
+ * @returns the chosen rows and, in `rest`, a line that counts the hidden rows if there are any
  */
 export function limitRows<Row>(
   rows: readonly Row[],
   max: number,
-  isWell: (row: Row) => boolean,
+  isHealthy: (row: Row) => boolean,
 ): { readonly shown: readonly Row[]; readonly rest: readonly string[] } {
-  const ranked = rows.toSorted((a, b) => Number(isWell(a)) - Number(isWell(b)))
-  const hidden = new Set(ranked.slice(max))
-  const unwell = [...hidden].filter((row) => !isWell(row)).length
-  return {
-    shown: rows.filter((row) => !hidden.has(row)),
-    rest:
-      hidden.size === 0
-        ? []
-        : [
-            `and ${hidden.size} more, ${unwell === 0 ? 'all' : hidden.size - unwell} of them well; --members lists them`,
-          ],
-  }
+  const unhealthyFirst = rows.toSorted((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)))
+  const hidden = new Set(unhealthyFirst.slice(max))
+  const shown = rows.filter((row) => !hidden.has(row))
+  if (hidden.size === 0) return { shown, rest: [] }
+
+  const healthy = [...hidden].filter((row) => isHealthy(row)).length
+  const summary = `and ${hidden.size} more, ${healthy === hidden.size ? 'all' : healthy} of them well; --members lists them`
+  return { shown, rest: [summary] }
 }
 
 /** Renders who served the reads of the last minute, followed by an empty line. Returns no lines without reads. */
 export function renderReads(reads: Reads | null): readonly string[] {
   if (reads?.withoutNode == null) return []
+
   const sources = reads.sources.map(({ source, share }) => `${source} ${percent(share)}`).join(', ')
-  const rows = reads.forwarded.map(({ method, reason, share }) => ['', method, percent(share), reason])
-  return [
+  const lines = [
     `Reads served without the node: ${percent(reads.withoutNode)} of ${count(reads.total)} in the last minute (${sources})`,
-    ...(reads.compared > 0
-      ? [
-          `  ${percent(reads.compared)} were also compared with the dev node, which can change state without a block`,
-        ]
-      : []),
-    ...(rows.length > 0 ? formatColumns([['', 'forwarded', 'share', 'reason'], ...rows]) : []),
-    '',
   ]
+  if (reads.compared > 0)
+    lines.push(
+      `  ${percent(reads.compared)} were also compared with the dev node, which can change state without a block`,
+    )
+
+  const rows = reads.forwarded.map(({ method, reason, share }) => ['', method, percent(share), reason])
+  if (rows.length > 0) lines.push(...formatColumns([['', 'forwarded', 'share', 'reason'], ...rows]))
+  return [...lines, '']
 }
 
-/** Renders how many answers were checked, and the differences that the verdict does not show. */
+/**
+ * Renders how many responses were checked against the node, and the differences that the headline does not
+ * already show.
+ */
 export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly string[] {
   if (!selfCheck?.checked) return []
+
   const others = selfCheck.differences
     .map((one) => ({ name: one.name, ...describeDifference(one) }))
     .filter(({ advice }) => advice !== verdict.advice)
@@ -144,7 +157,7 @@ export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly
   ]
 }
 
-/** Formats a share. Only exactly none or all is shown as 0 or 100. */
+/** Formats a share from 0 to 1 as a percentage. A share in between is never rounded to 0 or 100. */
 export function percent(share: number): string {
   return `${Number.isInteger(share) ? 100 * share : Math.min(99.9, Math.max(0.1, 100 * share)).toFixed(1)} %`
 }
@@ -155,45 +168,53 @@ export function percent(share: number): string {
  */
 export function renderSyncProgress(independence: Independence | null): readonly string[] {
   if (independence === null) return []
+
   const rows = independence.syncProgress.map(({ id, what, share, leftMs }) => [
     id,
     what,
     progressBar(share, 1),
     leftMs === null ? '' : `about ${durationText(Math.ceil(leftMs / 1_000))} left`,
   ])
-  return [
-    '',
-    ...(rows.length > 0 ? formatColumns(rows) : []),
-    ...(independence.provingLocally
-      ? [`Proving blocks on a local store: ${independence.provingLocally}.`]
-      : []),
-    `Still served by the node: ${independence.needsClient.join('; ')}.`,
-  ]
+
+  const lines = ['']
+  if (rows.length > 0) lines.push(...formatColumns(rows))
+  if (independence.provingLocally)
+    lines.push(`Proving blocks on a local store: ${independence.provingLocally}.`)
+  lines.push(`Still served by the node: ${independence.needsClient.join('; ')}.`)
+  return lines
 }
 
-/** Renders the block propagation time and the latency, if they are known. The latter needs several collections. */
+/**
+ * Renders the block propagation time and the request latency, if they are known. The latency is known only
+ * after reports have been collected more than once, as with `--watch`.
+ */
 export function renderTimings({ blocks, traffic: { p50Ms, p99Ms } }: ClusterStatus): readonly string[] {
   const delaysMs = blocks.flatMap(({ servedAt, firstSeenAt }) =>
     servedAt === null ? [] : servedAt - firstSeenAt,
   )
   const ms = (value: number | null): string => `${Math.max(0, value ?? 0).toFixed(1)} ms`
-  return [
-    ...(delaysMs.length === 0
-      ? []
-      : [`blocks     served after p50 ${ms(medianMs(delaysMs))}, max ${ms(Math.max(...delaysMs))}`]),
-    ...(p50Ms === null ? [] : [`latency    p50 ${ms(p50Ms)}, p99 ${ms(p99Ms)}`]),
-  ]
+
+  const lines: string[] = []
+  if (delaysMs.length > 0)
+    lines.push(`blocks     served after p50 ${ms(medianMs(delaysMs))}, max ${ms(Math.max(...delaysMs))}`)
+  if (p50Ms !== null) lines.push(`latency    p50 ${ms(p50Ms)}, p99 ${ms(p99Ms)}`)
+  return lines
 }
 
-/** Renders a table of resource usage, once several collections show the CPU usage. */
+/**
+ * Renders a table of resource usage. It is empty until reports have been collected twice, which the CPU usage
+ * requires.
+ */
 export function renderResources({ members }: ClusterStatus): readonly string[] {
   const size = (bytes: number | null): string =>
     bytes === null ? '–' : `${count(Math.ceil(bytes / 1e6))} MB`
-  const rows = members.flatMap(({ id, cost }) =>
-    cost?.cores == null
-      ? []
-      : [[id, `${Math.round(100 * cost.cores)} %`, size(cost.memoryBytes), size(cost.diskBytes)]],
-  )
+
+  const rows: string[][] = []
+  for (const { id, cost } of members) {
+    if (cost?.cores == null) continue
+    rows.push([id, `${Math.round(100 * cost.cores)} %`, size(cost.memoryBytes), size(cost.diskBytes)])
+  }
+
   return rows.length === 0 ? [] : ['', ...formatColumns([['member', 'CPU', 'memory', 'disk'], ...rows])]
 }
 

@@ -6,7 +6,8 @@ import { count, percent } from './cluster-view.ts'
 /**
  * Renders the load of the last minute, preceded by an empty line.
  *
- * @param rowsMax Infinity lists each replica, instead of one row for those that are alike
+ * @param rowsMax the maximum number of rows for replicas. With Infinity, each replica gets its own row;
+ * otherwise replicas with a similar load share one.
  */
 export function renderLoad({ load, reads }: ClusterStatus, rowsMax: number): readonly string[] {
   if (load === null) return []
@@ -79,7 +80,7 @@ function table(titles: readonly string[], rows: readonly (readonly string[])[]):
   return rows.length === 0 ? [] : formatColumns([titles, ...rows])
 }
 
-/** Formats a rate. Only exactly none is shown as 0. */
+/** Formats a rate per second. A small positive rate is shown as `<0.1`, never as 0. */
 function rate(perSecond: number): string {
   if (perSecond === 0 || perSecond >= 9.95) return count(Math.round(perSecond))
   return perSecond < 0.05 ? '<0.1' : perSecond.toFixed(1)

@@ -1,4 +1,4 @@
-/** Formats what `drover status --members` shows of gossip. */
+/** Formats the section of `drover status --members` that comes from gossip. */
 import { formatColumns } from '#service/options/format.ts'
 import type { Bounded } from '#cluster/gossip/membership/query-results.ts'
 import { parseNames } from '#cluster/gossip/membership/settings.ts'
@@ -20,6 +20,7 @@ export function reportText({
   const unknownNames = avoided.filter(
     (name) => !members.some((member) => member.name === name && member.link !== undefined),
   )
+
   const summary = [
     ['replicas', load ? `${bounded(load.count)}, serving ${bounded(load.sum)} req/s` : ''],
     ['replica heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
@@ -41,10 +42,12 @@ function offerText({ name, block, generation }: GossipReport['snapshots'][number
   return `${name} (block ${block}, generation ${generation})`
 }
 
+/** Formats an estimate, with its error bound unless it is exact. */
 function bounded({ value, error }: Bounded): string {
   return error === 0 ? `${value}` : `${value} ± ${error}`
 }
 
+/** Formats the top entries of a ranking, each with its count. */
 function ranked(all: readonly Ranked[]): string {
   return all
     .slice(0, RANKS_SHOWN)

@@ -36,6 +36,7 @@ type Terminal = Pick<NodeJS.WriteStream, 'columns' | 'rows' | 'write'>
  */
 export function openScreen(terminal: Terminal, { color }: { readonly color: boolean }): Screen {
   terminal.write(ENTER)
+
   return {
     draw(lines) {
       // Clip the output, because a wrapped line or a scrolling last line would shift the view.
@@ -45,7 +46,9 @@ export function openScreen(terminal: Terminal, { color }: { readonly color: bool
         .map((line) => (color ? coloured(line) : line))
       terminal.write(`${TOP}${fitting.map((line) => `${line}${END_OF_LINE}\r\n`).join('')}${END_OF_SCREEN}`)
     },
-    close: () => void terminal.write(LEAVE),
+    close() {
+      terminal.write(LEAVE)
+    },
   }
 }
 
@@ -60,6 +63,7 @@ export function onQuitKey(
   const onData = (keys: Buffer): void => {
     if (QUIT_KEYS.some((key) => keys.includes(key))) quit()
   }
+
   keyboard.setRawMode(true)
   keyboard.on('data', onData)
   return () => {
@@ -68,6 +72,7 @@ export function onQuitKey(
   }
 }
 
+/** Colours the level symbol at the start of a line, if there is one. */
 function coloured(line: string): string {
   const colour = COLOURS.find(([symbol]) => line.startsWith(symbol))?.[1]
   return colour === undefined ? line : `${colour}${line.slice(0, 1)}${PLAIN}${line.slice(1)}`

@@ -21,7 +21,10 @@ import type { ClusterSettings } from '#cluster/status/follow.ts'
 import { feedChain } from '#service/options/roles/feed.ts'
 import { feedOptions } from '#service/runtime/feed.ts'
 
-/** An unknown verdict has the code of a command that failed, as when no member responds. */
+/**
+ * The exit code for each health level. `unknown` uses 1, like a command that fails because no member
+ * responds.
+ */
 const EXIT_CODES = { ok: 0, warning: 0, unknown: 1, critical: 3 }
 
 const options = {
@@ -75,20 +78,24 @@ export const statusCommand = defineCommand({
     rejectFlagsWithout('--members', given.members, { options: { set: memberOptions.set }, origins })
     if (given.watch && (given.members || given.json))
       throw new Fault('options/invalid', '--watch cannot be combined with --members or --json')
-    // A gateway that the user names may belong to another cluster than the file's members.
+
+    // Ignore the members of the cluster file if the user names a gateway, which may belong to a different cluster.
     const isFromFile = origins.join === 'cluster file'
     const asksGateway = isFromFile && ['flag', 'environment'].includes(origins.gatewayUrl)
     const join = asksGateway ? [] : given.join
     if (given.set !== undefined && join.length === 0)
       throw new Fault('options/missing', '--set requires --join with the internal address of any member')
+
     const expected = isFromFile && !asksGateway ? expectedMembers(cluster) : []
     const values = { ...given, join, seeds: join, expected }
     if (values.watch && process.stdout.isTTY && process.env['TERM'] !== 'dumb') return watchCluster(values)
+
     installCommittedWasm() // the handshake needs its hash functions
     return printStatus(values, { isFromFile, hasFile: cluster !== undefined })
   },
 })
 
+/** Collects the status once, prints it as text or JSON, and sets the exit code. */
 async function printStatus(
   values: OptionValues<typeof options> & ClusterSettings,
   { isFromFile, hasFile }: Record<'isFromFile' | 'hasFile', boolean>,
@@ -97,7 +104,8 @@ async function printStatus(
   const [reports, chain, positions, snapshots, gossip] = await Promise.all([
     obtainReports(values, values).catch(async (error: unknown) => {
       if (faultCode(error) !== 'status/no-dns' || !isFromFile) throw error
-      // The file's gateway may be on this machine, and already knows the members' addresses.
+
+      // Fall back to the file's gateway, which may be on this machine and has already resolved the members' addresses.
       const relayed = await fetchReports(gatewayUrl).catch(() => Promise.reject(error))
       process.stderr.write(`DNS does not resolve the members' names here, so ${gatewayUrl} has asked them\n`)
       return relayed
@@ -107,32 +115,40 @@ async function printStatus(
     values.snapshots.length > 0 ? snapshotStatusLines(values) : undefined,
     values.members && values.join.length > 0 ? inspectMembers(values) : undefined,
   ])
+
   const { status, report } = statusFromReports(reports, Date.now(), values.expected)
-  // A gateway that has not answered the first call would delay the status again.
+
+  // Fetch the head's timestamp, unless the gateway did not respond above and would only delay the output again.
   const atHead = report?.head && chain ? await fetchChainFacts(gatewayUrl, report.head.hash) : undefined
   const headTimestamp = atHead?.timestamp
   const nextForks = chain?.nextForks
+
   process.exitCode = EXIT_CODES[status.verdict.level]
-  const json = {
-    ...status,
-    headTimestamp,
-    syncing: report?.syncing,
-    masterPositions: positions,
-    snapshots,
-    gossip,
+
+  if (values.json) {
+    const json = {
+      ...status,
+      headTimestamp,
+      syncing: report?.syncing,
+      masterPositions: positions,
+      snapshots,
+      gossip,
+      nextForks: nextForks?.length ? nextForks : undefined,
+    }
+    process.stdout.write(`${JSON.stringify(json, null, 2)}\n`)
+    return
   }
+
   const remedies = [
     status.verdict.advice ?? '',
     ...status.members.flatMap(({ conditions }) => conditions.map(conditionText)),
   ]
-  const sections = values.json
-    ? [`${JSON.stringify({ ...json, ...(nextForks?.length && { nextForks }) }, null, 2)}\n`]
-    : [
-        renderStatus({ status, report }, { nextForks: nextForks ?? [], headTimestamp, showsAll }),
-        positions && renderMasters(positions),
-        snapshots && `${snapshots.join('\n')}\n`,
-        gossip && `${reportText(gossip)}\n`,
-        hasFile ? describeKeys(remedies) : undefined,
-      ]
+  const sections = [
+    renderStatus({ status, report }, { nextForks: nextForks ?? [], headTimestamp, showsAll }),
+    positions && renderMasters(positions),
+    snapshots && `${snapshots.join('\n')}\n`,
+    gossip && `${reportText(gossip)}\n`,
+    hasFile ? describeKeys(remedies) : undefined,
+  ]
   process.stdout.write(sections.filter((section) => section !== undefined).join('\n'))
 }

@@ -47,7 +47,10 @@ export interface StatusDetails {
   readonly showsAll?: boolean
 }
 
-/** Renders the verdict, what is unreachable, the served head, and tables of gateways, replicas and masters. */
+/**
+ * Renders the cluster's overall health, what is unreachable, the served head, and tables of gateways,
+ * replicas and masters.
+ */
 export function renderStatus(
   { status, report }: { readonly status: ClusterStatus; readonly report: GatewayReport | undefined },
   details: StatusDetails = {},
@@ -55,48 +58,42 @@ export function renderStatus(
   const { title, effect, advice } = status.verdict
   const rowsMax = details.showsAll ? Infinity : ROWS_MAX
   const members = (role: string) => status.members.filter((member) => member.role === role)
-  const lines = [
-    `${title}. ${effect}`,
-    ...(advice === null ? [] : [advice]),
-    '',
-    ...renderUnreachable(status),
-    ...renderReads(status.reads),
-    ...renderSelfCheck(status),
-    ...(report === undefined ? [] : headLines(report, details)),
-    ...renderTimings(status),
-    ...renderServices(status),
-    '',
-    ...renderGateways(status, rowsMax),
-    ...groupedConditions(members('gateway'), report),
-    '',
-    ...(report === undefined
-      ? memberLines([...members('replica'), ...members('master')], rowsMax)
-      : [
-          ...replicaLines(report, status, rowsMax),
-          '',
-          ...masterLines(report, status, rowsMax),
-          ...(details.showsAll ? profileLines(report.masters) : []),
-        ]),
-    ...renderLoad(status, rowsMax),
-    ...renderResources(status),
-  ]
+
+  const lines = [`${title}. ${effect}`]
+  if (advice !== null) lines.push(advice)
+  lines.push('', ...renderUnreachable(status), ...renderReads(status.reads), ...renderSelfCheck(status))
+
+  if (report !== undefined) lines.push(...headLines(report, details))
+  lines.push(...renderTimings(status), ...renderServices(status), '')
+
+  lines.push(...renderGateways(status, rowsMax), ...groupedConditions(members('gateway'), report), '')
+  if (report === undefined) {
+    lines.push(...memberLines([...members('replica'), ...members('master')], rowsMax))
+  } else {
+    lines.push(...replicaLines(report, status, rowsMax), '', ...masterLines(report, status, rowsMax))
+    if (details.showsAll) lines.push(...profileLines(report.masters))
+  }
+
+  lines.push(...renderLoad(status, rowsMax), ...renderResources(status))
   return `${lines.join('\n')}\n`
 }
 
+/** Renders the served head, its finality, and the state of the chain's rules and forks. */
 function headLines(report: GatewayReport, { nextForks = [], headTimestamp }: StatusDetails): string[] {
   const { head, syncing, safe, finalized, verified, rules, stopped } = report
-  return [
+  const lines = [
     `cluster    ${report.cluster ?? 'unknown'}`,
     `head       ${head === null ? 'none yet' : `${head.number} ${head.hash}, age ${head.ageSeconds} s`}`,
-    ...(headTimestamp === undefined ? [] : [timestampLine(headTimestamp)]),
-    ...(syncing === undefined ? [] : [syncingLine(syncing)]),
-    `finality   safe ${safe ?? '–'}, finalized ${finalized ?? '–'}, verified ${verified ?? '–'}`,
-    ...(rules ? [`rules      ${describeRules(rules)}`] : []),
-    ...(rules?.remedy ? [`           Next: ${rules.remedy}.`] : []),
-    ...(report.portable ? [`calls      ${describePortable(report)}`] : []),
-    ...(stopped ? [`stopped    No source proves block ${stopped.block}: ${stopped.text}`] : []),
-    ...nextForks.map(forkLine),
   ]
+  if (headTimestamp !== undefined) lines.push(timestampLine(headTimestamp))
+  if (syncing !== undefined) lines.push(syncingLine(syncing))
+  lines.push(`finality   safe ${safe ?? '–'}, finalized ${finalized ?? '–'}, verified ${verified ?? '–'}`)
+
+  if (rules) lines.push(`rules      ${describeRules(rules)}`)
+  if (rules?.remedy) lines.push(`           Next: ${rules.remedy}.`)
+  if (report.portable) lines.push(`calls      ${describePortable(report)}`)
+  if (stopped) lines.push(`stopped    No source proves block ${stopped.block}: ${stopped.text}`)
+  return [...lines, ...nextForks.map(forkLine)]
 }
 
 /** Renders the members as they report themselves, when no gateway responds. */
@@ -109,6 +106,7 @@ function memberLines(members: ClusterStatus['members'], rowsMax: number): string
     `${head ?? '–'}`,
     address ?? '–',
   ])
+
   return [
     ...formatColumns([['member', 'role', 'state', 'head', 'address'], ...rows]),
     ...rest,
@@ -116,18 +114,22 @@ function memberLines(members: ClusterStatus['members'], rowsMax: number): string
   ]
 }
 
+/** Renders the table of replicas, their conditions and their sync progress. */
 function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: number): string[] {
   const { replicas } = report
-  const first = Math.max(0, ...replicas.map(({ feedFirst }) => feedFirst ?? 0))
+  const feedStart = Math.max(0, ...replicas.map(({ feedFirst }) => feedFirst ?? 0))
   const { shown, rest } = limitRows(
     replicas,
     rowsMax,
     ({ phase, conditions }) => phase === 'ready' && conditions.length === 0,
   )
+
+  // Hide the progress bars once all tasks are done, unless --members lists everything.
   const { independence } = status
   const tasks = independence?.syncProgress ?? []
   const isDone = ({ share }: (typeof tasks)[number]): boolean => share === 1
   const progress = limitRows(tasks, tasks.every(isDone) && rowsMax < Infinity ? 0 : rowsMax, isDone)
+
   return [
     ...formatColumns([
       ['replica', 'state', 'head', 'lag', 'last record', 'feed retention', 'address'],
@@ -142,18 +144,21 @@ function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: num
       ]),
     ]),
     ...rest,
-    ...(first > 0 ? [`  The feed starts at position ${first}: a new master needs a snapshot`] : []),
+    ...(feedStart > 0 ? [`  The feed starts at position ${feedStart}: a new master needs a snapshot`] : []),
     ...groupedConditions(replicas, report),
     ...renderSyncProgress(independence && { ...independence, syncProgress: progress.shown }),
   ]
 }
 
+/** Renders the table of masters and their conditions. */
 function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: number): string[] {
   const { shown, rest } = limitRows(report.masters, rowsMax, ({ client }) => client === 'connected')
-  // Leave out what the table shows, and the conditions of the feed that replicas have reported above.
+
+  // Omit an unreachable node, which the table shows, and the feed conditions that are already listed for replicas.
   const isListed = (code: ConditionCode): boolean =>
     code.startsWith('feed/') && report.replicas.some(({ conditions }) => conditions.includes(code))
   const isOwn = (code: ConditionCode): boolean => code !== 'master/client-unreachable' && !isListed(code)
+
   return [
     ...formatColumns([
       ['master', 'node', 'head', 'lag', 'source', 'address'],
@@ -189,10 +194,11 @@ function groupedConditions(
   const all = members.flatMap(({ id, conditions }) => conditions.map((code) => ({ id, code })))
   return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => {
     const who = listNames(same.map(({ id }) => id))
-    // The remedy of this condition refers to `drover status`.
-    return code === 'fork/no-rules' && report?.rules
-      ? `  ${who}: following without trusted rules (${code}): see "rules" above`
-      : conditionLines(who, [code])
+
+    // Point to the "rules" line, because the usual remedy of this condition is to run `drover status`.
+    if (code === 'fork/no-rules' && report?.rules)
+      return `  ${who}: following without trusted rules (${code}): see "rules" above`
+    return conditionLines(who, [code])
   })
 }
 
@@ -205,6 +211,7 @@ function profileLines(masters: readonly MasterReport[]): string[] {
     const ranges = [oldest.state, oldest.stateproofs, oldest.blocks, oldest.receipts].map(since)
     return [[id, source, ...ranges, sideChains, version || '–']]
   })
+
   const titles = ['node of', 'source', 'state', 'proofs', 'blocks', 'receipts', 'side chains', 'version']
   return rows.length === 0 ? [] : ['', ...formatColumns([titles, ...rows])]
 }
@@ -218,8 +225,8 @@ const CLIENT_STATE_LABELS = {
 
 /** Returns the state of a replica, consistent with its own `/ready` endpoint. */
 function stateOf({ phase, conditions }: ReplicaReport): string {
-  const isNotReady = phase === 'ready' && notReadyReason(conditions) !== undefined
-  return isNotReady ? 'not ready' : phase === 'catchingUp' ? 'catching up' : phase
+  if (phase === 'ready' && notReadyReason(conditions) !== undefined) return 'not ready'
+  return phase === 'catchingUp' ? 'catching up' : phase
 }
 
 function conditionLines(id: string, conditions: readonly ConditionCode[]): string[] {
@@ -230,28 +237,28 @@ function conditionLines(id: string, conditions: readonly ConditionCode[]): strin
 export function renderMasters(masters: readonly MasterPosition[]): string {
   const available = masters.filter((master) => master.kind === 'ok')
   const states: Readonly<Record<string, string>> = available[0]?.states ?? {}
-  const silent = masters.filter((master) => master.kind === 'unavailable')
+  const unavailable = masters.filter((master) => master.kind === 'unavailable')
   const missingIds = findMissingMasters(masters)
+
   // An unavailable master cannot report its ID. If exactly one master is unavailable and exactly one ID is
   // unaccounted for, assume that they are the same.
-  const [matchedId] = silent.length === 1 && missingIds.length === 1 ? missingIds : []
+  const matchedId = unavailable.length === 1 && missingIds.length === 1 ? missingIds[0] : undefined
+  const rows = masters.map((master) => {
+    if (master.kind === 'ok')
+      return [master.id, states[master.id] ?? '–', master.source ?? '–', String(master.needsFrom), master.url]
+
+    const problem = `${master.url} is unavailable: ${master.reason}`
+    return [matchedId ?? '–', states[matchedId ?? ''] ?? '–', '–', '–', problem]
+  })
+
+  // Add a row for each master that is known only from the feed.
   const addressText =
-    missingIds.length <= silent.length
+    missingIds.length <= unavailable.length
       ? 'one of the unreachable addresses'
       : 'not queried: add it to --master'
-  const rows = masters.map((master) =>
-    master.kind === 'ok'
-      ? [master.id, states[master.id] ?? '–', master.source ?? '–', String(master.needsFrom), master.url]
-      : [
-          matchedId ?? '–',
-          states[matchedId ?? ''] ?? '–',
-          '–',
-          '–',
-          `${master.url} is unavailable: ${master.reason}`,
-        ],
-  )
   const others =
     matchedId === undefined ? missingIds.map((id) => [id, states[id] ?? '–', '–', '–', addressText]) : []
+
   return [
     ...formatColumns([['master', 'state', 'source', 'restart position', 'address'], ...rows, ...others]),
     ...available.flatMap(({ id, conditions }) => conditionLines(id, conditions)),

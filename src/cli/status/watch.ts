@@ -19,7 +19,7 @@ export const watchOptions = {
   ...secretOptions,
   ...tlsOptions,
   ...logOptions,
-  // Log lines would garble the display, which shows the same information.
+  // Log only errors by default, because log lines would garble the display, which shows the same information.
   logLevel: { ...logOptions.logLevel, default: 'error' },
 } as const satisfies OptionTable
 
@@ -29,19 +29,27 @@ type WatchOptions = OptionValues<typeof watchOptions> & ClusterSettings
 export async function watchCluster(values: WatchOptions): Promise<void> {
   const runtime = createRuntime('status', values)
   const { scope } = runtime
+
   await runService(
     runtime,
     async () => {
+      // Fail before the screen is switched if the cluster is unreachable.
       await obtainReports(values, values)
+
       const screen = openScreen(process.stdout, { color: allowsColor() })
       scope.defer(() => screen.close())
       if (process.stdin.isTTY)
         scope.defer(onQuitKey(process.stdin, () => process.kill(process.pid, 'SIGINT')))
+
       const changed = (): void => {
         const [first, ...rest] = renderStatus(view()).split('\n')
-        const verdict = wrap(`${LEVEL_SYMBOLS[view().status.verdict.level]} ${first}`, process.stdout.columns)
-        screen.draw([...verdict.split('\n'), ...rest])
+        const headline = wrap(
+          `${LEVEL_SYMBOLS[view().status.verdict.level]} ${first}`,
+          process.stdout.columns,
+        )
+        screen.draw([...headline.split('\n'), ...rest])
       }
+
       const subscriber = { changed, isWatched: () => true, capabilities: () => null }
       const view = followCluster(values, clusterDeps(values.gatewayUrl, runtime), subscriber, scope)
       return {}

@@ -8,10 +8,12 @@
 import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
+
+/** The complete status of a cluster at time `at`. */
 export interface ClusterStatus extends Network {
   readonly at: number
   readonly chain: {
-    /** A decimal string from 2^53 on. */
+    /** The chain ID. It is a decimal string if it is 2^53 or more. */
     readonly id: number | string | null
     /** Median interval between recent blocks. */
     readonly blockTimeMs: number | null
@@ -26,55 +28,63 @@ export interface ClusterStatus extends Network {
   readonly members: readonly Member[]
   /** What callers get at each gateway. */
   readonly gateways: readonly Gateway[]
-  /** In order of arrival at the node, oldest first. Reorged blocks keep their position. */
+  /** Recent blocks in order of arrival at the node, oldest first. Reorged blocks keep their position. */
   readonly blocks: readonly BlockTimeline[]
-  /** Newest first. */
+  /** Recent events, newest first. */
   readonly events: readonly ClusterEvent[]
   readonly traffic: Traffic
-  /** Null while no gateway responds. */
+  /** Where the recent reads were served. Null while no gateway responds. */
   readonly reads: Reads | null
-  /** Null if no member reports its load. */
+  /** The load on nodes and replicas. Null if no member reports its load. */
   readonly load: Load | null
   readonly selfCheck?: SelfCheckReport | undefined
-  /** Without trusted rules: the share of calls that replicas serve all the same, and the samples that were checked. */
+  /**
+   * A description of how many calls replicas serve without trusted rules, and of the samples that were
+   * checked at the node. Null while the rules are trusted.
+   */
   readonly portableCalls?: string | null
-  /** Null unless the cluster is attached to a running node. */
+  /** What the node still serves. Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
   /** The commands that the page may send. Null outside of a dev cluster. */
   readonly dev: DevCapabilities | null
 }
 
-/** Who reaches whom. */
+/** The connectivity between the members, the feed, the control store and the nodes. */
 export interface Network {
-  /** Empty while all is well. At most 1,000. */
+  /** The network paths that have failed, at most 1,000. */
   readonly unreachable: readonly UnreachablePath[]
-  /** The same in a few sentences, without full stops. */
+  /** A summary of `unreachable` in a few sentences, without full stops. */
   readonly summary: readonly string[]
-  /** Hosts of several processes, none of which is reached by any member that responded. */
+  /** The hosts that run several processes, none of which is reachable from any member that responded. */
   readonly lostHosts: readonly string[]
-  /** Null if no report mentions it. */
+  /** The feed host or the Kafka brokers. Null if no report mentions the feed. */
   readonly feed: { readonly kind: 'embedded' | 'kafka'; readonly members: readonly Endpoint[] } | null
-  /** Null without a control store. */
+  /** The control store and its members. Null if the cluster has none. */
   readonly control: {
     readonly kind: 'built-in' | 'etcd'
-    /** Unknown for etcd. */
+    /** The leader's address. Null if there is none, and always for etcd, whose leader is not known. */
     readonly leader: string | null
     readonly hasQuorum: boolean
     readonly members: readonly Endpoint[]
   } | null
-  /** Between pairs of hosts, longest first. At most 1,000. */
+  /** The round-trip times between pairs of hosts, longest first, at most 1,000. */
   readonly roundTrips: readonly { readonly from: string; readonly to: string; readonly ms: number }[]
-  /** The members that sent a report, by their version and commit. There are several during an upgrade. */
+  /**
+   * The members that sent a report, grouped by version and commit. There are several groups during an
+   * upgrade.
+   */
   readonly releases: readonly { readonly release: string; readonly ids: readonly string[] }[]
 }
 
+/** A feed host, a Kafka broker or a member of the control store. */
 export interface Endpoint {
-  /** Its address. */
+  /** The endpoint's address. */
   readonly id: string
   /** True if any member reaches it. */
   readonly isReachable: boolean
 }
 
+/** A connection that one process needs but cannot open. */
 export interface UnreachablePath {
   /** A member's id, or `here` for the command or the dashboard. */
   readonly from: string
@@ -109,9 +119,11 @@ export interface Gateway {
   readonly isFailingRequests: boolean
   /** The methods whose latest calls have all failed. */
   readonly failingMethods: readonly string[]
-  /** The ways in which it fails callers although it is ready, so that no load balancer avoids it. */
+  /**
+   * The ways in which the gateway fails callers while it reports ready, so that load balancers keep using it.
+   */
   readonly failures: readonly ('stale reads' | 'transactions' | 'wallets' | 'most requests')[]
-  /** Null if it knows no master. */
+  /** Whether the gateway is connected to any master. Null if it knows no master. */
   readonly reachesMaster: boolean | null
 }
 
@@ -132,11 +144,13 @@ export interface Independence {
 }
 
 /**
- * In a verdict, `critical` means that callers behind a load balancer are affected, `warning` that they are served
- * although something is wrong, and `unknown` that the reports which arrived do not show which is the case.
+ * The severity of a `Verdict` or an event. In a `Verdict`, `critical` means that callers behind a load
+ * balancer are affected, `warning` that they are served although something is wrong, and `unknown` that the
+ * reports which arrived do not show which is the case.
  */
 export type Level = 'ok' | 'warning' | 'critical' | 'unknown'
 
+/** The summary of the cluster's health, shown as the headline: its most severe problem, or that it is healthy. */
 export interface Verdict {
   readonly level: Level
   /** One sentence that describes the situation. */
@@ -165,7 +179,6 @@ export type MemberState =
   | 'down'
   /** The cluster file lists it, but no member has seen it. */
   | 'missing'
-  /** A master whose id the feed excludes. */
   /** A gateway that serves no reads at the head. */
   | 'refusing'
   /** Its report did not arrive, but it may be working. */
@@ -174,7 +187,7 @@ export type MemberState =
   | 'starting'
 export type MemberRole = 'client' | 'master' | 'replica' | 'gateway'
 
-/** The part of a member's status from which the verdict is computed. */
+/** The part of a member's status from which the `Verdict` is computed. */
 export interface MemberSummary {
   readonly id: string
   readonly role: MemberRole
@@ -184,11 +197,15 @@ export interface MemberSummary {
   readonly behind: number | null
   /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
   readonly catchUpMs: number | null
-  /** For a master: it published the head, which any master may do next. For a replica: a gateway routes requests to it. For a gateway: it stands for all in the timeline. */
+  /**
+   * Whether the member is in use. An active master is the leader, although any master may publish the next
+   * block. An active replica is one to which a gateway routes requests. The active gateway is the one that
+   * represents all gateways in the dashboard's timeline.
+   */
   readonly active: boolean
   /** Codes of its active conditions (base/telemetry/condition-table.ts). */
   readonly conditions: readonly ConditionCode[]
-  /** Present unless it has reported that it is ready. */
+  /** Why the member is not known to be ready. Absent if it has reported that it is ready. */
   readonly notReadyReason?: string | undefined
 }
 
@@ -248,7 +265,7 @@ export interface Reads {
   readonly withoutNode: number | null
   /** The share that replicas served, but that was also compared with a dev node. */
   readonly compared: number
-  /** Those of `gateway`, `cache`, `replica`, `node` and `upstream` that served any. */
+  /** The share of each source that served any reads: `gateway`, `cache`, `replica`, `node` or `upstream`. */
   readonly sources: readonly { readonly source: string; readonly share: number }[]
   /** The methods that were forwarded most often, most frequent first. */
   readonly forwarded: readonly { readonly method: string; readonly reason: string; readonly share: number }[]
@@ -258,20 +275,26 @@ export interface Reads {
 export interface Load {
   /** One sentence on what is saturated and what to add. Null if no member reports its saturation. */
   readonly saturation: { readonly isSaturated: boolean; readonly text: string } | null
-  /** What callers send to all gateways. Each call of a batch counts. Null if a gateway's report lacks it. */
+  /**
+   * The rate of calls to all gateways together. Each call of a batch counts. Null if a gateway's report lacks
+   * it.
+   */
   readonly callsPerSecond: number | null
   readonly nodes: readonly NodeLoad[]
-  /** The largest few of each kind. Null if the reports came through a gateway's public port. */
+  /**
+   * The contracts, functions and keys that cause the most calls to the node, a few of each kind. Null if the
+   * reports came through a gateway's public port, which omits them.
+   */
   readonly consumers: readonly NodeConsumer[] | null
   /** One row for each replica. */
   readonly replicas: readonly ReplicaLoad[]
-  /** The same, with one row for the replicas of a kind whose load is alike. */
+  /** The rows of `replicas`, with replicas of the same kind and a similar load merged into one row. */
   readonly replicaGroups: readonly ReplicaLoad[]
 }
 
 /** What Drover sends to one node. */
 export interface NodeLoad {
-  /** The names of its masters, as a phrase. */
+  /** The names of the node's masters, joined as in `m1 and m2`. */
   readonly masters: string
   readonly requestsPerSecond: number
   /** The causes that occurred, most requests first. See master/client/request-count.ts. */
@@ -280,7 +303,7 @@ export interface NodeLoad {
 
 /** The load of one replica, or the mean of several. */
 export interface ReplicaLoad {
-  /** Their names, as a phrase. */
+  /** The names of the replicas, joined as in `r1 and r2`. */
   readonly replicas: string
   readonly kind: 'complete' | 'syncing' | 'on demand' | 'index' | 'unknown'
   readonly callsPerSecond: number
@@ -311,10 +334,11 @@ export interface MethodLoad {
   readonly p99Ms: number | null
 }
 
+/** The commands that a dev cluster currently accepts from the dashboard. */
 export interface DevCapabilities {
   /** Ids of the members that may be stopped. They include `client` if the cluster runs its own anvil. */
   readonly stoppable: readonly string[]
-  /** Those that have been stopped, and stay down until they are started. */
+  /** Ids of the members that the dashboard has stopped. They stay down until they are started again. */
   readonly stopped: readonly string[]
   /** Depth of the reorg that may be triggered; 0 if the node is stopped or is not the cluster's own. */
   readonly replaceBlocks: number

@@ -29,6 +29,7 @@ export function startDashboard(settings: ClusterSettings, deps: DashboardDeps, s
   const capabilities = () => dev()?.capabilities ?? null
   const view = followCluster(settings, deps, { ...stream, capabilities }, scope)
   scope.signal.addEventListener('abort', () => stream.close())
+
   const login = token === undefined ? undefined : createLogin(token)
   return createPageHandler({ files, document, stream, dev, login })
 }

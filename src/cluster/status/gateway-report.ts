@@ -17,6 +17,7 @@ import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
 import { lacksState } from '#cluster/link/partial-state.ts'
 import { DEV_CHAIN_IDS } from '#ethereum/chain/fork/public-chains.ts'
 
+/** The next block is overdue once the head is older than both this many block times and `minMs`. */
 const OVERDUE = { blockTimes: 5, minMs: 30_000 }
 
 export interface GatewayReport {
@@ -32,7 +33,7 @@ export interface GatewayReport {
   readonly chainId: JsonInteger | null
   readonly head: { readonly number: number; readonly hash: string; readonly ageSeconds: number } | null
   readonly syncing?: { readonly currentBlock: number; readonly highestBlock: number } | undefined
-  /** Newest first. */
+  /** The recently served heads, newest first. */
   readonly heads: readonly { readonly number: number; readonly hash: string; readonly ageMs: number }[]
   readonly applied?: readonly { readonly hash: string; readonly agesMs: Readonly<Record<string, number>> }[]
   readonly safe: number | null
@@ -117,15 +118,21 @@ export function isComplete(replica: ReplicaReport): boolean {
   return isKnown && replica.holds !== 'index' && !lacksState(replica)
 }
 
-/** Returns true if no node has a block after the served one, although the next is overdue. */
+/**
+ * Returns true if the chain has stalled: the next block is overdue, and no node has a block after the served
+ * head.
+ */
 export function isStalled(report: GatewayReport): boolean {
   const { number = 0, ageSeconds = 0 } = report.head ?? {}
   if (report.masters.some(({ head }) => (head ?? 0) > number)) return false
+
+  // Normally, a replica that has the served head reports the stall as a condition.
   if (!report.conditions.includes('gateway/following-node'))
     return report.replicas.some(
       ({ conditions, head = number }) => conditions.includes('chain/stalled') && (head ?? -1) >= number,
     )
-  // No replica has this head, and so none judges its age.
+
+  // No replica has a head that comes from the node, so check its age here. A dev chain may be idle for any time.
   const limitMs = Math.max(OVERDUE.minMs, OVERDUE.blockTimes * (meanBlockTimeMs(report) ?? Infinity))
   return !DEV_CHAIN_IDS.includes(BigInt(report.chainId ?? 0)) && 1_000 * ageSeconds > limitMs
 }
@@ -135,6 +142,7 @@ export function meanBlockTimeMs({ heads }: Pick<GatewayReport, 'heads'>): number
   const newest = heads[0]
   const oldest = heads.at(-1)
   if (newest === undefined || oldest === undefined || newest.number <= oldest.number) return null
-  // A gateway that has just started may have advanced through many heads at once.
+
+  // Treat a mean of 0 as unknown, because a gateway that has just started may advance through many heads at once.
   return Math.round((oldest.ageMs - newest.ageMs) / (newest.number - oldest.number)) || null
 }

@@ -1,22 +1,27 @@
 /**
- * Ranks the health conditions by their effect, so that the verdict names the one that matters most.
+ * Ranks the health conditions by their impact, so that the cluster's `Verdict` names the one that matters
+ * most.
  *
- * The verdict reports the first two ranks before members that are down, and the others after them, because those may
- * be their cause.
+ * Conditions of the ranks `callers` and `member` are reported in preference to a member that is down.
+ * Conditions of the lower ranks are not, because the member that is down may be their cause.
  */
 import { type ConditionCode, conditionOf } from '#base/telemetry/condition-table.ts'
 
 /**
- * - `callers`: requests fail, wait, or may get a wrong answer.
- * - `member`: the member does not do its work, so the others must.
- * - `waiting`: it waits for another member.
+ * The ranks, from the largest impact to the smallest:
+ * - `callers`: requests fail, wait, or may get a wrong response.
+ * - `member`: the member does not do its work, so other members must.
+ * - `waiting`: the member waits for another member.
  * - `node`: the node does more work.
  * - `latent`: nothing is affected yet, or the condition may last for months.
  */
 const IMPACTS = ['callers', 'member', 'waiting', 'node', 'latent'] as const
 export type Impact = (typeof IMPACTS)[number]
 
-/** `none` is for a condition that needs no attention, or that a problem of its own describes better. */
+/**
+ * The rank of each condition. It is `none` if the condition needs no attention, or if a dedicated entry of
+ * `PROBLEMS` (problems.ts) describes it better.
+ */
 const IMPACT_OF = {
   'feed/masters-differ': 'callers',
   'memory/low': 'callers',
@@ -90,7 +95,8 @@ const IMPACT_OF = {
 } as const satisfies Record<ConditionCode, Impact | 'none'>
 
 /**
- * Returns the code with the largest effect, preferring errors among equals. Codes of another release are ignored.
+ * Returns the condition with the largest impact, preferring errors within a rank, or undefined if none has
+ * one of the given ranks. Codes that this release does not know are ignored.
  *
  * @param impacts the ranks to consider
  */

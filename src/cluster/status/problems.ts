@@ -2,8 +2,8 @@
  * The table of cluster problems and their texts, ranked by their effect on callers and on the node, with causes
  * before their symptoms.
  *
- * The dashboard and `drover status` both read this table, so an operator sees the same wording in each. A problem has
- * no level: that follows from what callers get (verdict.ts).
+ * The dashboard and `drover status` both read this table, so an operator sees the same wording in each. The
+ * table has no severity levels, because verdict.ts derives the level from what callers get.
  */
 import type { Source } from '#ethereum/chain/block/frame.ts'
 import { CONDITIONS } from '#base/telemetry/condition-table.ts'
@@ -11,9 +11,11 @@ import type { Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
 import type { DifferenceReport } from '#cluster/link/self-check-report.ts'
 
+/** The facts and ready-made phrases from which the text of a problem is built. */
 interface ProblemValues {
   /** The affected members: `r1 and r2`. */
   readonly who: string
+  /** True if exactly one member is affected. */
   readonly isOne: boolean
   /** The served head: `block 5,166`. */
   readonly head: string
@@ -37,9 +39,9 @@ interface ProblemValues {
   readonly isAnyReplicaUp: boolean
   /** How many replicas are routable: `2 of 3 replicas are serving.` */
   readonly serving: string
-  /** A dev cluster restarts processes that exit. */
+  /** True if the affected members restart automatically, as they do in a dev cluster. */
   readonly isDev: boolean
-  /** Present if a master has reported it. */
+  /** The disagreement between two masters about a block, if a master has reported one. */
   readonly mismatch?: string | undefined
   readonly difference?: DifferenceReport | undefined
   readonly rules?: RulesReport | undefined
@@ -51,7 +53,10 @@ interface ProblemValues {
   readonly isAnyReady: boolean
   /** True if the head follows the node, and no gateway that is ready fails its callers. */
   readonly isServedByNode: boolean
-  /** The first things that are unreachable, or else a gateway's own explanation. */
+  /**
+   * Sentences on the first few unreachable hosts or paths or, if there are none, the reason that a gateway
+   * reports.
+   */
   readonly cause: string
   /** The title of a problem that is named after what was found: `g1 cannot reach r2`. */
   readonly finding: string
@@ -67,13 +72,14 @@ const WAIT_FOR_REPLICA = 'Wait. If the lag grows, the disk or the CPU is too slo
 const FREE_SPACE =
   'Free disk space or, if no node shares the volume, lower --min-free-disk. Writing resumes automatically.'
 
+/** The title, effect and advice of each problem. The order of the keys is their priority, highest first. */
 export const PROBLEMS = {
   isolated: ({ finding, callers }) => ({
     title: finding,
     effect: sentences('The rest of the cluster may be serving.', callers),
     advice: 'Check this host’s own network first, and run drover status on another machine.',
   }),
-  gatewaysUnheard: () => ({
+  noGatewayResponds: () => ({
     title: 'No gateway has reported',
     effect:
       'What callers get is unknown: a gateway that is busy, or unreachable from here, may be serving them.',
@@ -314,6 +320,7 @@ export const PROBLEMS = {
 
 export type Problem = keyof typeof PROBLEMS
 
+/** Describes a problem that consists of one health condition of some members. */
 function describeCondition({ who, failures, condition }: ProblemValues): ProblemText {
   return {
     title: `${who}: ${condition.message}`,
@@ -346,7 +353,10 @@ export function sentence(text: string): string {
   return text === '' ? '' : `${text.charAt(0).toUpperCase()}${text.slice(1)}.`
 }
 
-/** Joins names with commas and "and". Of more than `max` names, the last ones are only counted. */
+/**
+ * Joins names with commas and "and". With more than `max` names, the last are replaced by a count, as in `a,
+ * b, c and 5 more`.
+ */
 export function listNames(names: readonly string[], max = 4): string {
   const shown = names.length > max ? [...names.slice(0, max - 1), `${names.length - max + 1} more`] : names
   return shown.length < 3 ? shown.join(' and ') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
@@ -376,7 +386,10 @@ export function sentences(...all: readonly string[]): string {
   return all.filter((one) => one !== '').join(' ')
 }
 
-/** How each source proves a block. A master of a later release may report another one. */
+/**
+ * A description of how each source proves blocks. A master of a later release may report a source that is not
+ * listed.
+ */
 const PROVEN_BY: Readonly<Record<string, string>> = {
   execute: "executing them on the master's own state",
   witness: "executing them on the node's witnesses",
@@ -387,7 +400,10 @@ const PROVEN_BY: Readonly<Record<string, string>> = {
   hints: "the node's traces and proofs",
 } satisfies Partial<Record<Source, string>>
 
-/** Says why the rules are not trusted, how blocks are proven meanwhile, and how well the rules have matched. */
+/**
+ * Describes why the rules are not trusted, how blocks are proven meanwhile, and how many blocks the nearest
+ * rules have matched.
+ */
 export function describeRules({ reason, source, matched }: RulesReport): string {
   return sentences(
     sentence(reason),

@@ -4,19 +4,25 @@
  */
 import type { MemberState } from './contract.ts'
 
-/** The threshold that masters apply to their nodes: a lag of more than 3 blocks and more than 2 s. */
+/**
+ * A member is far behind if its lag exceeds both this many blocks and `TIME_TOLERATED_MS`. Masters apply the
+ * same threshold to their nodes.
+ */
 const BLOCKS_TOLERATED = 3
 const TIME_TOLERATED_MS = 2_000
 const BLOCK_TIME_MS_DEFAULT = 1_000
 
 export type ReplicaPhase = 'ready' | 'catchingUp' | 'draining' | 'unreachable'
+/** The state of a master's node as a gateway sees it. `unlinked` means that the gateway cannot reach the master. */
 export type ClientPhase = 'connected' | 'maintenance' | 'silent' | 'unreachable' | 'unlinked'
 
+/** Returns true if a lag of `blocks` exceeds the tolerance. An unknown lag does not. */
 export function isFarBehind(blocks: number | null, blockTimeMs: number | null): boolean {
   const tolerated = Math.max(BLOCKS_TOLERATED, TIME_TOLERATED_MS / (blockTimeMs ?? BLOCK_TIME_MS_DEFAULT))
   return blocks !== null && blocks > tolerated
 }
 
+/** Returns the state of a replica that a gateway reaches, given its lag in blocks. */
 export function replicaState(
   phase: Exclude<ReplicaPhase, 'unreachable'>,
   behind: number | null,

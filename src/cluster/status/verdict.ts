@@ -1,10 +1,12 @@
 /**
- * Computes the cluster's verdict: the most severe problem, its effect on users, and the action to take.
+ * Computes the cluster's `Verdict`, the summary of its health: the most severe problem, its effect on users,
+ * and the action to take.
  *
- * The verdict is a pure function of the members' reports, so the dashboard and `drover status` show the same
- * text (problems.ts). The problems only name the cause. The level follows from what callers get at the gateways, so a lost
- * feed or replica is no outage by itself, and a report that did not arrive is neither good nor bad news. The verdict is
- * healthy only if every member has reported that it is ready, and no path is cut.
+ * The result is a pure function of the members' reports, so the dashboard and `drover status` show the same
+ * text (problems.ts). The problem only names the cause, whereas the level depends on what callers get at the
+ * gateways. A lost feed or replica is therefore not critical by itself, and a missing report counts as
+ * unknown rather than as healthy or failed. The cluster is healthy only if every member has reported that it
+ * is ready, and no path is cut.
  */
 import { type Condition, type ConditionCode, conditionOf } from '#base/telemetry/condition-table.ts'
 import type { StopReport } from '#cluster/link/codec/master-status.ts'
@@ -42,7 +44,7 @@ export interface VerdictInput {
   readonly isNew?: boolean
   readonly traffic: { readonly failed: number | null }
   readonly reads?: Pick<Reads, 'withoutNode'> | null
-  /** A dev cluster restarts processes that exit, unless its dashboard has stopped them. */
+  /** Null outside of a dev cluster. A dev cluster restarts processes that exit, except those in `stopped`. */
   readonly dev: Pick<DevCapabilities, 'stopped'> | null
   readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
@@ -52,8 +54,11 @@ export interface VerdictInput {
 
 /** What is unreachable. The lists hold sentences without full stops. */
 export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'control'> {
+  /** One sentence for each lost host. */
   readonly hosts: readonly string[]
+  /** The names of the hosts that are up, but whose processes are all down. */
   readonly idleHosts?: readonly string[]
+  /** The name of the only host that responds, if several others do not. */
   readonly isolatedHost?: string | undefined
   readonly failingJobs?: readonly string[]
   /** Peers whose names cannot be resolved, because DNS fails. */
@@ -74,23 +79,30 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   })[]
 }
 
+/** The problems in the order in which they are checked, the most severe first. */
 const ORDER = Object.keys(PROBLEMS) as readonly Problem[]
 
-/** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
+/**
+ * Detects one problem. Returns undefined if the problem is absent, and otherwise the affected members. The
+ * list is empty for a problem that concerns no particular member.
+ */
 type Rule = (facts: Facts) => readonly (MemberSummary | undefined)[] | undefined
 
+/** The input, with the members split by role. */
 interface Facts extends VerdictInput {
+  /** The nodes of all masters, as one member. */
   readonly client: MemberSummary | undefined
   readonly masters: readonly MemberSummary[]
   readonly replicas: readonly MemberSummary[]
   readonly gatewayMembers: readonly MemberSummary[]
+  /** The replicas to which a gateway routes requests. */
   readonly serving: readonly MemberSummary[]
 }
 
 /**
- * Returns the verdict for the most severe problem that applies, or a healthy verdict if none does.
+ * Returns the `Verdict` for the most severe problem that applies, or a healthy one if none does.
  *
- * @param preferred a problem to report instead, if it applies and no gateway refuses
+ * @param preferred a problem to report if it applies, unless `gatewayRefuses` or a more severe problem does
  */
 export function computeVerdict(
   input: VerdictInput,
@@ -106,125 +118,152 @@ export function computeVerdict(
     replicas,
     serving: replicas.filter(({ active }) => active),
   }
+
   const order = [...ORDER]
   if (preferred !== undefined) order.splice(order.indexOf('gatewayRefuses') + 1, 0, preferred)
+
   for (const problem of order) {
     const found = RULES[problem](facts)
-    if (found !== undefined)
-      return {
-        ...verdictOn(
-          problem,
-          found.flatMap((member) => member ?? []),
-          facts,
-        ),
-        problem,
-      }
+    if (found === undefined) continue
+
+    const affected = found.filter((member) => member !== undefined)
+    return { ...verdictOn(problem, affected, facts), problem }
   }
   return healthyVerdict(facts)
 }
 
+/** The rule that detects each problem. A rule runs only if no earlier problem applies, so it need not exclude those. */
 const RULES = {
   isolated: ({ network }) => (network.isolatedHost === undefined ? undefined : []),
-  gatewaysUnheard: ({ gatewayMembers }) =>
-    gatewayMembers.every(isUnheard) && !nonEmpty(gatewayMembers)?.every(isDown) ? gatewayMembers : undefined,
+
+  noGatewayResponds({ gatewayMembers }) {
+    const areAllDown = gatewayMembers.length > 0 && gatewayMembers.every(isDown)
+    return gatewayMembers.every(lacksReport) && !areAllDown ? gatewayMembers : undefined
+  },
+
   gatewayDown: ({ gatewayMembers }) => (gatewayMembers.every(isDown) ? nonEmpty(gatewayMembers) : undefined),
   dnsFails: ({ network }) => (network.unresolved?.length ? [] : undefined),
   noBlockYet: ({ served, isNew, gatewayMembers }) => (served === null && isNew ? gatewayMembers : undefined),
-  replicasCatchUp: (facts) =>
-    facts.serving.length === 0 && facts.replicas.every(isOnlyBehind) && !waitsForMasters(facts)
-      ? nonEmpty(facts.replicas)
-      : undefined,
+
+  replicasCatchUp(facts) {
+    if (facts.serving.length > 0 || waitsForMasters(facts)) return undefined
+    return facts.replicas.every(isOnlyBehind) ? nonEmpty(facts.replicas) : undefined
+  },
+
   noReplica(facts) {
     const { serving, replicas, gatewayMembers, gateways, network } = facts
-    if (waitsForMasters(facts)) return undefined
-    // The replicas' own condition names the cause.
-    if (!gateways.some(refuses) && nonEmpty(replicas)?.every((one) => !isDown(one) && isFaulty(one)))
-      return undefined
-    // Without the feed, replicas fall behind a head that follows the node.
+    if (serving.length > 0 || waitsForMasters(facts)) return undefined
+
+    // If every replica is running but has an error, and no gateway refuses reads, that error is the better explanation.
+    const areAllFaulty = nonEmpty(replicas)?.every((one) => !isDown(one) && isFaulty(one))
+    if (areAllFaulty && !gateways.some(refuses)) return undefined
+
+    // Blame the feed instead if the replicas have lost it, and have therefore fallen behind a head from the node.
     const lacksFeed = ({ conditions }: MemberSummary) =>
       conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
     if (gatewayMembers.some(followsNode) && notDown(replicas)?.every(lacksFeed)) return undefined
-    // Working replicas are not the cause if a path is cut, if the feed has stalled, or if the gateways cannot use them.
+
+    // Do not blame replicas that are at the head if a cut path, a stalled feed or the gateways' own state explains why
+    // they are not used.
     const hasOtherCause =
       network.cuts.length + network.services.length > 0 ||
       gateways.some(({ service }) => service === 'finalized blocks only') ||
       gatewayMembers.some(followsNode) ||
       notDown(gatewayMembers)?.every(({ conditions }) => conditions.includes('gateway/feed-missing'))
-    return serving.length === 0 && !(hasOtherCause && replicas.some(({ state }) => state === 'at head'))
-      ? replicas
-      : undefined
+    if (hasOtherCause && replicas.some(({ state }) => state === 'at head')) return undefined
+
+    return replicas
   },
+
   gatewayRefuses: (facts) => gatewaysWhere(facts, refuses),
   mastersDiffer: ({ members }) =>
     notDown(members.filter(({ conditions }) => conditions.includes('feed/masters-differ'))),
   clientDown: ({ client }) => (client?.state === 'down' ? [client] : undefined),
   chainStalled: ({ client, masters }) =>
     client?.state === 'stalled' && !notDown(masters)?.every(hasLostChain) ? [client] : undefined,
+
   feedStalled({ masters, replicas, network: { feed } }) {
     if (feed?.members.every(({ isReachable }) => !isReachable)) return []
-    // Without a master, a working feed is silent too.
-    const codes: readonly ConditionCode[] =
-      masters.length > 0 && masters.every(isOffFeed)
-        ? ['feed/unreachable']
-        : ['feed/unreachable', 'feed/silent']
-    return [masters, replicas]
-      .map(notDown)
-      .find((role) => role?.every(({ conditions }) => codes.some((code) => conditions.includes(code))))
+
+    // Ignore `feed/silent` while no master publishes, because a working feed is silent then too.
+    const hasNoMaster = masters.length > 0 && masters.every(isOffFeed)
+    const codes: readonly ConditionCode[] = hasNoMaster
+      ? ['feed/unreachable']
+      : ['feed/unreachable', 'feed/silent']
+    return findRoleWhereAll([masters, replicas], ({ conditions }) =>
+      codes.some((code) => conditions.includes(code)),
+    )
   },
+
   noMaster({ masters }) {
-    // A condition that keeps a master from starting says more.
+    // Report "no master" only if no condition of a starting master gives a more specific cause.
     const hasOtherCause = notDown(masters)?.some(({ conditions }) =>
       conditions.some((code) => code !== 'feed/silent'),
     )
     return masters.every(isOffFeed) && !hasOtherCause ? nonEmpty(masters) : undefined
   },
+
   allImpaired: ({ masters, replicas, gatewayMembers }) =>
-    [masters, replicas, gatewayMembers]
-      .map(notDown)
-      .find((role) => role?.every((member) => isFaulty(member) || hasLostChain(member))),
-  mastersStalled: ({ masters }) =>
-    masters.some(({ state }) => state === 'stalled') &&
-    masters.every((master) => isOffFeed(master) || master.state === 'stalled')
-      ? masters
-      : undefined,
-  mastersCatchUp: ({ masters }) =>
-    // Right after a start, no master has published the head yet.
-    nonEmpty(
-      masters
-        .filter(({ active }) => active || !masters.some((other) => other.active || other.state === 'at head'))
-        .filter(({ state, behind }) => state === 'catching up' && behind !== null)
-        .slice(0, 1),
+    findRoleWhereAll(
+      [masters, replicas, gatewayMembers],
+      (member) => isFaulty(member) || hasLostChain(member),
     ),
-  headBehind({ gatewayMembers }) {
-    const heard = gatewayMembers.filter((member) => !isUnheard(member))
-    return heard.every(isBehind) ? nonEmpty(heard) : undefined
+
+  mastersStalled({ masters }) {
+    const isStalled = ({ state }: MemberSummary): boolean => state === 'stalled'
+    const canNonePublish = masters.every((master) => isOffFeed(master) || isStalled(master))
+    return masters.some(isStalled) && canNonePublish ? masters : undefined
   },
+
+  mastersCatchUp({ masters }) {
+    // Check only the leader. Right after a start there is none, so check all masters unless one is at the head.
+    const hasCurrentMaster = masters.some(({ active, state }) => active || state === 'at head')
+    const candidates = hasCurrentMaster ? masters.filter(({ active }) => active) : masters
+    const lagging = candidates.find(({ state, behind }) => state === 'catching up' && behind !== null)
+    return lagging && [lagging]
+  },
+
+  headBehind({ gatewayMembers }) {
+    const reporting = gatewayMembers.filter((member) => !lacksReport(member))
+    return reporting.every(isBehind) ? nonEmpty(reporting) : undefined
+  },
+
   gatewayLags: ({ gatewayMembers }) => nonEmpty(gatewayMembers.filter(isBehind)),
-  headStale: ({ serving, gatewayMembers }) =>
-    !gatewayMembers.some(followsNode) && serving.every(({ conditions }) => conditions.includes('head/stale'))
+
+  headStale({ serving, gatewayMembers }) {
+    if (gatewayMembers.some(followsNode)) return undefined
+    return serving.every(({ conditions }) => conditions.includes('head/stale'))
       ? nonEmpty(serving)
-      : undefined,
+      : undefined
+  },
+
   noMasterReachable: (facts) => gatewaysWhere(facts, ({ reachesMaster }) => reachesMaster === false),
   replicaDiffers: ({ selfCheck }) => (selfCheck?.differences[0]?.replicas.length ? [] : undefined),
   hostLost: ({ network }) => (network.lostHosts.length > 0 ? [] : undefined),
   hostIdle: ({ network }) => (network.idleHosts?.length ? [] : undefined),
+
   noFullState({ gatewayMembers, replicas }) {
-    const heard = nonEmpty(gatewayMembers.filter((member) => !isUnheard(member)))
-    const isLost = heard?.every(({ conditions }) => conditions.includes('gateway/no-full-state'))
-    // If none is down, a cut path or a replica's own condition names the cause.
+    const reporting = nonEmpty(gatewayMembers.filter((member) => !lacksReport(member)))
+    const isLost = reporting?.every(({ conditions }) => conditions.includes('gateway/no-full-state'))
+
+    // Report this only if a replica is down. Otherwise a cut path or a replica's own condition is the cause.
     return isLost ? nonEmpty(replicas.filter(({ state }) => state === 'down')) : undefined
   },
+
   noQuorum: ({ network }) => (network.control?.hasQuorum === false ? [] : undefined),
   oneGatewayDown: ({ gatewayMembers }) =>
     nonEmpty(gatewayMembers.filter(({ state }) => state === 'down' || state === 'unknown')),
+
   maintenance({ masters, network: { cuts, clients, services } }) {
     const planned = masters.filter(
       ({ state, conditions }) => state === 'maintaining' && !conditions.includes('maintenance/overdue'),
     )
-    // Planned work must not hide another failure.
-    const isOnlyFailure = cuts.length + services.length === clients.length
-    return isOnlyFailure && clients.length === planned.length ? nonEmpty(planned) : undefined
+
+    // Report maintenance only if it explains every failed path, so that planned work hides no other failure.
+    const areOnlyNodesCut = cuts.length + services.length === clients.length
+    return areOnlyNodesCut && clients.length === planned.length ? nonEmpty(planned) : undefined
   },
+
   oneClientDown: ({ network: { cuts, clients } }) =>
     clients.length > 0 && clients.length === cuts.length ? [] : undefined,
   unreachable: ({ network }) => (network.cuts.length + network.services.length > 0 ? [] : undefined),
@@ -244,12 +283,16 @@ const RULES = {
   damagedFiles: ({ network }) => (network.damage.length > 0 ? [] : undefined),
   diskLow: ({ network }) => (network.lowDisks.length > 0 ? [] : undefined),
   jobFailing: ({ network }) => (network.failingJobs?.length ? [] : undefined),
-  // These can last for months, so they must not hide another problem.
+
+  // The remaining problems rank last because they can last for months, and must not hide any other problem meanwhile.
   differsFromNode: ({ selfCheck }) => (selfCheck?.differences.length ? [] : undefined),
-  noRules: ({ members, rules }) =>
-    rules?.remedy === ''
-      ? undefined
-      : notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
+
+  noRules({ members, rules }) {
+    // An empty remedy means that the chain is meant to run without rules, which is no problem.
+    if (rules?.remedy === '') return undefined
+    return notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules')))
+  },
+
   noStateSource: ({ replicas }) =>
     notDown(replicas.filter(({ conditions }) => conditions.includes('state-sync/no-source'))),
 } as const satisfies Readonly<Record<Problem, Rule>>
@@ -263,11 +306,13 @@ function isJoining({ state, behind }: MemberSummary): boolean {
   return state === 'catching up' && behind === null
 }
 
+/** Returns true for a master that cannot publish, because it is down or has not read the feed yet. */
 function isOffFeed(master: MemberSummary): boolean {
   return isDown(master) || isJoining(master)
 }
 
-function isUnheard(member: MemberSummary): boolean {
+/** Returns true for a member whose report did not arrive, whether or not it is known to be down. */
+function lacksReport(member: MemberSummary): boolean {
   return isDown(member) || member.state === 'unknown'
 }
 
@@ -292,6 +337,7 @@ function isDegraded({ service, isFailingRequests, failures }: Gateway): boolean 
   return service !== 'serving' || isFailingRequests || failures.length > 0
 }
 
+/** Returns the member rows of the gateways that pass a test, or undefined if there are none. */
 function gatewaysWhere(
   { gateways, gatewayMembers }: Facts,
   test: (gateway: Gateway) => boolean,
@@ -303,6 +349,14 @@ function gatewaysWhere(
 /** Returns the members that are not down, or undefined if there are none. */
 function notDown(members: readonly MemberSummary[]): readonly MemberSummary[] | undefined {
   return nonEmpty(members.filter((member) => !isDown(member)))
+}
+
+/** Returns the running members of the first role in which all of them pass a test, or undefined if there is none. */
+function findRoleWhereAll(
+  roles: readonly (readonly MemberSummary[])[],
+  test: (member: MemberSummary) => boolean,
+): readonly MemberSummary[] | undefined {
+  return roles.map(notDown).find((running) => running?.every(test))
 }
 
 /** Problems that are detected from conditions, so member states do not show when they started. */
@@ -337,11 +391,14 @@ function mostAffected({ members }: Facts, impacts: readonly Impact[]): readonly 
   return worst && running.filter(({ conditions }) => conditions.includes(worst))
 }
 
+/** Returns true if the member's worst condition is an error. */
 function isFaulty(member: MemberSummary): boolean {
   return worstOf(member)?.level === 'error'
 }
 
-/** Returns true for a member that is catching up, and that nothing keeps from it. */
+/**
+ * Returns true for a member that is catching up, and has no condition that would prevent it from doing so.
+ */
 function isOnlyBehind({ state, conditions }: MemberSummary): boolean {
   return state === 'catching up' && worstCondition(conditions, ['callers', 'member', 'waiting']) === undefined
 }
@@ -356,16 +413,14 @@ function nonEmpty(members: readonly MemberSummary[]): readonly MemberSummary[] |
   return members.length === 0 ? undefined : members
 }
 
-function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Facts): Verdict {
+/** Builds the `Verdict` for a problem and the members that it affects. */
+function verdictOn(problem: Problem, affected: readonly MemberSummary[], facts: Facts): Verdict {
   const { served, serving, replicas, dev, chain } = facts
-  const condition = about[0] && worstOf(about[0])
-  const [message = '', detail = ''] = condition?.message.split(': ') ?? []
-  const stop = condition === conditionOf('fork/stopped') ? facts.stopped : undefined
-  const times = about.map(({ catchUpMs }) => catchUpMs)
-  const [finding, cause] = hostFindingOf(problem, facts.network) ?? findingOf(problem, about, facts)
+  const [finding, cause] = hostFindingOf(problem, facts.network) ?? findingOf(problem, affected, facts)
   const callers = describeCallers(facts.gateways, finding)
-  const level = levelOf(problem, facts)
   const harm = describeHarm(facts)
+  const catchUpTimes = affected.map(({ catchUpMs }) => catchUpMs)
+
   const text = PROBLEMS[problem]({
     outcome: sentences(...harm) || callers,
     isAnyReady: facts.gateways.some(({ isReady }) => isReady),
@@ -373,14 +428,14 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     finding,
     cause,
     callers,
-    who: names(about),
-    isOne: about.length === 1,
-    isDev: dev !== null && !about.some(({ id }) => dev.stopped.includes(id)),
+    who: names(affected),
+    isOne: affected.length === 1,
+    isDev: dev !== null && !affected.some(({ id }) => dev.stopped.includes(id)),
     head: served === null ? 'no block' : `block ${count(served.number)}`,
-    ahead: blocks(about[0]?.behind ?? 0),
-    left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),
+    ahead: blocks(affected[0]?.behind ?? 0),
+    left: catchUpTimes.includes(null) ? null : timeLeft(Math.max(...catchUpTimes.map((ms) => ms ?? 0))),
     rejected: describeRejectedRequests(chain.hasPartialState),
-    condition: { message, detail, remedy: stop?.text ?? condition?.remedy ?? '' },
+    condition: conditionTextsOf(affected[0], facts),
     mismatch: facts.mismatch,
     rules: facts.rules,
     difference: facts.selfCheck?.differences[0],
@@ -390,69 +445,109 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     isAnyReplicaUp: replicas.some(({ state }) => state === 'at head'),
     serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,
   })
-  // A problem of the head or of one member says nothing about the network, or about gateways that differ.
-  const isUneven = facts.gateways.some(
-    ({ service }, _, [first]) => service !== first?.service || service === 'through the node',
-  )
-  const more = [
-    ...(isUneven ? [callers] : []),
-    ...(NAMES_CAUSE.includes(problem) ? [cause] : []),
-    ...(DESCRIBES_HARM.includes(problem) ? [] : harm),
-    ...facts.network.damage.slice(0, CAUSES_MAX),
-    ...(facts.network.badFrames ?? []).slice(0, CAUSES_MAX),
-    ...describeLowDisks(facts.network),
-    ...(facts.network.failingJobs ?? []).slice(0, CAUSES_MAX).map((jobs) => `Failing on ${jobs}.`),
-  ]
+
+  // Append what the problem's own text may leave out: gateways that differ, the network, and the harm to callers.
+  const more: string[] = []
+  if (areGatewaysUneven(facts.gateways)) more.push(callers)
+  if (APPENDS_CAUSE.includes(problem)) more.push(cause)
+  if (!DESCRIBES_HARM.includes(problem)) more.push(...harm)
+  more.push(...describeLocalFaults(facts.network))
+
   return {
     ...text,
-    level,
+    level: levelOf(problem, facts),
     effect: sentences(text.effect, ...more.filter((one) => !text.effect.includes(one))),
-    since: BY_CONDITION.includes(problem) ? null : latest(about),
+    since: BY_CONDITION.includes(problem) ? null : latest(affected),
   }
 }
 
-/** Problems that affect callers although every gateway answers at its node's head. */
+/** Returns the texts of a member's worst condition. They are empty if there is no member or no condition. */
+function conditionTextsOf(
+  member: MemberSummary | undefined,
+  { stopped }: Facts,
+): Record<'message' | 'detail' | 'remedy', string> {
+  const condition = member && worstOf(member)
+  const [message = '', detail = ''] = condition?.message.split(': ') ?? []
+
+  // A master that has stopped at a block reports a remedy that is more specific than the condition's.
+  const stop = condition === conditionOf('fork/stopped') ? stopped : undefined
+  return { message, detail, remedy: stop?.text ?? condition?.remedy ?? '' }
+}
+
+/** Returns true if callers get different service at different gateways, or if any gateway sends its reads to a node. */
+function areGatewaysUneven(gateways: readonly Gateway[]): boolean {
+  return gateways.some(({ service }) => service !== gateways[0]?.service || service === 'through the node')
+}
+
+/** Describes the first few damaged files, bad frames, low disks and failing jobs. Every problem's text includes them. */
+function describeLocalFaults(network: NetworkFacts): string[] {
+  const { damage, badFrames = [], failingJobs = [] } = network
+  return [
+    ...damage.slice(0, CAUSES_MAX),
+    ...badFrames.slice(0, CAUSES_MAX),
+    ...describeLowDisks(network),
+    ...failingJobs.slice(0, CAUSES_MAX).map((jobs) => `Failing on ${jobs}.`),
+  ]
+}
+
+/** The problems that affect callers although every gateway serves its node's head, and so reports no failure. */
 const UNSEEN_BY_GATEWAYS: readonly Problem[] = [
   'mastersDiffer',
   'replicaDiffers',
   'chainStalled',
   'headStale',
 ]
+
+/** The problems whose own text already describes how callers are affected. */
 const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterReachable']
-/** The problems that can stop reads or the head, apart from those whose cause is known. */
-const NAMES_CAUSE = ORDER.slice(0, ORDER.indexOf('hostLost')).filter(
+
+/**
+ * The problems to whose text the unreachable hosts and paths are appended. These are the problems that can stop reads
+ * or the head, apart from those whose cause is already known.
+ */
+const APPENDS_CAUSE = ORDER.slice(0, ORDER.indexOf('hostLost')).filter(
   (problem) => !['noBlockYet', 'replicasCatchUp', 'clientDown', 'mastersCatchUp'].includes(problem),
 )
 
-/** Judges what callers get behind a load balancer, which uses the gateways that are ready. */
+/**
+ * Returns the severity, according to what callers get behind a load balancer that uses only the ready
+ * gateways.
+ */
 function levelOf(problem: Problem, facts: Facts): Level {
   const { gateways, gatewayMembers } = facts
-  if (problem === 'isolated' || problem === 'gatewaysUnheard') return 'unknown'
+  if (problem === 'isolated' || problem === 'noGatewayResponds') return 'unknown'
   if (problem === 'noBlockYet') return 'warning'
+
   if (!gateways.some(({ isReady }) => isReady))
     return gatewayMembers.some(({ state }) => state === 'unknown') ? 'unknown' : 'critical'
+
   const isFailing = gateways.some(({ failures }) => failures.length > 0)
   return isFailing || UNSEEN_BY_GATEWAYS.some((one) => RULES[one](facts)) ? 'critical' : 'warning'
 }
 
 /** Describes how the gateways that are ready fail their callers. */
 function describeHarm({ gateways, chain: { hasPartialState } }: Facts): string[] {
+  const harm: string[] = []
+
   const stale = gateways.find(({ failures }) => failures.includes('stale reads'))
-  const methods = [
-    ...new Set(gateways.flatMap(({ isReady, failingMethods }) => (isReady ? failingMethods : []))),
-  ]
-  return [
-    stale &&
+  if (stale)
+    harm.push(
       `Reads are served at block ${count(stale.head ?? 0)}, which is falling behind, and receipts do not arrive.`,
-    stale && describeMissingState(hasPartialState),
-    gateways.some(({ failures }) => failures.includes('transactions')) &&
-      describeRejectedRequests(hasPartialState),
-    methods.length > 0 && `Calls of ${listNames(methods)} fail.`,
-  ].flatMap((text) => text || [])
+      describeMissingState(hasPartialState),
+    )
+  if (gateways.some(({ failures }) => failures.includes('transactions')))
+    harm.push(describeRejectedRequests(hasPartialState))
+
+  const ready = gateways.filter(({ isReady }) => isReady)
+  const methods = [...new Set(ready.flatMap(({ failingMethods }) => failingMethods))]
+  if (methods.length > 0) harm.push(`Calls of ${listNames(methods)} fail.`)
+
+  return harm.filter((text) => text !== '')
 }
 
 /**
- * Names the feed's disk and those with the least space. They may be the cause of any problem, even of a node's exit.
+ * Describes a few disks that are low on space, the feed's first and then the fullest. A full disk may be the
+ * cause of any problem, even of a node's exit.
  */
 function describeLowDisks({ lowDisks }: NetworkFacts): string[] {
   return lowDisks
@@ -464,52 +559,82 @@ function describeLowDisks({ lowDisks }: NetworkFacts): string[] {
     )
 }
 
-/** Returns the title of a problem that is named after what was found, and the sentences that explain it. */
+/**
+ * Returns the `finding` and `cause` of a problem: its title, if that depends on what was found, and the sentences that
+ * explain it. Either may be empty.
+ */
 function findingOf(
   problem: Problem,
-  about: readonly MemberSummary[],
+  affected: readonly MemberSummary[],
   facts: Facts,
 ): [finding: string, cause: string] {
-  const { hosts, cuts, services, control } = facts.network
-  const isOne = about.length === 1
-  const who = `${isOne ? 'Gateway' : 'Gateways'} ${names(about)}`
-  const affected = facts.gateways.filter(({ id }) => about.some((member) => member.id === id))
-  const isAbout = (cut: string): boolean =>
-    affected.some(({ id }) => cut.split(' cannot ')[0]?.split(/,? /).includes(id))
-  const causes = [...hosts, ...cuts.filter(isAbout), ...services, ...cuts.filter((cut) => !isAbout(cut))]
-  const explain = (all: readonly string[]): string =>
-    sentences(...all.slice(0, CAUSES_MAX).map((one) => `${one}.`))
-  if (problem === 'notReady')
-    return ['', sentence(about[0]?.notReadyReason ?? 'a new block is waiting there')]
-  if (problem === 'unreachable' || problem === 'oneClientDown') return [[...cuts, ...services][0] ?? '', '']
-  if (
-    problem === 'feedStalled' &&
-    facts.network.lowDisks.some(({ role, isFull }) => role === 'feed' && isFull)
-  )
-    return ['Feed stalled: the disk is full', '']
-  if (problem === 'noMaster' && about.some(isJoining))
-    return ['No master has finished starting', explain(causes)]
-  if (problem === 'gatewayLags')
-    return [`${who} ${SERVICE_TEXTS['stale head'][Number(!isOne)]}`, explain(causes)]
-  if (problem === 'oneGatewayDown') {
-    const state = about.every(isDown)
-      ? `${isOne ? 'is' : 'are'} down`
-      : `${isOne ? 'does' : 'do'} not respond`
-    return [`${who} ${state}`, explain(causes)]
+  const { cuts, services, lowDisks } = facts.network
+  const isOne = affected.length === 1
+  const who = `${isOne ? 'Gateway' : 'Gateways'} ${names(affected)}`
+  const gateways = facts.gateways.filter(({ id }) => affected.some((member) => member.id === id))
+  const causes = rankCauses(facts.network, gateways)
+  const cause = explain(causes)
+
+  switch (problem) {
+    case 'notReady':
+      return ['', sentence(affected[0]?.notReadyReason ?? 'a new block is waiting there')]
+    case 'unreachable':
+    case 'oneClientDown':
+      return [cuts[0] ?? services[0] ?? '', '']
+    case 'feedStalled': {
+      const isDiskFull = lowDisks.some(({ role, isFull }) => role === 'feed' && isFull)
+      return isDiskFull ? ['Feed stalled: the disk is full', ''] : ['', cause]
+    }
+    case 'noMaster':
+      return [affected.some(isJoining) ? 'No master has finished starting' : '', cause]
+    case 'gatewayLags':
+      return [`${who} ${SERVICE_TEXTS['stale head'][isOne ? 0 : 1]}`, cause]
+    case 'oneGatewayDown':
+      if (affected.every(isDown)) return [`${who} ${isOne ? 'is' : 'are'} down`, cause]
+      return [`${who} ${isOne ? 'does' : 'do'} not respond`, cause]
+    case 'gatewayRefuses':
+    case 'gatewayDegraded':
+      return gatewayFindingOf(gateways, causes, facts)
+    default:
+      return ['', cause]
   }
-  if (problem !== 'gatewayRefuses' && problem !== 'gatewayDegraded') return ['', explain(causes)]
+}
+
+/** Lists the network failures, the most likely cause first. Cut paths that begin at one of `gateways` rank higher. */
+function rankCauses({ hosts, cuts, services }: NetworkFacts, gateways: readonly Gateway[]): string[] {
+  // The sentence of a cut has the form "g1, g2 and g3 cannot reach r1".
+  const isFromGateway = (cut: string): boolean =>
+    gateways.some(({ id }) => cut.split(' cannot ')[0]?.split(/,? /).includes(id))
+  return [...hosts, ...cuts.filter(isFromGateway), ...services, ...cuts.filter((cut) => !isFromGateway(cut))]
+}
+
+/** Joins the first few causes into a text. */
+function explain(causes: readonly string[]): string {
+  return sentences(...causes.slice(0, CAUSES_MAX).map((one) => `${one}.`))
+}
+
+/** Returns the `finding` and `cause` for gateways that refuse or fail requests. The title names the worst of them. */
+function gatewayFindingOf(
+  affected: readonly Gateway[],
+  causes: readonly string[],
+  { gateways, network }: Facts,
+): [finding: string, cause: string] {
   const service =
     SERVICES_WORST_FIRST.find((one) => affected.some((gateway) => gateway.service === one)) ?? 'serving'
   const worst = affected.filter((gateway) => gateway.service === service)
-  const verb = (service === 'serving' ? FAILS_REQUESTS : SERVICE_TEXTS[service])[Number(worst.length > 1)]
-  const subject =
-    worst.length > 1 && worst.length === facts.gateways.length
-      ? 'All gateways'
-      : `${worst.length > 1 ? 'Gateways' : 'Gateway'} ${listNames(worst.map(({ id }) => id))}`
-  const all = [...(control?.hasQuorum === false ? [NO_QUORUM] : []), ...causes]
-  return [`${subject} ${verb}`, all.length > 0 ? explain(all) : sentence(worst[0]?.reason ?? '')]
+
+  const isPlural = worst.length > 1
+  const named = `${isPlural ? 'Gateways' : 'Gateway'} ${listNames(worst.map(({ id }) => id))}`
+  const subject = isPlural && worst.length === gateways.length ? 'All gateways' : named
+  const verbs = service === 'serving' ? FAILS_REQUESTS : SERVICE_TEXTS[service]
+  const finding = `${subject} ${verbs[isPlural ? 1 : 0]}`
+
+  // Without a network failure to blame, use the reason that the gateway reports.
+  const all = network.control?.hasQuorum === false ? [NO_QUORUM, ...causes] : causes
+  return [finding, all.length > 0 ? explain(all) : sentence(worst[0]?.reason ?? '')]
 }
 
+/** Returns the `finding` and `cause` of a problem with DNS or with whole hosts, or undefined for any other problem. */
 function hostFindingOf(
   problem: Problem,
   network: NetworkFacts,
@@ -519,18 +644,20 @@ function hostFindingOf(
   if (problem === 'isolated') return [`Host ${isolatedHost} reaches no other host`, '']
   if (problem === 'hostIdle') return [`Drover is starting or stopped on ${listNames(idleHosts)}`, '']
   if (problem !== 'hostLost') return undefined
-  return [
+
+  const finding =
     lostHosts.length === 1
       ? `Host ${lostHosts[0]} is unreachable`
-      : `Hosts ${listNames(lostHosts)} are unreachable`,
-    control?.hasQuorum === false ? sentence(NO_QUORUM) : '',
-  ]
+      : `Hosts ${listNames(lostHosts)} are unreachable`
+  return [finding, control?.hasQuorum === false ? sentence(NO_QUORUM) : '']
 }
 
+/** The maximum number of causes of one kind that a text names. */
 const CAUSES_MAX = 2
 const NO_QUORUM = 'The control store has no quorum'
 const FAILS_REQUESTS = ['is failing requests', 'are failing requests']
-/** What callers get at one gateway, and at several. */
+
+/** The singular and plural phrases for what callers get at a gateway, the worst service first. */
 const SERVICE_TEXTS = {
   refusing: ['refuses reads', 'refuse reads'],
   'finalized blocks only': ['serves finalized blocks only', 'serve finalized blocks only'],
@@ -541,36 +668,44 @@ const SERVICE_TEXTS = {
 } as const satisfies Record<Gateway['service'], readonly [string, string]>
 const SERVICES_WORST_FIRST = Object.keys(SERVICE_TEXTS) as readonly Gateway['service'][]
 
-/** Describes what callers get at each gateway, the worst first, unless the title says so already. */
+/** Describes what callers get at each gateway, the worst first. It omits the service that `title` already states. */
 function describeCallers(gateways: readonly Gateway[], title = ''): string {
-  const parts = SERVICES_WORST_FIRST.flatMap((service) => {
-    const ids = gateways.flatMap((gateway) => (gateway.service === service ? gateway.id : []))
-    const text = SERVICE_TEXTS[service][Number(ids.length > 1)]
-    if (ids.length === 0 || title.endsWith(` ${text}`)) return []
-    const all =
-      ids.length === 1 ? 'The gateway' : ids.length === 2 ? 'Both gateways' : `All ${ids.length} gateways`
-    return `${ids.length === gateways.length ? all : listNames(ids)} ${text}.`
-  })
+  const parts: string[] = []
+  for (const service of SERVICES_WORST_FIRST) {
+    const ids = gateways.filter((gateway) => gateway.service === service).map(({ id }) => id)
+    const text = SERVICE_TEXTS[service][ids.length > 1 ? 1 : 0]
+    if (ids.length === 0 || title.endsWith(` ${text}`)) continue
+
+    parts.push(`${ids.length === gateways.length ? allGateways(ids.length) : listNames(ids)} ${text}.`)
+  }
   return sentences(...parts)
 }
 
-function healthyVerdict({ members, replicas, serving, gateways }: Facts): Verdict {
-  const idle = replicas.filter(({ active }) => !active)
-  const [only] = replicas
+/** Returns the subject of a sentence about all gateways of a cluster that has `total` of them. */
+function allGateways(total: number): string {
+  if (total === 1) return 'The gateway'
+  return total === 2 ? 'Both gateways' : `All ${total} gateways`
+}
+
+function healthyVerdict(facts: Facts): Verdict {
+  const { members, gateways } = facts
   return {
     level: 'ok',
     title: 'Healthy',
-    effect: sentences(
-      gateways.length > 1 ? describeCallers(gateways) : '',
-      idle.length > 0
-        ? `${serving.length} of ${replicas.length} replicas are serving. ${gateways.length > 1 ? 'No gateway is' : 'The gateway is not'} routing to ${names(idle)}.`
-        : replicas.length === 1
-          ? `${only?.id} is serving the latest block.`
-          : `${replicas.length === 2 ? 'Both' : `All ${replicas.length}`} replicas are serving the latest block.`,
-    ),
+    effect: sentences(gateways.length > 1 ? describeCallers(gateways) : '', describeHealthyReplicas(facts)),
     since: latest(members),
     advice: null,
   }
+}
+
+/** Describes which replicas serve requests in a healthy cluster. */
+function describeHealthyReplicas({ replicas, serving, gateways }: Facts): string {
+  const idle = replicas.filter(({ active }) => !active)
+  if (idle.length > 0)
+    return `${serving.length} of ${replicas.length} replicas are serving. ${gateways.length > 1 ? 'No gateway is' : 'The gateway is not'} routing to ${names(idle)}.`
+
+  if (replicas.length === 1) return `${replicas[0]?.id} is serving the latest block.`
+  return `${replicas.length === 2 ? 'Both' : `All ${replicas.length}`} replicas are serving the latest block.`
 }
 
 /** Describes recent request failures, which only gateways count. Returns an empty string if unknown. */
@@ -586,6 +721,7 @@ function describeNodeShare({ reads }: Facts): string {
   return percent === 0 ? '' : `The node served ${percent} % of the reads in the last minute.`
 }
 
+/** Returns when the last of these members entered its state, or null if that is unknown for all. */
 function latest(members: readonly MemberSummary[]): number | null {
   const times = members.flatMap(({ since }) => since ?? [])
   return times.length === 0 ? null : Math.max(...times)
@@ -594,6 +730,7 @@ function latest(members: readonly MemberSummary[]): number | null {
 const count = (value: number): string => value.toLocaleString('en')
 const blocks = (n: number): string => `${count(n)} ${n === 1 ? 'block' : 'blocks'}`
 
+/** Formats an estimate in seconds or, from 90 s on, in minutes. */
 function timeLeft(ms: number): string {
   return ms < 90_000 ? `${Math.max(1, Math.round(ms / 1_000))} s` : `${Math.round(ms / 60_000)} min`
 }

@@ -40,7 +40,8 @@ export interface BlockTimelines {
   /**
    * Records that a replica has applied the block and its ancestors.
    *
-   * @param oldest the hash of the oldest block in the report, which says nothing about the times of earlier ones
+   * @param oldest the hash of the oldest block in the report. Earlier blocks are left unchanged, because the
+   * report does not show when they were applied.
    */
   applied(hash: string, replica: string, atMs: number, oldest?: string): void
   /** Records that the served head has reached the block and its ancestors. `oldest` is as in `applied`. */
@@ -52,24 +53,31 @@ export interface BlockTimelines {
    * blocks at once.
    */
   headerBlockTimeMs(): number | null
-  /** Oldest first. */
+  /** Returns the timelines of all retained blocks, oldest first. */
   list(): readonly BlockTimeline[]
 }
 
 export function createBlockTimelines(): BlockTimelines {
   const blocks = new Map<string, TrackedBlock>()
-  let newest: string | undefined
+  let servedHead: string | undefined
 
-  /** Yields the block and its known ancestors, newest first. */
+  /** Yields the block and its known ancestors, newest first. The count guards against a cycle of parent hashes. */
   function* chain(hash: string): Generator<TrackedBlock> {
-    let at = blocks.get(hash)
-    for (let i = 0; at !== undefined && i < blocks.size; i++, at = blocks.get(at.parent)) yield at
+    let block = blocks.get(hash)
+    for (let i = 0; block !== undefined && i < blocks.size; i++) {
+      yield block
+      block = blocks.get(block.parent)
+    }
   }
+
+  /** Returns the block and its known ancestors down to the height of the block `oldest`, or all if that is unknown. */
   const downTo = (hash: string, oldest = '') =>
     [...chain(hash)].filter((block, i) => i === 0 || block.number >= (blocks.get(oldest)?.number ?? 0))
+
   const sorted = (): TrackedBlock[] =>
     [...blocks.values()].sort((a, b) => a.firstSeenAt - b.firstSeenAt || a.number - b.number)
-  const forget = (): void => {
+
+  const dropOldest = (): void => {
     for (const { hash } of sorted().slice(0, -TIMELINES_MAX)) blocks.delete(hash)
   }
 
@@ -87,37 +95,47 @@ export function createBlockTimelines(): BlockTimelines {
       tracked.transactions ??= block.transactions
       tracked.timestampMs ??= block.timestampMs
       blocks.set(block.hash, tracked)
-      // A node that has a block has its ancestors too.
+
+      // Update the ancestors too, because the node must have had them no later than this block.
       for (const each of chain(block.hash)) each.firstSeenAt = Math.min(each.firstSeenAt, atMs)
-      forget()
+      dropOldest()
     },
+
     setHead(hash) {
-      if (hash === newest || !blocks.has(hash)) return 0
-      newest = hash
+      if (hash === servedHead || !blocks.has(hash)) return 0
+      servedHead = hash
+
       const canonical = new Set(chain(hash))
       const lowest = Math.min(...[...canonical].map(({ number }) => number))
       let replaced = 0
       for (const block of blocks.values()) {
-        if (block.number < lowest - 1) continue // below a gap, the chain is unknown
-        const isIn = canonical.has(block)
-        if (!isIn && block.wasCanonical && !block.replaced) replaced++
-        block.wasCanonical ||= isIn
-        block.replaced = block.wasCanonical && !isIn
+        // Skip blocks below a missing ancestor, because it is unknown whether they are on the head's chain.
+        if (block.number < lowest - 1) continue
+
+        const isOnChain = canonical.has(block)
+        if (!isOnChain && block.wasCanonical && !block.replaced) replaced++
+        block.wasCanonical ||= isOnChain
+        block.replaced = block.wasCanonical && !isOnChain
       }
       return replaced
     },
+
     published(hash, frame) {
       const block = blocks.get(hash)
       if (block !== undefined && frame.at < (block.published?.at ?? Infinity)) block.published = frame
     },
+
     applied(hash, replica, atMs, oldest) {
       for (const block of downTo(hash, oldest))
         block.applied[replica] = Math.min(block.applied[replica] ?? atMs, atMs)
     },
+
     served(hash, atMs, oldest) {
       for (const block of downTo(hash, oldest)) block.servedAt = Math.min(block.servedAt ?? atMs, atMs)
     },
+
     isCanonical: (hash) => blocks.get(hash)?.wasCanonical === true && blocks.get(hash)?.replaced === false,
+
     headerBlockTimeMs: () =>
       medianMs(
         [...blocks.values()].flatMap(({ timestampMs, parent }) => {
@@ -125,6 +143,7 @@ export function createBlockTimelines(): BlockTimelines {
           return timestampMs === null || parentAt === null ? [] : timestampMs - parentAt
         }),
       ),
+
     list: () => sorted().map(toTimeline),
   }
 }

@@ -27,6 +27,7 @@ export function createClockOffsets(): ClockOffsets {
   return {
     of(writer, writtenAtMs, receivedAtMs) {
       if (writtenAtMs === 0) return () => receivedAtMs
+
       const kept = [...(offsets.get(writer) ?? []), receivedAtMs - writtenAtMs].slice(-REPORTS_KEPT)
       offsets.set(writer, kept)
       const least = Math.min(...kept)

@@ -16,15 +16,15 @@ interface StateEntry {
 }
 
 interface MemberHistory {
-  /** The member's role and name. */
-  readonly of: string
+  /** The member's role and id, as `nameOf` returns them. */
+  readonly name: string
   now: StateEntry
   /** The last state that was considered for an event. */
   logged: StateEntry
   /** When the member was last at the head. An outage may pass through several states. */
   leftHeadAt: number
   outages: readonly Outage[]
-  /** True from when it appears until it first reaches the head. */
+  /** True from the member's first appearance until it first reaches the head. */
   isJoining: boolean
 }
 
@@ -51,17 +51,21 @@ export interface EventLog {
     member: MemberObservation,
     at: number,
   ): { readonly since: number; readonly outages: readonly Outage[] }
-  /** Ends a collection in which all members were observed at `at`. Those that were not have left. */
+  /**
+   * Ends a collection of reports that covered the whole cluster. Logs that a member has left, and drops its
+   * history, if it has not been observed for more than a second.
+   */
   endCollection(at: number): void
   addEvent(level: Level, text: string, at: number): void
-  /** Newest first. */
+  /** Returns the recent events, newest first. */
   events(): readonly ClusterEvent[]
 }
 
 export function createEventLog(): EventLog {
-  // A member may get a new address or id at each start.
+  // The histories by `historyKey`. The cache is bounded, because a member may get a new address or id at each
+  // start.
   const histories = new LRUCache<string, MemberHistory>({ max: MEMBERS_MAX })
-  /** The members by role and name, and when each was last listed. */
+  /** The title of each member and when it was last observed, by role and id. */
   const listed = new LRUCache<string, { readonly who: string; readonly at: number }>({ max: MEMBERS_MAX })
   let events: readonly ClusterEvent[] = []
   let hasCollected = false
@@ -69,11 +73,15 @@ export function createEventLog(): EventLog {
   const addEvent: EventLog['addEvent'] = (level, text, at) => {
     events = [{ at, level, text }, ...events].slice(0, EVENTS_MAX)
   }
+
   /** Finds the history of a down member with the same role and id, so that it continues at a new address. */
   const previousHistory = (member: MemberObservation): MemberHistory | undefined => {
-    const left = [...histories.values()].find(({ of, now }) => of === nameOf(member) && now.state === 'down')
-    return left && { ...left }
+    const found = [...histories.values()].find(
+      ({ name, now }) => name === nameOf(member) && now.state === 'down',
+    )
+    return found && { ...found }
   }
+
   return {
     observe(member, at) {
       const key = historyKey(member)
@@ -83,20 +91,25 @@ export function createEventLog(): EventLog {
       listed.set(nameOf(member), { who: titleOf(member), at })
 
       if (history.now.state !== member.state) enter(history, member, at)
-      const isLasting = member.state === 'at head' || at - history.now.since > EVENT_THRESHOLD_MS
+
       if (history.isJoining && member.state === 'at head') {
         addEvent('ok', `${titleOf(member)} has joined.`, at)
         history.isJoining = false
         history.logged = history.now
       }
+
+      // Log a change of state, unless it is too brief or a new member is catching up, which is expected.
+      const isLasting = member.state === 'at head' || at - history.now.since > EVENT_THRESHOLD_MS
       const isExpected = history.isJoining && member.state === 'catching up'
       if (isLasting && !isExpected && history.logged.state !== member.state) {
         const event = describeTransition(member, { ...history.logged, since: history.leftHeadAt }, at)
         if (event !== undefined) addEvent(event.level, event.text, at)
         history.logged = history.now
       }
+
       return { since: history.now.since, outages: history.outages }
     },
+
     endCollection(at) {
       hasCollected = true
       for (const [name, last] of [...listed]) {
@@ -104,9 +117,10 @@ export function createEventLog(): EventLog {
 
         addEvent('ok', `${last.who} has left.`, at)
         listed.delete(name)
-        for (const [key, { of }] of [...histories]) if (of === name) histories.delete(key)
+        for (const [key, history] of [...histories]) if (history.name === name) histories.delete(key)
       }
     },
+
     addEvent,
     events: () => events,
   }
@@ -121,17 +135,20 @@ function nameOf({ role, id }: Pick<MemberObservation, 'role' | 'id'>): string {
   return `${role} ${id}`
 }
 
+/** Creates the history of a member that is observed for the first time. */
 function begin(member: MemberObservation, at: number): MemberHistory {
   const now = { state: member.state, since: member.began ?? member.knownSince ?? at }
   const isJoining = member.state === 'missing'
-  return { of: nameOf(member), now, logged: now, leftHeadAt: now.since, outages: outageOf(now), isJoining }
+  return { name: nameOf(member), now, logged: now, leftHeadAt: now.since, outages: outageOf(now), isJoining }
 }
 
+/** Returns how events name a member, such as `Replica r1`. */
 function titleOf({ id, role }: MemberObservation): string {
   if (role === 'client') return 'Node'
   return `${role.charAt(0).toUpperCase()}${role.slice(1)}${id === role ? '' : ` ${id}`}`
 }
 
+/** Moves a member to a new state: ends its ongoing outage, and begins another if the new state is one. */
 function enter(history: MemberHistory, { state, began }: MemberObservation, at: number): void {
   const before = history.outages.map((outage) => (outage.to === null ? { ...outage, to: at } : outage))
   if (!isOutage(history.now.state)) history.leftHeadAt = began ?? at
@@ -147,6 +164,7 @@ function isOutage(state: MemberState): boolean {
   return state !== 'at head' && state !== 'starting'
 }
 
+/** Returns the event for a change from `before` to the member's present state, or undefined if it needs none. */
 function describeTransition(
   member: MemberObservation,
   before: StateEntry,
@@ -156,6 +174,7 @@ function describeTransition(
   const who = titleOf(member)
   const severity: Level = role === 'client' || role === 'gateway' ? 'critical' : 'warning'
   const after = seconds(at - before.since)
+
   switch (state) {
     case 'at head':
       if (before.state === 'starting') return undefined

@@ -8,22 +8,27 @@ import { COLLECT_TIMEOUT_MS } from '#cluster/status/reports/collect.ts'
 import { sum } from './traffic.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 
-/** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
+/** A gateway counts as failing requests if at least this many, and this share, have failed in the last few seconds. */
 const FAILURES_MIN = { count: 2, share: 0.01 }
+/** The thresholds from which a gateway counts as failing most requests. */
 const MOST_FAILURES_MIN = { count: 10, share: 0.5 }
-/** A wallet can do nothing without these, however many reads succeed. */
+/** The methods that a wallet cannot work without, even if all other reads succeed. */
 const WALLET_METHODS = ['eth_getTransactionCount', 'eth_sendRawTransaction', 'eth_getTransactionReceipt']
+/** The number of forwarded methods that the merged report lists. */
 const FORWARDED_MAX = 5
-/** A gateway holds a transaction this long for a master to return, so a shorter outage fails none. */
+/** How long a gateway queues a transaction while no master is available. A shorter outage fails no transaction. */
 const OUTAGE_WAIT_SECONDS = OUTAGE_WAIT_MS / 1_000
 
-/** Lists the gateways by name. One without a current status is `unknown`. */
+/**
+ * Describes what callers get at each gateway, sorted by name. A gateway that has not reported is `unknown`.
+ */
 export function describeGateways({ peers }: Reachability): Gateway[] {
   const statuses = peers.flatMap(({ gateway }) => gateway ?? [])
   return gatewaysIn(peers).map((peer) => {
     const identity = { id: peer.id, host: hostOfPeer(peer) }
     const status = peer.gateway
-    if (status === undefined) return { ...identity, ...UNHEARD, ...(peer.report && STARTING) }
+    if (status === undefined) return { ...identity, ...NO_STATUS, ...(peer.report && STARTING) }
+
     const { service, notReadyReason, group, masters, requestsPerSecond, failingMethods = [] } = status
     return {
       ...identity,
@@ -41,7 +46,8 @@ export function describeGateways({ peers }: Reachability): Gateway[] {
   })
 }
 
-const UNHEARD = {
+/** The fields of a gateway whose status is not available. */
+const NO_STATUS = {
   service: 'unknown',
   isReady: null,
   reason: null,
@@ -53,21 +59,26 @@ const UNHEARD = {
   failures: [],
   reachesMaster: null,
 } as const
+
+/** Overrides `NO_STATUS` for a gateway that has sent a report, but has no status yet. */
 const STARTING = { service: 'refusing', isReady: false, reason: 'this gateway is starting' } as const
 
+/** Lists the ways in which a gateway that reports ready fails its callers. */
 function failuresOf(status: GatewayReport): Gateway['failures'] {
   const { syncing, conditions, masters } = status
   const isStalled =
     conditions.includes('gateway/head-stalled') && !conditions.includes('gateway/following-node')
-  const found = [
-    (syncing !== undefined || isStalled || conditions.includes('gateway/head-held')) && 'stale reads',
-    masters.length > 0 && !masters.some(isUsable) && 'transactions',
-    WALLET_METHODS.some((method) => status.failingMethods?.includes(method)) && 'wallets',
-    fails(status, MOST_FAILURES_MIN) && 'most requests',
-  ] as const
-  return found.filter((failure) => failure !== false)
+
+  const failures: Gateway['failures'][number][] = []
+  if (syncing !== undefined || isStalled || conditions.includes('gateway/head-held'))
+    failures.push('stale reads')
+  if (masters.length > 0 && !masters.some(isUsable)) failures.push('transactions')
+  if (WALLET_METHODS.some((method) => status.failingMethods?.includes(method))) failures.push('wallets')
+  if (fails(status, MOST_FAILURES_MIN)) failures.push('most requests')
+  return failures
 }
 
+/** Returns true if a master can take transactions, or has been unavailable so briefly that they are still queued. */
 function isUsable({ client, clientSeconds, conditions = [] }: MasterReport): boolean {
   if (conditions.includes('master/client-behind')) return false
   if (client === 'connected' || client === 'maintenance') return true
@@ -76,32 +87,33 @@ function isUsable({ client, clientSeconds, conditions = [] }: MasterReport): boo
   )
 }
 
+/** Returns true if a gateway's recent failures reach both thresholds. */
 function fails({ recent }: GatewayReport, { count, share }: typeof FAILURES_MIN): boolean {
   return recent.failed >= Math.max(count, share * recent.requests)
 }
 
 /**
- * Returns a gateway's head as of the latest report. The gateways of a group switch heads together, but report at
- * different moments. One that lacks a head from before the collection really lags.
+ * Returns the block number to show as a gateway's head.
+ *
+ * The gateways of a group switch heads together, but report at different moments. A ready gateway is therefore shown at
+ * the newest head that its group has reported. It keeps its own head only if it really lags, which is the case if
+ * another gateway already served a later head before the collection of reports began.
  */
 function currentHead(
   { head, group, notReadyReason }: GatewayReport,
   all: readonly GatewayReport[],
 ): number | null {
   if (head === null || group === undefined || notReadyReason !== undefined) return head?.number ?? null
-  const later = all.flatMap((other) =>
-    other.group
-      ? other.heads.slice(
-          0,
-          Math.max(
-            0,
-            other.heads.findIndex(({ hash }) => hash === head.hash),
-          ),
-        )
-      : [],
-  )
+
+  const later = all.filter((other) => other.group).flatMap((other) => headsAfter(head.hash, other))
   const lags = later.some(({ ageMs }) => ageMs > COLLECT_TIMEOUT_MS)
   return lags ? head.number : Math.max(head.number, ...later.map(({ number }) => number))
+}
+
+/** Returns the heads that a gateway has served after the given block, or none if that block is not among its heads. */
+function headsAfter(hash: string, { heads }: GatewayReport): GatewayReport['heads'] {
+  const index = heads.findIndex((head) => head.hash === hash)
+  return heads.slice(0, Math.max(0, index))
 }
 
 /** Returns the gateways among `peers`, sorted by name. */
@@ -110,8 +122,8 @@ export function gatewaysIn(peers: readonly Peer[]): Peer[] {
 }
 
 /**
- * Merges the gateways' statuses into one. It has the highest served head, the sum of the traffic, and each replica and
- * master as a gateway that reaches it sees it, or else as it reports itself.
+ * Merges the gateways' statuses into one, with the highest served head and the sum of the traffic. Each
+ * replica and master is described by a gateway that reaches it or, if none does, by its own report.
  *
  * @returns undefined if no gateway has a current status
  */
@@ -119,10 +131,13 @@ export function mergeGateways(reachability: Reachability): GatewayReport | undef
   const all = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
   const [base] = all.toSorted((a, b) => (b.head?.number ?? -1) - (a.head?.number ?? -1))
   if (base === undefined) return undefined
+
+  // Take each of these fields from the first gateway that has it.
   const first = <Key extends 'leader' | 'mismatch' | 'stopped' | 'rules' | 'portable' | 'syncing'>(
     key: Key,
   ) => all.find((status) => status[key] != null)?.[key] ?? base[key]
   const reads = all.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])
+
   return {
     ...base,
     leader: first('leader'),
@@ -144,30 +159,28 @@ export function mergeMembers(
   all: readonly GatewayReport[],
   reachability: Reachability,
 ): Pick<GatewayReport, 'replicas' | 'masters'> {
-  return { replicas: mergeReplicas(all, reachability), masters: mergeLines(all, reachability, MASTERS) }
+  return { replicas: mergeReplicas(all, reachability), masters: mergeEntries(all, reachability, MASTERS) }
 }
 
-interface LineKind<Line> {
+/** How to read the entries that a gateway's status has for the members of one role. */
+interface EntryKind<Entry> {
   readonly role: 'replica' | 'master'
-  of(status: GatewayReport): readonly Line[]
-  isReached(line: Line): boolean
+  /** Returns the entries of this role in a gateway's status. */
+  of(status: GatewayReport): readonly Entry[]
+  /** Returns true if the gateway that wrote the entry is connected to the member. */
+  isReached(entry: Entry): boolean
   /** Describes a member that no gateway reaches, from its own report if there is one. */
-  fromPeer(peer: Peer): Line
+  fromPeer(peer: Peer): Entry
 }
 
-const REPLICAS: LineKind<ReplicaReport> = {
+const REPLICAS: EntryKind<ReplicaReport> = {
   role: 'replica',
   of: ({ replicas }) => replicas,
   isReached: ({ phase }) => phase !== 'unreachable',
   fromPeer: ({ id, address, report }) => ({
     id,
     address: address ?? id,
-    phase:
-      report === undefined
-        ? 'unreachable'
-        : report.conditions.includes('replica/catching-up')
-          ? 'catchingUp'
-          : 'ready',
+    phase: replicaPhaseOf(report),
     phaseSeconds: null,
     head: report?.head ?? null,
     lag: null,
@@ -176,19 +189,14 @@ const REPLICAS: LineKind<ReplicaReport> = {
   }),
 }
 
-const MASTERS: LineKind<MasterReport> = {
+const MASTERS: EntryKind<MasterReport> = {
   role: 'master',
   of: ({ masters }) => masters,
   isReached: ({ client }) => client !== 'unlinked',
   fromPeer: ({ id, address, report }) => ({
     id,
     address: address ?? id,
-    client:
-      report === undefined
-        ? 'unlinked'
-        : report.conditions.includes('master/client-unreachable')
-          ? 'unreachable'
-          : 'connected',
+    client: clientPhaseOf(report),
     clientSeconds: null,
     head: report?.head ?? null,
     behind: null,
@@ -196,45 +204,66 @@ const MASTERS: LineKind<MasterReport> = {
   }),
 }
 
+/** Derives a replica's phase from its own report. */
+function replicaPhaseOf(report: Peer['report']): ReplicaReport['phase'] {
+  if (report === undefined) return 'unreachable'
+  return report.conditions.includes('replica/catching-up') ? 'catchingUp' : 'ready'
+}
+
+/** Derives the state of a master's connection to its node from the master's own report. */
+function clientPhaseOf(report: Peer['report']): MasterReport['client'] {
+  if (report === undefined) return 'unlinked'
+  return report.conditions.includes('master/client-unreachable') ? 'unreachable' : 'connected'
+}
+
+/** Lists each replica once. A replica counts as routable if any gateway routes to it. */
 function mergeReplicas(all: readonly GatewayReport[], reachability: Reachability): ReplicaReport[] {
   const byAddress = Map.groupBy(all.flatMap(REPLICAS.of), ({ address }) => address)
-  return mergeLines(all, reachability, REPLICAS).map((line) => {
-    const same = REPLICAS.isReached(line) ? (byAddress.get(line.address) ?? []) : []
-    return { ...line, routable: same.some(({ routable }) => routable) }
+  return mergeEntries(all, reachability, REPLICAS).map((entry) => {
+    const same = REPLICAS.isReached(entry) ? (byAddress.get(entry.address) ?? []) : []
+    return { ...entry, routable: same.some(({ routable }) => routable) }
   })
 }
 
-function mergeLines<
-  Line extends {
+/** Chooses one entry for each member of a role from the statuses of all gateways, and sorts them by id. */
+function mergeEntries<
+  Entry extends {
     readonly id: string
     readonly address: string
     readonly conditions?: readonly ConditionCode[]
   },
->(all: readonly GatewayReport[], { peers, find }: Reachability, kind: LineKind<Line>): Line[] {
+>(all: readonly GatewayReport[], { peers, find }: Reachability, kind: EntryKind<Entry>): Entry[] {
   const byPeer = Map.groupBy(all.flatMap(kind.of), ({ address, id }) => find(kind.role, address, id))
   return peers
     .filter(({ role }) => role === kind.role)
     .map((peer) => {
-      const lines = byPeer.get(peer) ?? []
-      const reached = peer.state === 'up' ? lines.find(kind.isReached) : undefined
-      const lost = peer.report === undefined ? lines.find((line) => !kind.isReached(line)) : undefined
-      const line = reached ?? lost ?? kind.fromPeer(peer)
-      return { ...line, id: reached?.id ?? peer.id, conditions: conditionsOf(peer, line.conditions) }
+      // Prefer the entry of a gateway that reaches the member. Use that of a gateway that does not reach it only if the
+      // member has sent no report of its own.
+      const entries = byPeer.get(peer) ?? []
+      const reached = peer.state === 'up' ? entries.find(kind.isReached) : undefined
+      const lost = peer.report === undefined ? entries.find((one) => !kind.isReached(one)) : undefined
+      const entry = reached ?? lost ?? kind.fromPeer(peer)
+      return { ...entry, id: reached?.id ?? peer.id, conditions: conditionsOf(peer, entry.conditions) }
     })
     .sort((a, b) => compare(a.id, b.id))
 }
 
-/** Joins the conditions in a member's own report with those that a gateway has seen, which include its threads'. */
+/**
+ * Returns the union of the conditions in a member's own report and those in a gateway's status (`seen`). Only
+ * the latter include the conditions of the member's threads.
+ */
 export function conditionsOf({ report }: Peer, seen: readonly ConditionCode[] = []): ConditionCode[] {
   return [...new Set([...seen, ...(report?.conditions ?? [])])]
 }
 
 type ReadCounts = NonNullable<GatewayReport['readsInLastMinute']>
 
+/** Adds up the read counts of several gateways, and keeps the most frequently forwarded methods. */
 function sumReads(all: readonly ReadCounts[]): ReadCounts {
   const bySource: Record<string, number> = {}
   for (const [source, count] of all.flatMap((reads) => Object.entries(reads.bySource)))
     bySource[source] = (bySource[source] ?? 0) + count
+
   const groups = Map.groupBy(
     all.flatMap(({ forwarded }) => forwarded),
     ({ method, text }) => `${method} ${text}`,

@@ -13,12 +13,14 @@ export function independenceOf({
   masters,
   rules,
 }: Pick<GatewayReport, 'replicas' | 'masters' | 'rules'>): Independence | null {
-  // The other replicas then get missing state from that one.
+  // Omit on-demand replicas if a complete replica exists, because they then fetch state from it and not from
+  // the node.
   const hasFullState = replicas.some(isComplete)
   const attached = replicas.filter(
     ({ hasPartialState, isOnDemand }) => hasPartialState && !(isOnDemand && hasFullState),
   )
   if (attached.length === 0) return null
+
   const syncProgress = attached.flatMap(({ id, syncProgress: own = [] }) =>
     own.map(({ what, permille, secondsLeft }) => ({
       id,
@@ -27,27 +29,31 @@ export function independenceOf({
       leftMs: secondsLeft === 0 ? null : 1_000 * secondsLeft,
     })),
   )
+
   const lacking = hasFullState ? [] : attached.filter(lacksState).map(({ id }) => id)
   const hasTrie = syncProgress.some(({ what, share }) => what === 'trie' && share === 1)
   const withLogs = attached.filter(({ holds }) => holds !== 'state')
   const chainFrom = Math.min(...withLogs.map((replica) => replica.chainFrom ?? Infinity))
-  const using = (...sources: string[]): string =>
-    masters.flatMap(({ id, profile }) => (sources.includes(profile?.source ?? '') ? id : [])).join(', ')
-  const local = using('execute')
-  const onClient = using('witness', 'bal', 'proofs')
-  const notExecuting = using('notification', 'outcome', 'keys', 'walk', 'hints')
-  return {
-    syncProgress,
-    provingLocally: local,
-    needsClient: [
-      ...(rules ? ['some calls, and all traces and fees'] : []),
-      ...(lacking.length > 0 ? [`state that is not stored on ${lacking.join(', ')}`] : []),
-      ...(onClient === '' ? [] : [`witnesses or proofs of new blocks for ${onClient}`]),
-      ...(notExecuting === '' ? [] : [`state changes of new blocks for ${notExecuting}`]),
-      ...(chainFrom > 0 && chainFrom < Infinity ? [`blocks and logs below ${chainFrom}`] : []),
-      'state and traces from before the feed',
-      ...(hasTrie ? [] : ['eth_getProof and eth_simulateV1']),
-      'transactions and pending',
-    ],
-  }
+
+  // Group the masters by the source with which they prove blocks.
+  const mastersUsing = (...sources: string[]): string =>
+    masters
+      .filter(({ profile }) => sources.includes(profile?.source ?? ''))
+      .map(({ id }) => id)
+      .join(', ')
+  const provingLocally = mastersUsing('execute')
+  const needingProofs = mastersUsing('witness', 'bal', 'proofs')
+  const needingChanges = mastersUsing('notification', 'outcome', 'keys', 'walk', 'hints')
+
+  const needsClient: string[] = []
+  if (rules) needsClient.push('some calls, and all traces and fees')
+  if (lacking.length > 0) needsClient.push(`state that is not stored on ${lacking.join(', ')}`)
+  if (needingProofs !== '') needsClient.push(`witnesses or proofs of new blocks for ${needingProofs}`)
+  if (needingChanges !== '') needsClient.push(`state changes of new blocks for ${needingChanges}`)
+  if (chainFrom > 0 && chainFrom < Infinity) needsClient.push(`blocks and logs below ${chainFrom}`)
+  needsClient.push('state and traces from before the feed')
+  if (!hasTrie) needsClient.push('eth_getProof and eth_simulateV1')
+  needsClient.push('transactions and pending')
+
+  return { syncProgress, provingLocally, needsClient }
 }

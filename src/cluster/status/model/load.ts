@@ -9,8 +9,11 @@ import { compare } from './reachability.ts'
 import { describeSaturation, SATURATED_MIN } from './saturation.ts'
 import { sum } from './traffic.ts'
 
+/** The number of consumers of each kind that are listed. */
 const CONSUMERS_SHOWN = 3
-/** Two figures are alike if they differ by at most this share of the larger one, or by less than their noise. */
+/**
+ * Two figures are alike if they differ by at most this share of the larger one, or by at most their `NOISE`.
+ */
 const ALIKE_SHARE = 0.25
 const NOISE = { perSecond: 1, cores: 0.05, queuedCalls: 2 }
 
@@ -35,10 +38,11 @@ export function summarizeLoad(
   } = Object.groupBy(loaded, ({ role }) => role)
   if (gateways.length + masters.length + replica.length === 0) return null
 
-  const lines = new Map(gateway?.replicas.map((line) => [line.id, line]))
-  const replicas = replica.map((report) => describeReplica(report, kindOf(lines.get(report.name))))
+  const entries = new Map(gateway?.replicas.map((entry) => [entry.id, entry]))
+  const replicas = replica.map((report) => describeReplica(report, kindOf(entries.get(report.name))))
 
-  // A part of the calls beside all requests to the nodes would look like amplification.
+  // Omit the rate of calls if a gateway does not report its load. Shown beside all requests to the nodes, a
+  // partial sum would suggest that Drover amplifies the traffic.
   const hasOlderGateway = reports.some(({ role, load }) => role === 'gateway' && load === undefined)
   const hasConsumers = reports.some(({ consumers }) => consumers !== undefined)
   const consumers = reports.flatMap((report) => report.consumers ?? [])
@@ -71,12 +75,12 @@ function describeReplica({ name, load }: Loaded, kind: ReplicaLoad['kind']): Rep
   }
 }
 
-function kindOf(line: ReplicaReport | undefined): ReplicaLoad['kind'] {
-  if (line === undefined) return 'unknown'
-  if (line.isOnDemand) return 'on demand'
-  if (line.holds === 'index') return 'index'
-  if (isComplete(line)) return 'complete'
-  return lacksState(line) ? 'syncing' : 'unknown'
+function kindOf(replica: ReplicaReport | undefined): ReplicaLoad['kind'] {
+  if (replica === undefined) return 'unknown'
+  if (replica.isOnDemand) return 'on demand'
+  if (replica.holds === 'index') return 'index'
+  if (isComplete(replica)) return 'complete'
+  return lacksState(replica) ? 'syncing' : 'unknown'
 }
 
 /** Adds up the requests of the masters that share one node. */
@@ -115,6 +119,7 @@ function collapse(replicas: readonly ReplicaLoad[]): ReplicaLoad[] {
   return rows.sort((a, b) => Number(isSaturated(b)) - Number(isSaturated(a)) || compare(a.kind, b.kind))
 }
 
+/** Returns true if two replicas have the same kind and similar rates of calls and misses, CPU usage and queues. */
 function areAlike(a: ReplicaLoad, b: ReplicaLoad): boolean {
   const isClose = (read: (row: ReplicaLoad) => number, noise: number): boolean =>
     Math.abs(read(a) - read(b)) <= Math.max(noise, ALIKE_SHARE * Math.max(read(a), read(b)))

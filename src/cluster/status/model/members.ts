@@ -42,6 +42,7 @@ export interface MemberInputs {
   readonly blockTimeMs: number | null
 }
 
+/** A member's status as of one collection of reports, before its history is added. */
 export type MemberRow = MemberObservation &
   Partial<
     Pick<Member, 'active' | 'head' | 'behind' | 'version' | 'conditions' | 'notReadyReason' | 'isOnDemand'>
@@ -52,19 +53,20 @@ export function describeMembers(facts: MemberInputs): readonly MemberRow[] {
   const { report, reachability } = facts
   const { masters, replicas } = report ?? mergeMembers([], reachability)
   return [
-    client(masters, facts),
-    ...masters.map((line) => master(line, facts)),
-    ...replicas.map((line) => replica(line, facts)),
+    describeNode(masters, facts),
+    ...masters.map((entry) => describeMaster(entry, facts)),
+    ...replicas.map((entry) => describeReplica(entry, facts)),
     ...gatewaysIn(reachability.peers).map((peer, index) => ({
-      ...gateway(peer, facts),
+      ...describeGateway(peer, facts),
       active: index === 0,
     })),
   ]
 }
 
-function client(masters: readonly MasterReport[], { at, report, blocks }: MemberInputs): MemberRow {
+/** Describes the nodes of all masters as a single member. */
+function describeNode(masters: readonly MasterReport[], { at, report, blocks }: MemberInputs): MemberRow {
   const state = clientState(
-    masters.map((line) => line.client),
+    masters.map(({ client }) => client),
     report !== undefined && isStalled(report),
   )
   return {
@@ -78,24 +80,29 @@ function client(masters: readonly MasterReport[], { at, report, blocks }: Member
   }
 }
 
-function master(line: MasterReport, facts: MemberInputs): MemberRow {
-  const { id, address, head = null, conditions = [] } = line
+function describeMaster(entry: MasterReport, facts: MemberInputs): MemberRow {
+  const { id, address, head = null, conditions = [] } = entry
   const { peers, find } = facts.reachability
   const peer = find('master', address, id)
   const isUp = peer?.state === 'up'
-  const isJoining = isUp && line.clientSeconds === null && isStarting(peer)
+  const isJoining = isUp && entry.clientSeconds === null && isStarting(peer)
+
+  // A master's lag is the number of blocks that its node has beyond the feed's head.
   const feedHead = highest(peers.map(({ report }) => report?.feedHead))
   const behind = isJoining || head === null || feedHead === null ? null : Math.max(0, head - feedHead)
-  const state = ((): MemberState => {
+
+  const currentState = (): MemberState => {
     if (!isUp) return absenceOf(peer)
     if (isJoining) return 'catching up'
     if (STALLING.master.some((code) => conditions.includes(code))) return 'stalled'
-    if (line.client === 'maintenance') return 'maintaining'
+    if (entry.client === 'maintenance') return 'maintaining'
     if (behind && isOverdue(peer, feedHead ?? 0, facts)) return 'stalled'
     return isFarBehind(behind, facts.blockTimeMs) ? 'catching up' : 'at head'
-  })()
+  }
+
+  const state = currentState()
   const active = isUp && id === facts.report?.leader
-  const knownSince = sinceOf(line.clientSeconds, facts.at)
+  const knownSince = sinceOf(entry.clientSeconds, facts.at)
   return {
     ...healthOf(peer),
     id,
@@ -119,19 +126,24 @@ function isOverdue({ report }: Peer, feedHead: number, { at, blocks, blockTimeMs
   return Math.min(waitedMs, idleMs) > timeoutMs
 }
 
-function replica(line: ReplicaReport, { at, reachability, blockTimeMs }: MemberInputs): MemberRow {
-  const { id, address, phase, head = null, lag: behind, conditions, routable: active } = line
+function describeReplica(entry: ReplicaReport, { at, reachability, blockTimeMs }: MemberInputs): MemberRow {
+  const { id, address, phase, head = null, lag: behind, conditions, routable: active } = entry
   const peer = reachability.find('replica', address, id)
-  const isStuck = STALLING.replica.some((code) => conditions.includes(code))
-  const state =
-    phase === 'unreachable' ? absenceOf(peer) : isStuck ? 'stalled' : replicaState(phase, behind, blockTimeMs)
-  const knownSince = sinceOf(line.phaseSeconds, at)
+
+  const currentState = (): MemberState => {
+    if (phase === 'unreachable') return absenceOf(peer)
+    if (STALLING.replica.some((code) => conditions.includes(code))) return 'stalled'
+    return replicaState(phase, behind, blockTimeMs)
+  }
+
+  const state = currentState()
+  const knownSince = sinceOf(entry.phaseSeconds, at)
   return {
     ...healthOf(peer),
     id,
     address,
     role: 'replica',
-    ...(line.isOnDemand && { isOnDemand: true }),
+    ...(entry.isOnDemand && { isOnDemand: true }),
     state,
     head,
     behind,
@@ -141,27 +153,39 @@ function replica(line: ReplicaReport, { at, reachability, blockTimeMs }: MemberI
   }
 }
 
-function gateway(peer: Peer, { at }: MemberInputs): MemberRow {
-  const { id, address, report, unheard } = peer
+function describeGateway(peer: Peer, { at }: MemberInputs): MemberRow {
+  const { id, address, report, reportFailure } = peer
   const shown = { ...healthOf(peer), id, address, role: 'gateway' } as const
-  // Callers use another port and often another network, so a gateway that is silent here may be serving them.
-  if (unheard === 'silent') return { ...shown, state: 'unknown' }
+
+  // Do not count a gateway as down only because its internal port does not respond. It may still serve callers, who use
+  // another port and often another network.
+  if (reportFailure === 'silent') return { ...shown, state: 'unknown' }
   if (peer.gateway === undefined) return { ...shown, state: report ? 'starting' : absenceOf(peer) }
+
   const { service, head, conditions, upSeconds, isDraining } = peer.gateway
   const isRefusing = service === 'refusing' || service === 'finalized blocks only'
+  const currentState = (): MemberState => {
+    if (head === null) return 'starting'
+    if (isRefusing) return 'refusing'
+    return isDraining ? 'draining' : 'at head'
+  }
+
   return {
     ...shown,
-    state: head === null ? 'starting' : isRefusing ? 'refusing' : isDraining ? 'draining' : 'at head',
+    state: currentState(),
     head: head?.number ?? null,
     conditions: conditionsOf(peer, conditions),
     knownSince: isRefusing || isDraining ? null : sinceOf(upSeconds, at),
   }
 }
 
-/** Returns why a member is not known to be ready. An outage is dated from its last message, not from its detection. */
+/**
+ * Returns why a member is not known to be ready and, if it is down, since when. An outage is dated from the member's
+ * last message, not from its detection.
+ */
 function healthOf(peer: Peer | undefined): Pick<MemberRow, 'notReadyReason' | 'began'> {
   return {
-    notReadyReason: peer?.unheard
+    notReadyReason: peer?.reportFailure
       ? 'its report did not arrive, so its state is unknown'
       : (peer?.gateway ?? peer?.report)?.notReadyReason,
     began: (peer?.state === 'down' && peer.downSince) || undefined,
@@ -173,6 +197,7 @@ function absenceOf(peer: Peer | undefined): MemberState {
   return peer === undefined || peer.state === 'up' ? 'unknown' : peer.state
 }
 
+/** Returns the time `seconds` before `at`, or null if the duration is unknown. */
 function sinceOf(seconds: number | null, at: number): number | null {
   return seconds === null ? null : at - seconds * 1_000
 }

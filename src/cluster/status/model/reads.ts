@@ -2,7 +2,10 @@
 import type { Reads } from '#cluster/status/contract.ts'
 import type { GatewayReport } from '#cluster/status/gateway-report.ts'
 
-/** An upstream is queried only after the node, so its reads count as having needed the node. */
+/**
+ * The sources that serve a read without the node. An upstream is not among them, because it is queried only
+ * after the node.
+ */
 const LOCAL_SOURCES = ['gateway', 'cache', 'replica']
 const ONLY_ON_DEMAND = 'all replicas have --state on-demand: add one with --state sync'
 
@@ -12,17 +15,22 @@ export function readsOf({
   replicas = [],
 }: Pick<GatewayReport, 'readsInLastMinute'> & Partial<Pick<GatewayReport, 'replicas'>>): Reads | null {
   if (readsInLastMinute === undefined) return null
+
   const counts = Object.entries(readsInLastMinute.bySource)
   const total = counts.reduce((sum, [, count]) => sum + count, 0)
   if (total === 0) return { total, withoutNode: null, compared: 0, sources: [], forwarded: [] }
+
   const local = counts.reduce((sum, [source, count]) => sum + (LOCAL_SOURCES.includes(source) ? count : 0), 0)
   const withState = replicas.filter(({ holds }) => holds !== 'index')
   const isOnDemand = withState.length > 0 && withState.every((replica) => replica.isOnDemand)
+
   return {
     total,
     withoutNode: local / total,
     compared: (readsInLastMinute.compared ?? 0) / total,
-    sources: counts.flatMap(([source, count]) => (count === 0 ? [] : { source, share: count / total })),
+    sources: counts
+      .filter(([, count]) => count !== 0)
+      .map(([source, count]) => ({ source, share: count / total })),
     forwarded: readsInLastMinute.forwarded.map(({ method, reason, text, count }) => ({
       method,
       reason: isOnDemand && reason === 'missing_state' ? ONLY_ON_DEMAND : text,
@@ -37,6 +45,7 @@ export function describePortable({
   readsInLastMinute,
 }: Pick<GatewayReport, 'portable' | 'readsInLastMinute'>): string | null {
   if (portable === undefined) return null
+
   const { state, samples, problem, difference } = portable
   const { calls = 0, forwardedCalls = 0 } = readsInLastMinute ?? {}
   const share = Math.floor((1_000 * (calls - forwardedCalls)) / calls) / 10
@@ -48,6 +57,7 @@ export function describePortable({
     off: 'Turned off by the setting portableCalls of a master.',
     suspended: 'Suspended, because several samples have differed. Restart the masters to resume.',
   }[state]
+
   const checked = `Samples checked at the node: ${samples.toLocaleString('en')}${difference ? '' : ', all equal'}.`
   return [
     summary,

@@ -1,12 +1,14 @@
 /**
- * Says in one sentence what is saturated, and what to add. The members of a pool share one kind of traffic, so
- * another member helps only if the pool is saturated on average.
+ * Describes in one sentence what is saturated, and what to add.
+ *
+ * A pool is the set of members of one kind, such as all gateways, which share the same traffic. Adding a
+ * member is advised only if its pool is saturated on average.
  */
 import type { Load, ReplicaLoad } from '#cluster/status/contract.ts'
 import { listNames } from '#cluster/status/problems.ts'
 import { sum } from './traffic.ts'
 
-/** From this ratio on, requests wait noticeably. */
+/** The saturation ratio from which a member counts as saturated, because requests then wait noticeably. */
 export const SATURATED_MIN = 0.8
 
 interface Gauge {
@@ -59,7 +61,10 @@ export function describeSaturation(gauges: readonly Gauge[]): Load['saturation']
   }
 }
 
-/** The only gateway of a cluster is often named `gateway`. */
+/**
+ * Returns a noun with a name, such as `gateway g1`. It avoids `gateway gateway` for a member named after its
+ * role.
+ */
 function nameWith(noun: string, name: string): string {
   return name === noun ? noun : `${noun} ${name}`
 }

@@ -1,12 +1,16 @@
 /** Measures how fast a member's head advances, to estimate when it will have caught up with the chain. */
 
+/** The period over which the rate is measured. */
 const WINDOW_MS = 5_000
-/** A rate is known once the samples span this long. A member that has just started is slower at first. */
+/** The minimum time that the samples must span, because a member that has just started is slower at first. */
 const SPAN_MS_MIN = 3_000
-/** A member that gains less than this many blocks per block time may just be keeping up, within the jitter. */
+/**
+ * The minimum gain, in blocks per block time, that counts as catching up. A smaller gain may be only jitter.
+ */
 const GAIN_MIN = 0.5
 
 export interface SyncRate {
+  /** Records the member's head at a time. */
   add(head: number, atMs: number): void
   /**
    * Returns the blocks per millisecond that the member gains on a chain with this block time, or undefined if
@@ -22,6 +26,7 @@ export function createSyncRate(): SyncRate {
       if (heads.at(-1)?.head === head) return
       heads = [...heads.filter((each) => each.atMs > atMs - WINDOW_MS), { head, atMs }]
     },
+
     gain(blockTimeMs) {
       const first = heads[0]
       const last = heads.at(-1)

@@ -12,12 +12,17 @@ export function countersOf(metrics: MetricsSnapshot): Counters {
   const seriesOf = (...names: string[]) =>
     metrics.flatMap(({ name, series }) => (names.includes(name) ? series : []))
   const total = (name: string): number => sum(seriesOf(name).map(({ value }) => value))
+
   const latency: Record<string, number[]> = {}
-  for (const {
-    labels: { method = '' },
-    counts,
-  } of seriesOf('drover_gateway_request_duration_seconds', 'drover_gateway_call_duration_seconds'))
+  const durations = seriesOf(
+    'drover_gateway_request_duration_seconds',
+    'drover_gateway_call_duration_seconds',
+  )
+  for (const { labels, counts } of durations) {
+    const { method = '' } = labels
     latency[method] = counts.map((count, i) => count + (latency[method]?.[i] ?? 0))
+  }
+
   return {
     cpuSeconds: total('process_cpu_seconds_total'),
     memoryBytes: total('drover_memory_anonymous_bytes'),
@@ -30,7 +35,10 @@ export function countersOf(metrics: MetricsSnapshot): Counters {
 /** One process's counters over the last minute, oldest first. */
 export type CounterWindow = readonly (Counters & { readonly at: number })[]
 
-/** Adds a sample to a window. It starts over if the process has restarted. */
+/**
+ * Returns the window with a new sample and without the expired ones. All earlier samples are dropped if the
+ * process has restarted.
+ */
 export function addSample(window: CounterWindow, counters: Counters, at: number): CounterWindow {
   const hasRestarted = counters.cpuSeconds < (window.at(-1)?.cpuSeconds ?? 0)
   return [...window.filter((sample) => !hasRestarted && at - sample.at <= WINDOW_MS), { ...counters, at }]
@@ -40,22 +48,21 @@ export function addSample(window: CounterWindow, counters: Counters, at: number)
 function rateOf(window: CounterWindow, read: (counters: Counters) => number): number | null {
   const first = window[0]
   const last = window.at(-1)
-  return first && last && last.at > first.at
-    ? (1_000 * (read(last) - read(first))) / (last.at - first.at)
-    : null
+  if (first === undefined || last === undefined || last.at <= first.at) return null
+  return (1_000 * (read(last) - read(first))) / (last.at - first.at)
 }
 
 /** Returns the CPU, memory and disk usage of a process, or null if it has reported none. */
 export function costOf(window: CounterWindow = []): ResourceUsage | null {
   const { memoryBytes, diskBytes = null } = window.at(-1) ?? {}
-  return memoryBytes
-    ? { cores: rateOf(window, ({ cpuSeconds }) => cpuSeconds), memoryBytes, diskBytes }
-    : null
+  if (!memoryBytes) return null
+  return { cores: rateOf(window, ({ cpuSeconds }) => cpuSeconds), memoryBytes, diskBytes }
 }
 
 /** Returns the busiest methods, and the p50 and p99 latency, over all gateways. */
 export function loadOf(windows: readonly CounterWindow[]): Omit<Traffic, 'perSecond' | 'failed'> {
   const summarize = (method: string, bounds: readonly number[]) => {
+    // Sum the rate of each histogram bucket over all gateways.
     const rates = [...bounds, Infinity].map((_, i) =>
       sum(windows.map((window) => rateOf(window, ({ latency }) => latency?.[method]?.[i] ?? 0) ?? 0)),
     )
@@ -66,9 +73,12 @@ export function loadOf(windows: readonly CounterWindow[]): Omit<Traffic, 'perSec
       p99Ms: quantileMs(bounds, rates, 0.99),
     }
   }
+
+  // The histogram of whole requests is stored under the empty method name.
   const { p50Ms, p99Ms } = summarize('', LATENCY_BUCKETS)
   const methods = [...new Set(windows.flatMap((window) => Object.keys(window.at(-1)?.latency ?? {})))]
-    .flatMap((method) => (method === '' ? [] : summarize(method, COARSE_LATENCY_BUCKETS)))
+    .filter((method) => method !== '')
+    .map((method) => summarize(method, COARSE_LATENCY_BUCKETS))
     .filter(({ perSecond }) => perSecond > 0)
     .sort((a, b) => b.perSecond - a.perSecond)
   return { methods: methods.slice(0, METHODS_MAX), p50Ms, p99Ms }
@@ -93,8 +103,10 @@ export function quantileMs(
 ): number | null {
   let wanted = sum(counts) * share
   if (wanted === 0) return null
+
   for (const [i, bound] of bounds.entries()) {
-    const [count = 0, lower = 0] = [counts[i], bounds[i - 1]]
+    const count = counts[i] ?? 0
+    const lower = bounds[i - 1] ?? 0
     if (count >= wanted) {
       const linear = lower + ((bound - lower) * wanted) / count
       const lowest = bound * (1 - ERROR_MAX)
@@ -103,6 +115,7 @@ export function quantileMs(
     }
     wanted -= count
   }
+
   return (bounds.at(-1) ?? 0) * 1_000
 }
 

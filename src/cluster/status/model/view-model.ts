@@ -1,8 +1,9 @@
 /**
  * Builds the status document from the members' reports, which are its only source.
  *
- * One collection decides every state and the verdict, so `drover status` and the dashboard agree. Successive ones add
- * history: rates, events and older blocks. The model does no I/O.
+ * A single collection of reports determines every member's state and the overall health, so `drover status`
+ * and the dashboard agree. Successive collections add history: rates, events and older blocks. The model does
+ * no I/O.
  */
 import { LRUCache } from 'lru-cache'
 import { isPlausibleBlockTime, medianGapMs } from '#ethereum/chain/header/timestamps.ts'
@@ -29,6 +30,7 @@ import { createSyncRate, estimateCatchUpMs, type SyncRate } from './sync-rate.ts
 import { addSample, costOf, type CounterWindow, loadOf } from './traffic.ts'
 import { VerdictTracker } from './verdict-tracker.ts'
 
+/** The number of seconds for which the request rate is kept. */
 const SECONDS_SHOWN = 60
 
 export interface ClusterView {
@@ -48,11 +50,13 @@ export function statusFromReports(
   expected: readonly ExpectedMember[] = [],
 ): ClusterView {
   const { status, report } = new ViewModel(expected).update(reports, at)
-  // One collection does not show when a condition began.
+  // Drop a start time that only defaults to now, because a single collection does not show when a problem
+  // began.
   const since = status.verdict.since === at ? null : status.verdict.since
   return { status: { ...status, verdict: { ...status.verdict, since } }, report }
 }
 
+/** Turns successive collections of reports into status documents, and keeps the history between them. */
 export class ViewModel {
   readonly #expected: readonly ExpectedMember[]
   readonly #timelines = createBlockTimelines()
@@ -60,11 +64,13 @@ export class ViewModel {
   readonly #clocks = createClockOffsets()
   readonly #verdicts = new VerdictTracker()
   readonly #rates = new LRUCache<string, SyncRate>({ max: MEMBERS_MAX, memoMethod: createSyncRate })
-  /** By address. That of the node is at null. */
+
+  /** The recent counters of each process, by address. The node's are under null. */
   #counters = new Map<string | null, CounterWindow>()
-  /** The gateways that reported last, and their merged report. Both are kept while none responds. */
+  /** The gateways that reported last, and their merged report. Both are kept while no gateway responds. */
   #gateways: readonly ExpectedMember[] = []
   #last: GatewayReport | undefined
+  /** The request rate in each recent second, and the Unix second of the newest entry. */
   #requests = { second: 0, perSecond: [] as readonly number[] }
 
   constructor(expected: readonly ExpectedMember[] = []) {
@@ -74,10 +80,11 @@ export class ViewModel {
   /** Returns the status after a collection that ended at `at`, in Unix milliseconds. */
   update(collected: ClusterReports, at: number, dev: DevCapabilities | null = null): ClusterView {
     const { reports } = collected
-    const heard = reports.flatMap(({ name, role, address }) =>
-      role === 'gateway' ? { name, role, address } : [],
-    )
-    if (heard.length > 0) this.#gateways = heard
+    const gateways = reports
+      .filter(({ role }) => role === 'gateway')
+      .map(({ name, address }): ExpectedMember => ({ name, role: 'gateway', address }))
+    if (gateways.length > 0) this.#gateways = gateways
+
     const reachability = assessReachability({
       ...collected,
       at,
@@ -85,17 +92,22 @@ export class ViewModel {
       remembered: this.#gateways,
     })
     const report = mergeGateways(reachability)
+
+    // Add this collection to the history.
     this.#noteBlocks(reports, at)
     this.#noteCounters(reports, at)
     const before = this.#last
     if (report !== undefined) this.#noteChanges(report, at)
-    // A block that was served longer ago than the gateways remember would seem to be still on its way.
+
+    // Hide the blocks that were served before the oldest head that the gateways report. Their time of serving is
+    // unknown, so they would appear to be still propagating.
     const blocks = this.#timelines
       .list()
       .filter(({ hash, servedAt }) => servedAt !== null || !this.#timelines.isCanonical(hash))
     const blockTimeMs = this.#blockTimeMs()
     const last = this.#last
     const rollbacks = highest(reports.map(({ gateway, counters }) => gateway && counters?.rollbacks))
+
     const input = {
       chain: {
         id: last?.chainId ?? null,
@@ -119,14 +131,19 @@ export class ViewModel {
       selfCheck: report?.selfCheck,
       portableCalls: report ? describePortable(report) : null,
     }
-    // Without a gateway's report, the list of members may be incomplete.
+
+    // Detect members that have left only if a gateway has reported, because the list may be incomplete otherwise.
     if (report !== undefined) this.#eventLog.endCollection(at)
+
     const network = summarizeNetwork(reachability)
     const { lostHosts, feed, control, roundTrips, releases, unreachable } = reachability
     const isNew = reports.some(({ isFeedNew }) => isFeedNew)
+    const { mismatch, stopped, rules } = report ?? {}
+    const verdict = this.#verdicts.next({ ...input, network, isNew, mismatch, stopped, rules }, at)
+
     const status = {
       at,
-      verdict: this.#verdicts.next({ ...report, ...input, network, isNew }, at),
+      verdict,
       unreachable: unreachable.slice(0, PATHS_MAX),
       summary: network.summary,
       lostHosts,
@@ -143,6 +160,7 @@ export class ViewModel {
     return { status, report }
   }
 
+  /** Completes a member's row with what earlier collections show: its outages, its time to catch up and its CPU usage. */
   #withHistory(
     row: MemberRow,
     {
@@ -154,9 +172,14 @@ export class ViewModel {
     const { began: _, knownSince: __, ...given } = row
     const member = { address: null, head: null, behind: null, version: null, conditions: [], ...given }
     const { role, state, address, head, behind, active = state === 'at head' } = member
+
+    // Track the member's progress. A master's `head` is that of its node, so subtract its lag to get the
+    // feed's head.
     const rate = this.#rates.memo(historyKey(row))
     if (head !== null) rate.add(role === 'master' ? head - (behind ?? 0) : head, at)
-    // The slowest replica is unroutable for a few milliseconds after each block.
+
+    // Count a replica as active if it was routable in the previous report, because the slowest replica is unroutable
+    // for a few milliseconds after each block.
     const wasRoutable = before?.replicas.some((line) => line.address === address && line.routable) === true
     return {
       ...member,
@@ -167,21 +190,23 @@ export class ViewModel {
     }
   }
 
+  /** Adds the reported counters to each process's window, and drops the windows of processes that did not report. */
   #noteCounters(reports: readonly MemberReport[], at: number): void {
     const before = this.#counters
     this.#counters = new Map()
     const add = (key: string | null, counters: Counters | undefined, ageMs = 0): void => {
       if (counters) this.#counters.set(key, addSample(before.get(key) ?? [], counters, at - ageMs))
     }
-    // In a fixed order, so that the same master's node is shown each time.
-    for (const { address, counters, clientCounters, ageMs } of reports.toSorted((a, b) =>
-      compare(b.name, a.name),
-    )) {
+
+    // Visit the reports in a fixed order, so that the counters of the same master's node are kept each time.
+    const sorted = reports.toSorted((a, b) => compare(b.name, a.name))
+    for (const { address, counters, clientCounters, ageMs } of sorted) {
       add(address, counters, ageMs)
       add(null, clientCounters, ageMs)
     }
   }
 
+  /** Adds the reported times of recent blocks to their timelines, converted to the local clock. */
   #noteBlocks(reports: readonly MemberReport[], at: number): void {
     const timelines = this.#timelines
     const timed = reports
@@ -189,19 +214,23 @@ export class ViewModel {
       .map(({ wallMs = at, ageMs = 0, ...report }) => ({
         ...report,
         wallMs,
-        local: this.#clocks.of(report.address, wallMs, at - ageMs),
+        toLocal: this.#clocks.of(report.address, wallMs, at - ageMs),
       }))
-    for (const { name, blocks = [], local } of timed)
+
+    // Masters report when they saw and published each block.
+    for (const { name, blocks = [], toLocal } of timed)
       for (const { seenAt, published, ...block } of blocks.toSorted((a, b) => a.number - b.number)) {
-        timelines.observe(block, local(seenAt))
-        if (published) timelines.published(block.hash, { ...published, at: local(published.at), by: name })
+        timelines.observe(block, toLocal(seenAt))
+        if (published) timelines.published(block.hash, { ...published, at: toLocal(published.at), by: name })
       }
-    for (const { gateway, wallMs, local } of timed) {
+
+    // Gateways report when they served each block, and when each replica applied it.
+    for (const { gateway, wallMs, toLocal } of timed) {
       const { heads = [], applied = [] } = gateway ?? {}
-      for (const { hash, ageMs } of heads) timelines.served(hash, local(wallMs) - ageMs, heads.at(-1)?.hash)
+      for (const { hash, ageMs } of heads) timelines.served(hash, toLocal(wallMs) - ageMs, heads.at(-1)?.hash)
       for (const { hash, agesMs } of applied)
         for (const [id, ageMs] of Object.entries(agesMs))
-          timelines.applied(hash, id, local(wallMs) - ageMs, applied[0]?.hash)
+          timelines.applied(hash, id, toLocal(wallMs) - ageMs, applied[0]?.hash)
     }
   }
 
@@ -210,16 +239,23 @@ export class ViewModel {
     const { head, requestsPerSecond } = report
     const before = this.#last
     this.#last = report
+
+    // Fill each second since the previous report with the current rate.
     const second = Math.floor(at / 1_000)
     const length = before === undefined ? 1 : Math.min(SECONDS_SHOWN, second - this.#requests.second)
     const perSecond = [...this.#requests.perSecond, ...Array.from({ length }, () => requestsPerSecond)]
     this.#requests = { second, perSecond: perSecond.slice(-SECONDS_SHOWN) }
-    // A gateway that lags serves an ancestor of the head, which is not a reorg.
+
+    // Ignore a head that is already on the served chain. A lagging gateway serves an ancestor, which is not a reorg.
     if (head === null || this.#timelines.isCanonical(head.hash)) return
-    // A block may have been served and replaced between two reports.
-    const known = report.heads.findIndex(({ hash }) => this.#timelines.isCanonical(hash))
-    const since = [head, ...report.heads.slice(0, Math.max(0, known))]
-    const replaced = since.reduceRight((count, { hash }) => count + this.#timelines.setHead(hash), 0)
+
+    // Replay every head since the last known one, oldest first, because a block may have been both served and replaced
+    // between two reports.
+    const knownIndex = report.heads.findIndex(({ hash }) => this.#timelines.isCanonical(hash))
+    const newHeads = [head, ...report.heads.slice(0, Math.max(0, knownIndex))]
+    let replaced = 0
+    for (const { hash } of newHeads.toReversed()) replaced += this.#timelines.setHead(hash)
+
     const from = before?.head?.number ?? 0
     if (replaced > 0)
       this.#eventLog.addEvent(
@@ -229,23 +265,26 @@ export class ViewModel {
       )
   }
 
+  /** Estimates the block time from the headers or, failing that, from when blocks arrived. Returns null if unknown. */
   #blockTimeMs(): number | null {
     const stampedMs = this.#timelines.headerBlockTimeMs() ?? 0
     if (isPlausibleBlockTime(stampedMs)) return stampedMs
-    const seenMs = medianGapMs(
-      this.#timelines.list().flatMap(({ replaced, firstSeenAt }) => (replaced ? [] : firstSeenAt)),
-    )
-    // A master that has just started sees many blocks at once.
-    return seenMs || (this.#last === undefined ? null : meanBlockTimeMs(this.#last))
+
+    const current = this.#timelines.list().filter(({ replaced }) => !replaced)
+    const seenMs = medianGapMs(current.map(({ firstSeenAt }) => firstSeenAt))
+    if (seenMs) return seenMs
+
+    // Fall back to the served heads. The gap above is 0 if a master has just started and has seen many blocks at once.
+    return this.#last === undefined ? null : meanBlockTimeMs(this.#last)
   }
 }
 
 function describeReorg(replaced: number, from: number, to: number): string {
-  const how =
-    to < from
-      ? `rolled back from block ${from.toLocaleString('en')} to`
-      : to > from
-        ? 'advanced to block'
-        : 'stayed at block'
-  return `Reorg replaced ${replaced} ${replaced === 1 ? 'block' : 'blocks'}. The served head ${how} ${to.toLocaleString('en')}.`
+  return `Reorg replaced ${replaced} ${replaced === 1 ? 'block' : 'blocks'}. The served head ${describeMove(from, to)} ${to.toLocaleString('en')}.`
+}
+
+/** Describes how the head's number has changed. The new number follows the returned phrase. */
+function describeMove(from: number, to: number): string {
+  if (to < from) return `rolled back from block ${from.toLocaleString('en')} to`
+  return to > from ? 'advanced to block' : 'stayed at block'
 }

@@ -19,8 +19,8 @@ export interface DevControl {
 }
 
 /**
- * Guards against cross-site requests. Another site can post a form or plain text here, but not JSON with our
- * origin.
+ * Returns true if a request is JSON from the dashboard's own origin. This guards against cross-site requests:
+ * another site can post a form or plain text here, but cannot send JSON or forge the `Origin` header.
  */
 export function isSameOrigin({ headers }: Pick<HttpRequest, 'headers'>): boolean {
   return headers['content-type'] === 'application/json' && headers['origin'] === `http://${headers['host']}`
@@ -34,8 +34,10 @@ export function parseCommand(body: Uint8Array, capabilities: DevCapabilities): D
   } catch {
     return undefined
   }
+
   if (value?.kind === 'replaceBlocks' && capabilities.replaceBlocks > 0) return { kind: 'replaceBlocks' }
   if (capabilities.onDemand && value?.kind === capabilities.onDemand) return { kind: capabilities.onDemand }
+
   const id = capabilities.stoppable.find((each) => each === value?.id)
   const kind = value?.kind
   return (kind === 'stop' || kind === 'start') && id !== undefined ? { kind, id } : undefined

@@ -25,31 +25,36 @@ export interface PageDeps {
   readonly login: Login | undefined
 }
 
+/** Creates the handler that authenticates each request and routes it by its path. */
 export function createPageHandler(deps: PageDeps): HttpHandler {
   return (request) => {
     const rejection = deps.login?.(request)
     if (rejection !== undefined) return { ...rejection, headers: { ...HEADERS, ...rejection.headers } }
+
     const path = request.target.split('?')[0] ?? ''
     const dev = deps.dev()
     if (path === '/commands' && dev !== undefined) return handleCommand(request, dev)
     if (request.method !== 'GET' && request.method !== 'HEAD') return text(405, 'method not allowed')
+
     const file = deps.files.get(path)
     if (file !== undefined) return respond(200, file.type, file.body)
     if (path === '/status.json') return respond(200, 'application/json', JSON.stringify(deps.document()))
     if (path === '/live') return text(200, 'live')
     if (path !== '/stream') return text(404, 'not found')
+
     const body = deps.stream.open()
-    return body === undefined
-      ? text(503, 'too many dashboard pages are open')
-      : respond(200, 'text/event-stream', body)
+    if (body === undefined) return text(503, 'too many dashboard pages are open')
+    return respond(200, 'text/event-stream', body)
   }
 }
 
 async function handleCommand(request: HttpRequest, dev: DevControl): Promise<HttpResponse> {
   if (request.method !== 'POST') return text(405, 'method not allowed')
   if (!isSameOrigin(request)) return text(403, 'commands must come from the dashboard page')
+
   const command = parseCommand(request.body, dev.capabilities)
   if (command === undefined) return text(400, 'unknown or unavailable command')
+
   try {
     await dev.execute(command)
     return respond(204, 'text/plain', '')

@@ -22,14 +22,17 @@ export function createLogin(token: string): Login {
   const cookieValue = toHex(digestOf(`${COOKIE} ${token}`))
   const isToken = (given: string | undefined): boolean =>
     given !== undefined && isSameProof(digestOf(given), tokenDigest)
+
   return (request) => {
     const { headers, method, target } = request
-    if (method === 'POST' && target === '/login')
-      return isToken(tokenFromForm(request.body))
-        ? redirect(
-            `${COOKIE}=${cookieValue}; Max-Age=${30 * DAY_SECONDS}; Path=/; HttpOnly; Secure; SameSite=Strict`,
-          )
-        : form('Invalid token.')
+    if (method === 'POST' && target === '/login') {
+      if (!isToken(tokenFromForm(request.body))) return form('Invalid token.')
+      return redirect(
+        `${COOKIE}=${cookieValue}; Max-Age=${30 * DAY_SECONDS}; Path=/; HttpOnly; Secure; SameSite=Strict`,
+      )
+    }
+
+    // Any other request needs either the cookie or the bearer token.
     const cookies = (headers['cookie'] ?? '').split(';').map((each) => each.trim())
     const given = cookies.find((each) => each.startsWith(`${COOKIE}=`))?.slice(COOKIE.length + 1)
     if (given !== undefined && isSameProof(digestOf(given), digestOf(cookieValue))) return undefined

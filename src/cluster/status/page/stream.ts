@@ -18,7 +18,9 @@ export interface DocumentStream {
   changed(): void
   /** Opens a stream for one page. Returns undefined if too many are open. */
   open(): ByteStream | undefined
+  /** Returns true while any page is open. */
   isWatched(): boolean
+  /** Resolves once a page is open. */
   untilWatched(): Promise<void>
   close(): void
 }
@@ -30,6 +32,7 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
   let sentMs = Number.NEGATIVE_INFINITY
   let timer: Timer | undefined
   let isClosed = false
+  /** Resolves when the next page opens. */
   let opened = Promise.withResolvers<void>()
 
   const send = (): void => {
@@ -38,26 +41,32 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
     newest = { text: utf8(`data: ${JSON.stringify(document())}\n\n`), version: newest.version + 1 }
     for (const wake of pages) wake()
   }
+
   return {
     changed() {
       if (pages.size === 0) return
       timer ??= clock.after(Math.max(0, sentMs + UPDATE_INTERVAL_MS - clock.nowMs()), send)
     },
+
     open() {
       if (pages.size >= BROWSERS_MAX) return undefined
+
       let woken = Promise.withResolvers<void>()
       let seen = newest.version
       const wake = (): void => woken.resolve()
       pages.add(wake)
+
       opened.resolve()
       opened = Promise.withResolvers()
       this.changed()
+
       return {
         async next() {
           while (newest.version === seen && pages.has(wake) && !isClosed) {
             await woken.promise
             woken = Promise.withResolvers()
           }
+
           if (isClosed || !pages.has(wake)) return undefined
           seen = newest.version
           return [newest.text]
@@ -68,8 +77,10 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
         },
       }
     },
+
     isWatched: () => pages.size > 0,
     untilWatched: () => (pages.size > 0 ? Promise.resolve() : opened.promise),
+
     close() {
       isClosed = true
       timer?.cancel()

@@ -1,9 +1,10 @@
 /**
  * Collects the reports of all members, starting from any address.
  *
- * Each report names further members, which are asked in turn. A member that does not respond soon is also asked
- * through a few that did, like the indirect probes of SWIM, so one cut path hides no member. The collection ends at
- * a deadline, whatever is still pending.
+ * Each report names further members, whose reports are then requested too. If a member does not respond
+ * quickly, the request is also relayed through a few members that did, like the indirect probes of SWIM, so
+ * that one failed path hides no member. The collection ends at a deadline, even if requests are still
+ * pending.
  */
 import { aborted, anySignal } from '#base/lib/abort.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -17,9 +18,14 @@ import {
 } from './member-report.ts'
 import { errnoOf } from '#base/lib/network-error.ts'
 
-/** Time for which reports are collected; a member that has not responded by then counts as unheard. */
+/**
+ * The deadline of a collection. A member that has not responded by then is listed in
+ * `ClusterReports.unheard`.
+ */
 export const COLLECT_TIMEOUT_MS = 3_500
+/** How long to wait for a direct response before the request is also relayed. */
 const RELAY_AFTER_MS = 500
+/** The number of members through which one request is relayed. */
 const RELAYS_MAX = 3
 
 export interface CollectDeps {
@@ -53,11 +59,19 @@ export async function collectReports(
   const pending = new Map<string, Map<string | null, string>>()
   const asked = new Set<string>(own && [own.address])
   const refused = new Set<string>()
+
   const over = new AbortController()
   const signal = stop === undefined ? over.signal : anySignal(stop, over.signal)
-  let running = 1
-  const finish = (): void => (--running === 0 ? over.abort() : undefined)
 
+  // Count the addresses in progress, and end the collection when none is left. The initial 1 keeps it open until all
+  // seeds have been asked.
+  let running = 1
+  function finish(): void {
+    running--
+    if (running === 0) over.abort()
+  }
+
+  /** Stores a report, and asks the members that it mentions. */
   function accept(report: MemberReport, dialled = report.address): void {
     const aliases = reports.get(report.address)?.aliases ?? []
     reports.set(report.address, {
@@ -65,27 +79,34 @@ export async function collectReports(
       arrivedMs: clock.nowMs(),
       aliases: dialled === report.address ? aliases : [...aliases, dialled],
     })
+
     asked.add(report.address)
     for (const address of addressesIn(report)) ask(address)
   }
 
+  /** Starts to obtain the report at an address, unless it has been asked already. */
   function ask(address: string): void {
     if (asked.has(address) || asked.size >= MEMBERS_MAX || signal.aborted) return
+
     asked.add(address)
     running++
     void obtain(address).finally(finish)
   }
 
+  /** Requests the report at an address directly and, if that fails or is slow, through other members. */
   async function obtain(address: string): Promise<void> {
     const failures = new Map<string | null, string>()
     const arrived = Promise.withResolvers<void>()
     pending.set(address, failures)
+
     const attempt = async (via?: string): Promise<void> => {
       const from = via ?? own?.address ?? null
       failures.set(from, 'no response in time')
+
       try {
         const report = await request({ address, ...(via !== undefined && { via }) }, signal)
         if (signal.aborted) return
+
         if (via === undefined) direct.set(address, report)
         pending.delete(address)
         accept(report, address)
@@ -96,11 +117,17 @@ export async function collectReports(
         if (!signal.aborted) failures.set(from, error.message)
       }
     }
+
+    // Wait before relaying. Keep waiting while the direct attempt is under way and no member could relay yet.
     let isTrying = true
-    const first = attempt().finally(() => (isTrying = false))
-    do await Promise.race([arrived.promise, clock.sleep(RELAY_AFTER_MS, signal).catch(() => {})])
-    while (isTrying && direct.size === 0 && !signal.aborted)
+    const first = attempt().finally(() => {
+      isTrying = false
+    })
+    do {
+      await Promise.race([arrived.promise, clock.sleep(RELAY_AFTER_MS, signal).catch(() => {})])
+    } while (isTrying && direct.size === 0 && !signal.aborted)
     if (!pending.has(address) || signal.aborted) return
+
     const relayed = chooseRelays(address, direct).map(attempt)
     await Promise.race([arrived.promise, Promise.all([first, ...relayed])])
   }
@@ -109,8 +136,10 @@ export async function collectReports(
   if (own !== undefined) accept(own)
   for (const seed of seeds) ask(seed)
   finish()
+
   await aborted(signal)
   deadline.cancel()
+
   return {
     reports: [...reports.values()].map(({ arrivedMs, ...report }) => ({
       ...report,
@@ -126,7 +155,7 @@ export async function collectReports(
   }
 }
 
-/** Returns true if nothing listens at the address, or a process that is starting or stopping. */
+/** Returns true if nothing listens at the address, or if the process there is starting or stopping. */
 function isRefusal(fault: Fault): boolean {
   const isStarting = fault.code === 'net/unreachable' && fault.detail['stage'] === 'handshake'
   return isStarting || ['ECONNREFUSED', 'ENOENT'].includes(errnoOf(fault))
@@ -145,17 +174,24 @@ function addressesIn({ members, peers, gateway, control }: MemberReport): string
 }
 
 /**
- * Chooses the members most likely to reach `address`: those that are connected to it, then those on its host, then one
- * of each other host. Those that already fail to reach it come last.
+ * Chooses the members most likely to reach `address`. Members that are connected to it come first, then members on its
+ * host, then one member of each other host. Members whose connection to it has failed come last.
  */
 function chooseRelays(address: string, direct: ReadonlyMap<string, MemberReport>): string[] {
-  const hosts = new Set<string>()
-  const ranked = [...direct].map(([dialled, { peers, address: own }]) => {
-    const known = peers.filter((peer) => peer.address === address)
-    if (known.length > 0) return { dialled, rank: known.some(({ isConnected }) => isConnected) ? 4 : -1 }
-    const isFirstOfHost = hosts.size < hosts.add(hostOf(own)).size
-    return { dialled, rank: 2 * Number(hostOf(own) === hostOf(address)) + Number(isFirstOfHost) }
-  })
+  const seenHosts = new Set<string>()
+  const rankOf = ({ peers, address: own }: MemberReport): number => {
+    const connections = peers.filter((peer) => peer.address === address)
+    if (connections.length > 0) return connections.some(({ isConnected }) => isConnected) ? 4 : -1
+
+    const host = hostOf(own)
+    const isFirstOfHost = !seenHosts.has(host)
+    seenHosts.add(host)
+
+    if (host === hostOf(address)) return isFirstOfHost ? 3 : 2
+    return isFirstOfHost ? 1 : 0
+  }
+
+  const ranked = [...direct].map(([dialled, report]) => ({ dialled, rank: rankOf(report) }))
   return ranked
     .sort((a, b) => b.rank - a.rank)
     .slice(0, RELAYS_MAX)

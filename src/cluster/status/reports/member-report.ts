@@ -10,16 +10,19 @@ import type { PeerStatus } from '#cluster/net/peers.ts'
 import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import { type GatewayReport, isGatewayReport } from '#cluster/status/gateway-report.ts'
 
-/** Members from which reports are collected; further ones are left out. */
+/** The maximum number of members from which reports are collected. */
 export const MEMBERS_MAX = 2_048
 const TEXT_CHARACTERS_MAX = 400
 
 export const REPORTING_ROLES = ['master', 'replica', 'gateway', 'feed', 'control'] as const
 export type ReportingRole = (typeof REPORTING_ROLES)[number]
 
-/** Services of software that has no report. */
+/** The services of third-party software, which sends no report. */
 export const EXTERNAL_SERVICES: readonly string[] = ['kafka', 'etcd']
-/** Connections of these services come and go, so a failed one is not a path that the cluster needs. */
+/**
+ * The services whose connections are short-lived. A failed one does not count as a path that the cluster
+ * needs.
+ */
 export const OCCASIONAL_SERVICES: readonly string[] = ['gossip', 'state']
 
 export interface MemberAddress {
@@ -30,12 +33,15 @@ export interface MemberAddress {
 
 /** A member that the cluster file lists. */
 export interface ExpectedMember extends MemberAddress {
-  /** True if it belongs on the observer's own machine. */
+  /** True if the member belongs on the machine that collects the reports. */
   readonly isLocal?: boolean
 }
 
 export interface MemberReport extends Omit<MemberAddress, 'role'> {
-  /** A dashboard reports only whom it knows, so that a collection can start there. */
+  /**
+   * The member's role. A dashboard reports only the members that it knows, so that a collection can start
+   * there.
+   */
   readonly role: ReportingRole | 'dashboard'
   /** Other addresses at which the collector has reached it. */
   readonly aliases?: readonly string[] | undefined
@@ -64,13 +70,18 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly feedHead?: number | undefined
   readonly blocks?: readonly BlockReport[] | undefined
   readonly counters?: Counters | undefined
-  /** Those of a master's node, if it runs on the same machine and is no dev node. */
+  /** The counters of a master's node, if the node runs on the same machine and is not a dev node. */
   readonly clientCounters?: Counters | undefined
-  /** Absent in the report of release 0.3.0, like the next two. */
+  /**
+   * Its load over the last minute. Release 0.3.0 reports neither this field nor `clientId` and `consumers`.
+   */
   readonly load?: LoadReport | undefined
   /** Identifies a master's node, which other masters may share. */
   readonly clientId?: string | undefined
-  /** A gateway's list. See cluster/link/node-consumers.ts. */
+  /**
+   * The contracts, functions and keys for which a gateway needed the node most. See
+   * cluster/link/node-consumers.ts.
+   */
   readonly consumers?: readonly NodeConsumer[] | undefined
   /** When it made the report, by its own wall clock. */
   readonly wallMs?: number | undefined
@@ -85,7 +96,10 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly control?: { readonly leader: string | null; readonly members: readonly string[] } | undefined
 }
 
-/** Returns what one component of a process knows. The lists of all components are joined. */
+/**
+ * Returns the fields that one component of a process contributes to its report. The lists of all components
+ * are concatenated.
+ */
 export type ReportPart = () => Partial<
   Pick<
     MemberReport,
@@ -109,6 +123,7 @@ export type ReportPart = () => Partial<
   readonly peers?: readonly PeerStatus[]
 }
 
+/** One connection of the reporting member. */
 export interface PeerReport {
   readonly service: string
   readonly role: ReportingRole
@@ -117,25 +132,35 @@ export interface PeerReport {
   /** Undefined for a peer that has dialled the reporter. */
   readonly address?: string | undefined
   readonly isConnected: boolean
-  /** How long it has been connected, or not. */
+  /** How long the connection has been in its present state, up or down. */
   readonly forMs: number
   readonly roundTripMs?: number | undefined
   readonly error?: string | undefined
 }
 
+/** The result of one collection of reports. */
 export interface ClusterReports {
   readonly reports: readonly MemberReport[]
-  /** The addresses from which no report arrived. */
+  /** The addresses that did not respond, so that no report arrived from them. */
   readonly unheard: readonly {
     readonly address: string
-    /** True if its host responded that nothing serves there. Otherwise the member may be working. */
+    /**
+     * True if the connection was refused, so that no member serves there. Otherwise the member may be
+     * working.
+     */
     readonly isRefused?: boolean | undefined
-    /** The attempts. `from` is the address of a member, or null for a collector that is not one. */
+    /**
+     * The failed attempts. `from` is the address of the member that tried, or null if the collector tried and
+     * is not a member.
+     */
     readonly failures: readonly { readonly from: string | null; readonly error: string }[]
   }[]
 }
 
-/** Control characters are replaced, because a terminal would interpret them. */
+/**
+ * A string that is truncated, and whose control characters are replaced because a terminal would interpret
+ * them.
+ */
 const text = v.pipe(
   v.string(),
   v.transform((all) => all.slice(0, TEXT_CHARACTERS_MAX).replaceAll(/\p{Cc}/gu, ' ')),
@@ -146,7 +171,10 @@ const list = <T>(item: Schema<T>) => boundedArray(item, MEMBERS_MAX)
 
 const amount = v.optional(v.number())
 
-/** Times are by the master's wall clock. Of a block that was never its node's head, it knows only the frame. */
+/**
+ * A recent block as a master reports it, with times by the master's wall clock. If the block was never the
+ * head of its node, the master knows only its frame, and the fields that come from the node are null.
+ */
 const blockReport = v.object({
   number: integer(),
   hash: text,
@@ -158,7 +186,10 @@ const blockReport = v.object({
 })
 type BlockReport = v.InferOutput<typeof blockReport>
 
-/** Totals since the process started. `latency` has a gateway's histograms by method, and that of whole requests at ''. */
+/**
+ * A process's totals since it started. `latency` has a gateway's histogram for each method, and that of whole
+ * requests under the key ''.
+ */
 const counters = v.object({
   cpuSeconds: v.number(),
   memoryBytes: v.number(),
@@ -254,6 +285,7 @@ function parseJson<T>(schema: Schema<T>, json: string): T {
       'status/malformed',
       `the report${problem}: check the address, and that both ends run the same release`,
     )
+
   let value: unknown
   try {
     value = JSON.parse(json)

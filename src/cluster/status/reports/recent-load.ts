@@ -20,7 +20,7 @@ interface Sample {
 /** The samples of one process. */
 export class RecentLoad {
   readonly #readMetrics: () => MetricsSnapshot
-  /** Oldest first. */
+  /** The samples of the last minute, oldest first. */
   #samples: readonly Sample[] = []
 
   /** @param readMetrics returns the metrics of all threads and child processes */

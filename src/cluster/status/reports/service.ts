@@ -1,6 +1,7 @@
 /**
  * The `status` service, on the internal port of every member. An empty request returns the member's report as JSON.
- * A request that holds an address returns the report of the member there, for a caller that cannot reach it.
+ * A request that contains an address is relayed: it returns the report of the member there, for a collector
+ * that cannot reach that member itself.
  */
 import { anySignal } from '#base/lib/abort.ts'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -13,11 +14,14 @@ import { STATUS_VERSIONS } from '#cluster/net/versions.ts'
 import { COLLECT_TIMEOUT_MS, type CollectDeps } from './collect.ts'
 import { type MemberReport, parseMemberReport } from './member-report.ts'
 
-/** Requests that a member relays at once; further ones are rejected. */
+/** The maximum number of requests that a member relays at once. Further ones are rejected. */
 const RELAYED_MAX = 256
 const ADDRESS_BYTES_MAX = 512
 
-/** Without the table of peers: a request for a report is no connection that the process needs. */
+/**
+ * What a request for a report depends on. It omits the table of peers on purpose, so that these short
+ * connections do not appear in the process's own report.
+ */
 export type ReportDeps = Pick<DialDeps, 'transport' | 'clock' | 'random'> & {
   readonly secret: string | undefined
 }
@@ -58,19 +62,23 @@ export function createReportServer(
 ): (connection: Connection) => void {
   const request = createReportRequester(deps)
   let relayed = 0
+
   const relay = async (address: Uint8Array): Promise<MemberReport> => {
     if (relayed >= RELAYED_MAX || address.length > ADDRESS_BYTES_MAX)
       throw new Fault('status/busy', 'this member cannot relay the request')
-    const late = new AbortController()
-    const timer = deps.clock.after(COLLECT_TIMEOUT_MS, () => late.abort())
+
+    const timeout = new AbortController()
+    const timer = deps.clock.after(COLLECT_TIMEOUT_MS, () => timeout.abort())
+
     relayed++
     try {
-      return await request({ address: decodeUtf8Lossy(address) }, late.signal)
+      return await request({ address: decodeUtf8Lossy(address) }, timeout.signal)
     } finally {
       relayed--
       timer.cancel()
     }
   }
+
   return (connection) =>
     serveExchange(connection, async (address) =>
       utf8(JSON.stringify(address.length === 0 ? report() : await relay(address))),
