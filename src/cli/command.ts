@@ -39,6 +39,7 @@ export interface CommandEntry {
 
 export type Registry = readonly CommandEntry[]
 
+/** The commands that write to a role's data directory, and so must not leave files there that only root can change. */
 const WRITES_FOR_A_ROLE = ['check', 'state import', 'snapshot create', 'snapshot restore', 'snapshot retain']
 
 /** Defines a command whose `run` receives typed values for its option table. */
@@ -54,10 +55,13 @@ export function defineCommand<const T extends OptionTable>(
     async run(args, registry) {
       const sources = await readSources(definition, { args }, registry)
       const parsed = { ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster }
+
       const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
       await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
+
       if (WRITES_FOR_A_ROLE.includes(definition.name)) requireOwner(String(parsed.values['dataPath']))
       if (parsed.values['mapBytes'] !== undefined) setMapSize(Number(parsed.values['mapBytes']))
+
       await definition.run(parsed as ParsedOptions<T>)
     },
   }
@@ -72,7 +76,7 @@ export function findCommand(
   return entry && { entry, args: args.slice(entry.name.split(' ').length) }
 }
 
-/** Loads every command. Only commands that describe the others need this; it takes about 50 MB. */
+/** Loads every command. This takes about 50 MB, so call it only to describe all commands. */
 export function loadCommands(registry: Registry): Promise<(Command & { readonly summary: string })[]> {
   return Promise.all(registry.map(async ({ summary, load }) => ({ ...(await load()), summary })))
 }
@@ -92,54 +96,82 @@ export async function readSources(
   registry: Registry,
 ): Promise<OptionSources & Pick<Invocation<OptionTable>, 'cluster'>> {
   const { flags, operands } = parseCommandLine(command.options, args)
-  // A command with other operands checks their number itself.
-  const extra =
-    command.operands === undefined ? operands[0] : command.operands === '[id]' ? operands[1] : undefined
-  if (extra !== undefined)
-    throw new Fault('options/unknown', `unexpected argument '${extra}'; see drover ${command.name} --help`)
+  rejectExtraOperands(command, operands)
   await rejectUnknownVariables(command, environment, registry)
-  const usual = readsDefaultFile(command.name) && existsSync(defaultPath) ? defaultPath : undefined
-  const path = flags['config'] ?? environment['DROVER_CONFIG'] ?? usual
+
+  // `drover init` creates the cluster file, so it never reads one.
   if (command.name === 'init') {
     if (flags['config'] === undefined) return { args, environment }
     throw new Fault('options/invalid', 'drover init writes drover.yaml into --dir, and takes no --config')
   }
+
+  const namedPath = flags['config'] ?? environment['DROVER_CONFIG']
+  const hasDefaultFile = readsDefaultFile(command.name) && existsSync(defaultPath)
+  const path = namedPath ?? (hasDefaultFile ? defaultPath : undefined)
   if (path === undefined) {
     if (flags['machine'] !== undefined)
       throw new Fault('options/invalid', '--machine requires a cluster file: add --config')
     return { args, environment }
   }
+
   const { optionsFor } = await import('#service/cluster-file/machine.ts')
   const { findForeignAddress, withoutOverridden } = await import('#service/cluster-file/overrides.ts')
   const { openClusterFor } = await import('#service/cluster-file/accepted.ts')
   const cluster = await openClusterFor(command.name, { path, flags }, environment)
   const file = optionsFor(command.name, cluster)
-  // Commands can share an environment, so a variable counts only if this one has its option.
+
+  // Collect the flags and variables that override the file. Commands can share an environment, so a variable
+  // counts only if this command has its option.
   const given = Object.fromEntries(
     Object.values(command.options).map(({ flag }) => [
       flag,
       flags[flag] ?? environment[environmentName(flag)],
     ]),
   )
-  // Another cluster must not get this one's credentials, masters or snapshots unasked.
-  const isImplied = (flags['config'] ?? environment['DROVER_CONFIG']) === undefined
-  const foreign = isImplied ? await findForeignAddress(given, file, cluster.file.machines) : undefined
-  if (foreign === undefined)
-    return {
-      args,
-      environment,
-      file: withoutOverridden(file, (flag) => given[flag], command.options),
-      cluster,
-    }
-  process.stderr.write(
-    `ignoring ${path}, because --${foreign} is not in that cluster; add --config to use it\n`,
-  )
-  return { args, environment }
+
+  // Ignore the default file if the user points the command at another cluster. The command would otherwise use
+  // this cluster's credentials, masters and snapshots there, although nobody asked for that.
+  const foreign =
+    namedPath === undefined ? await findForeignAddress(given, file, cluster.file.machines) : undefined
+  if (foreign !== undefined) {
+    process.stderr.write(
+      `ignoring ${path}, because --${foreign} is not in that cluster; add --config to use it\n`,
+    )
+    return { args, environment }
+  }
+
+  return {
+    args,
+    environment,
+    file: withoutOverridden(file, (flag) => given[flag], command.options),
+    cluster,
+  }
 }
 
 /**
- * Commands can share an environment, so a name is valid if any command has it. To keep start-up
- * fast and small, other commands are loaded only until every name is found, beginning with the same group.
+ * Rejects the surplus operands of a command that takes none, or only an optional ID. Any other command checks its
+ * operands itself.
+ *
+ * @throws Fault options/unknown
+ */
+function rejectExtraOperands(
+  command: Pick<CommandHelp, 'name' | 'operands'>,
+  operands: readonly string[],
+): void {
+  const takesId = command.operands === '[id]'
+  if (command.operands !== undefined && !takesId) return
+
+  const extra = operands[takesId ? 1 : 0]
+  if (extra !== undefined)
+    throw new Fault('options/unknown', `unexpected argument '${extra}'; see drover ${command.name} --help`)
+}
+
+/**
+ * Rejects a `DROVER_*` variable that is not an option of any command. An option of another command is
+ * accepted, because commands can share an environment.
+ *
+ * To keep start-up fast and small, other commands are loaded only until every variable is found, beginning
+ * with those in the same group as `command`.
  */
 async function rejectUnknownVariables(
   command: Pick<CommandHelp, 'name' | 'options'>,
@@ -149,22 +181,27 @@ async function rejectUnknownVariables(
   const flagsOf = ({ options }: Pick<CommandHelp, 'options'>) =>
     Object.values(options).map(({ flag }) => flag)
   const isSibling = ({ name }: CommandEntry): boolean => name.split(' ')[0] === command.name.split(' ')[0]
-  const pending = registry.toSorted((a, b) => Number(isSibling(b)) - Number(isSibling(a)))
-  // DROVER_TEST_*, DROVER_RETH and DROVER_PROXYD configure the test suite, whose child processes inherit them.
+  const pending = [...registry.filter(isSibling), ...registry.filter((entry) => !isSibling(entry))]
+
+  // Skip DROVER_TEST_*, DROVER_RETH and DROVER_PROXYD, which configure the test suite, and which its child
+  // processes inherit.
   const variables = Object.keys(environment).filter((name) =>
     /^DROVER_(?!TEST_|RETH$|PROXYD$|CONFIG$|MACHINE$)/.test(name),
   )
+
   const known = flagsOf(command)
   for (;;) {
     const knownVariables = ['config', 'machine', ...known].map(environmentName)
     const name = variables.find((one) => !knownVariables.includes(one))
     if (name === undefined) return
+
     const next = pending.shift()
     if (next === undefined) {
       const similar = nearest(name, knownVariables)
       const hint = similar === undefined ? 'see docs/reference/cli.md' : `did you mean "${similar}"?`
       throw new Fault('options/unknown', `unknown environment variable "${name}"; ${hint}`)
     }
+
     known.push(...flagsOf(await next.load()))
   }
 }

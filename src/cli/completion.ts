@@ -5,7 +5,7 @@ import { createProgram } from './program.ts'
 import { type Command, loadCommands, type Registry } from './command.ts'
 import { configOption, machineOption, parseCommandLine } from '#service/options/flags.ts'
 
-/** What may follow one command path. */
+/** The completions that may follow one command or group of commands. */
 interface Context {
   /** `drover`, `drover feed` or `drover feed serve`. */
   readonly path: string
@@ -45,7 +45,10 @@ export const completionCommand: Command = {
 export async function completionScript(shell: string, registry: Registry): Promise<string> {
   const generate = GENERATORS.get(shell)
   if (generate === undefined) throw new Fault('options/invalid', 'usage: drover completion bash|zsh|fish')
+
   const commands = await loadCommands(registry)
+
+  /** Returns the contexts of a command and of all its subcommands. */
   const contextsOf = (node: ReturnType<typeof createProgram>, path: string): Context[] => {
     const command = commands.find(({ name }) => `drover ${name}` === path)
     const own = command === undefined ? [] : [...Object.values(command.options), configOption, machineOption]
@@ -55,6 +58,7 @@ export async function completionScript(shell: string, registry: Registry): Promi
       ...node.commands.flatMap((child) => contextsOf(child, `${path} ${child.name()}`)),
     ]
   }
+
   return generate(contextsOf(createProgram(registry), 'drover'))
 }
 
@@ -87,13 +91,17 @@ compdef _drover drover
  */
 function candidatesFunction(contexts: readonly Context[]): string {
   const cases = contexts.map(({ path, subcommands, options }) => {
-    const choices = options.flatMap(({ flag, choices }) =>
-      choices === undefined ? [] : [`        --${flag}) candidates='${choices.join(' ')}'; return ;;\n`],
-    )
+    const choices = options
+      .filter((spec) => spec.choices !== undefined)
+      .map((spec) => `        --${spec.flag}) candidates='${spec.choices?.join(' ')}'; return ;;\n`)
+    const completeValue =
+      choices.length === 0 ? '' : `      case $previous in\n${choices.join('')}      esac\n`
+
     return `    '${path}')
-${choices.length === 0 ? '' : `      case $previous in\n${choices.join('')}      esac\n`}      candidates='${subcommands.map(([name]) => name).join(' ')}'
+${completeValue}      candidates='${subcommands.map(([name]) => name).join(' ')}'
       flags='${options.map(({ flag }) => `--${flag}`).join(' ')}' ;;`
   })
+
   return `_drover_candidates() {
   local current=$1 context=drover previous= word= flags=
   shift
@@ -114,15 +122,20 @@ ${cases.join('\n')}
 
 function fishScript(contexts: readonly Context[]): string {
   const quote = (text: string): string => `'${text.replaceAll(/['\\]/g, '\\$&')}'`
+  /** Returns the arguments of fish's `complete` that describe an option's value. */
+  const value = ({ type, choices }: OptionSpec): string => {
+    if (type === 'switch') return ''
+    return choices === undefined ? ' -r' : ` -x -a ${quote(choices.join(' '))}`
+  }
+
   const lines = contexts.flatMap(({ path, subcommands, options }) => {
     const complete = `complete -c drover -n '__drover_is "${path}"'`
-    const value = ({ type, choices }: OptionSpec): string =>
-      type === 'switch' ? '' : choices === undefined ? ' -r' : ` -x -a ${quote(choices.join(' '))}`
     return [
       ...subcommands.map(([name, summary]) => `${complete} -f -a ${name} -d ${quote(summary)}`),
       ...options.map((spec) => `${complete} -l ${spec.flag}${value(spec)} -d ${quote(spec.help)}`),
     ]
   })
+
   return `function __drover_is
   set -l context drover
   for word in (commandline -opc)[2..]

@@ -3,7 +3,7 @@
  * limit with the effect of exceeding it. The data comes from the tables that the commands themselves use.
  */
 import { ROLES } from '#service/cluster-file/layout.ts'
-import { optionsFor, requireMachine } from '#service/cluster-file/machine.ts'
+import { type ClusterContext, optionsFor, requireMachine } from '#service/cluster-file/machine.ts'
 import { withoutOverridden } from '#service/cluster-file/overrides.ts'
 import { formatEntry } from './help.ts'
 import { environmentName, type Origin, resolveOptions, type OptionSources } from '#service/options/parse.ts'
@@ -23,7 +23,7 @@ interface ShownOption {
   readonly environment: string
   /** Durations are in milliseconds and sizes in bytes. Secrets are redacted, and an unset option is null. */
   readonly value: unknown
-  /** `required`: the option is missing, so the command would not start. */
+  /** Where the value came from, or `required` if the option is missing and the command would not start. */
   readonly origin: Origin | 'required'
   /** For a value from the cluster file: `FILE:LINE`, or `derived from FILE`. */
   readonly source?: string
@@ -35,6 +35,7 @@ interface ShownLimit {
   readonly value: number
   readonly unit: LimitUnit
   readonly what: string
+  /** What happens when the limit is exceeded. */
   readonly over: string
   /** The flag that sets the limit, or null if the limit is fixed. */
   readonly flag: string | null
@@ -59,43 +60,56 @@ export const configShowCommand: Command = {
   options,
   async run(args, registry) {
     const rest = args.filter((word) => word !== '--json')
+    const isJson = rest.length < args.length
+
     const shown = await showCommands(rest, registry)
     process.stdout.write(
-      rest.length < args.length
-        ? `${JSON.stringify({ commands: shown }, null, 2)}\n`
-        : shown.map(render).join('\n'),
+      isJson ? `${JSON.stringify({ commands: shown }, null, 2)}\n` : shown.map(render).join('\n'),
     )
   },
 }
 
+/** Resolves the command that `args` name. Without a name, resolves all commands, or this machine's processes. */
 async function showCommands(args: readonly string[], registry: Registry): Promise<ShownConfig[]> {
-  // `--config FILE` and `--machine NAME` may also precede the command's name.
+  // Skip `--config FILE` and `--machine NAME`, which may also precede the command's name.
   let nameAt = 0
   while (/^--(config|machine)(=|$)/.test(args[nameAt] ?? '')) nameAt += args[nameAt]?.includes('=') ? 1 : 2
+
   if (args.length <= nameAt) {
     const { cluster, ...sources } = await readSources({ name: 'config show', options }, { args }, registry)
     const commands = await loadCommands(registry)
     if (cluster === undefined) return commands.map((command) => showConfig(command, sources))
-    const processes =
-      cluster.file.machines.length === 0
-        ? ROLES.map((command) => ({ command, options: optionsFor(command, cluster) }))
-        : requireMachine(cluster).processes
-    const variable = (flag: string) => sources.environment[environmentName(flag)]
-    return commands.flatMap((command) =>
-      processes
-        .filter((one) => one.command === command.name)
-        .map((one) =>
-          showConfig(command, {
-            ...sources,
-            file: withoutOverridden(one.options, variable, command.options),
-          }),
-        ),
-    )
+    return showProcesses(commands, cluster, sources)
   }
+
   const { entry, args: own } = requireCommand(args.slice(nameAt), registry)
   const command = await entry.load()
   const sources = await readSources(command, { args: [...args.slice(0, nameAt), ...own] }, registry)
   return [showConfig(command, sources)]
+}
+
+/** Resolves each process that the cluster file assigns to this machine, or each role if it lists no machines. */
+function showProcesses(
+  commands: readonly Command[],
+  cluster: ClusterContext,
+  sources: OptionSources,
+): ShownConfig[] {
+  const processes =
+    cluster.file.machines.length === 0
+      ? ROLES.map((command) => ({ command, options: optionsFor(command, cluster) }))
+      : requireMachine(cluster).processes
+  const variable = (flag: string) => sources.environment[environmentName(flag)]
+
+  return commands.flatMap((command) =>
+    processes
+      .filter((one) => one.command === command.name)
+      .map((one) =>
+        showConfig(command, {
+          ...sources,
+          file: withoutOverridden(one.options, variable, command.options),
+        }),
+      ),
+  )
 }
 
 /** Resolves a command's options and limits for display. @throws Fault options/unknown, options/invalid */
@@ -134,20 +148,22 @@ export function listLimits(
   { options: table, limits = {} }: Command,
   values: Readonly<Record<string, unknown>>,
 ): readonly ShownLimit[] {
-  const configurable = Object.entries(table).flatMap(([name, spec]) =>
-    spec.over === undefined || (values[name] ?? spec.fallback) === undefined
-      ? []
-      : [
-          {
-            name,
-            value: Number(values[name] ?? spec.fallback),
-            unit: spec.unit ?? UNITS[spec.type] ?? ('requests' as const),
-            what: spec.help,
-            over: spec.over,
-            flag: `--${spec.flag}`,
-          },
-        ],
-  )
+  const configurable: ShownLimit[] = []
+  for (const [name, spec] of Object.entries(table)) {
+    // An option is a limit if it describes what happens when its value is exceeded.
+    const value = values[name] ?? spec.fallback
+    if (spec.over === undefined || value === undefined) continue
+
+    configurable.push({
+      name,
+      value: Number(value),
+      unit: spec.unit ?? UNITS[spec.type] ?? 'requests',
+      what: spec.help,
+      over: spec.over,
+      flag: `--${spec.flag}`,
+    })
+  }
+
   return [...configurable, ...Object.entries(limits).map(([name, limit]) => ({ name, ...limit, flag: null }))]
 }
 
@@ -163,6 +179,7 @@ function render({ command, options: shown, limits }: ShownConfig): string {
       `${what}; if exceeded, ${over}${flag === null ? '' : ` (${flag})`}`,
     ),
   )
+
   return [
     `drover ${command}`,
     ...formatColumns(rows),

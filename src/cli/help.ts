@@ -19,7 +19,7 @@ export interface CommandHelp {
 
 const LINE_WIDTH = 80
 const TERM_WIDTH_MAX = 26
-/** Groups that most commands accept and few invocations need. */
+/** The groups of options that most commands accept and few invocations need. Only `--help-all` shows them. */
 const SHARED_GROUPS: readonly OptionSpec['group'][] = ['Security', 'Kafka', 'etcd', 'Telemetry', 'Logging']
 
 /** Commander's layout at a fixed width, except that a long flag gets its own line instead of widening the column. */
@@ -38,20 +38,23 @@ export function renderHelp(
   const shown = specs.filter(
     ({ flag, group }) => all || (featured?.includes(flag) ?? !SHARED_GROUPS.includes(group)),
   )
+
   const command = new Command(`drover ${name}`)
     .usage(`[options] ${operands ?? ''}`.trimEnd())
     .description(`${summary}.\n\n${description}\n\nExamples:\n  ${examples.join('\n  ')}`)
     .helpOption(false)
     .configureHelp(helpLayout)
+
   const fileOptions = [configOption, ...(all || name === 'run' ? [machineOption] : [])]
   for (const [heading, members] of groupOptions([...shown, ...(readsClusterFile(name) ? fileOptions : [])]))
     for (const spec of members)
       command.addOption(new Option(flagUsage(spec), describe(spec)).helpGroup(`${heading}:`))
+
   const example = shown[0]?.flag ?? configOption.flag
-  const footer = [
-    ...(shown.length < specs.length ? [`--help-all shows ${specs.length - shown.length} more options.`] : []),
-    `Each option is also an environment variable: --${example} is ${environmentName(example)}.`,
-  ]
+  const footer: string[] = []
+  if (shown.length < specs.length)
+    footer.push(`--help-all shows ${specs.length - shown.length} more options.`)
+  footer.push(`Each option is also an environment variable: --${example} is ${environmentName(example)}.`)
   return `${command.helpInformation()}\n${wrap(footer.join('\n'))}\n`
 }
 

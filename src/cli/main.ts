@@ -13,7 +13,9 @@ if (isMainThread) {
   setProcessTitle(process.argv.slice(2))
   resetYoungGenerationFlag()
 }
+
 const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)
+
 if (isMainThread) await import('./run.ts')
 else await import(String(process.argv[2]))

@@ -13,6 +13,7 @@ const SECTIONS = {
   Run: ['run', 'master', 'replica', 'gateway', 'dashboard'],
   Operate: ['status', 'drain', 'snapshot', 'key', 'config'],
 }
+/** The heading of the commands that are in none of the `SECTIONS`. */
 const MORE = 'More:'
 
 const GROUP_SUMMARIES: Readonly<Record<string, string>> = {
@@ -28,10 +29,16 @@ const HELP_FLAGS = ['-h', '--help', '--help-all']
 /** Runs the command that `argv` names, or prints the help or the version. @throws Fault options/*, and the command's */
 export async function runProgram(argv: readonly string[], registry: Registry): Promise<void> {
   const text = await helpOrVersion(argv, registry)
-  if (text !== undefined) return void process.stdout.write(text)
+  if (text !== undefined) {
+    process.stdout.write(text)
+    return
+  }
+
   const { entry, args } = requireCommand(argv, registry)
   const command = await entry.load()
-  // Node would write the cache only at exit, so on a first start every child and thread would compile again.
+
+  // Write the compile cache now. Node would write it only at exit, so on a first start every child process and
+  // thread would compile the same modules again.
   flushCompileCache()
   await command.run(args, registry)
 }
@@ -42,19 +49,26 @@ export async function helpOrVersion(
   registry: Registry,
 ): Promise<string | undefined> {
   if (['version', '--version', '-V'].includes(argv[0] ?? '')) return `drover ${ownBuild(describeCommit)}\n`
-  // Whatever follows `--` belongs to another program.
+
+  // Ignore the arguments after `--`, which belong to another program.
   const own = argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv
   const all = own.includes('--help-all')
+
+  // Remove every way of asking for help: the flags, `drover help COMMAND` and `drover GROUP help`.
   const words = own.filter((word) => !HELP_FLAGS.includes(word))
   if (words[0] === 'help') words.shift()
   else if (words[1] === 'help' && Object.hasOwn(GROUP_SUMMARIES, words[0] ?? '')) words.splice(1, 1)
+  const asksForHelp = words.length !== own.length
+
+  // Without a complete command, show the overview or the commands of the group.
   const [first] = words
   if (first === undefined || first === 'version') return overview(createProgram(registry), { all })
-  if (words.length === 1 && Object.hasOwn(GROUP_SUMMARIES, first))
-    return createProgram(registry)
-      .commands.find((group) => group.name() === first)
-      ?.helpInformation()
-  if (words.length === own.length) return undefined
+  if (words.length === 1 && Object.hasOwn(GROUP_SUMMARIES, first)) {
+    const group = createProgram(registry).commands.find((command) => command.name() === first)
+    return group?.helpInformation()
+  }
+
+  if (!asksForHelp) return undefined
   const { entry } = requireCommand(words, registry)
   return renderHelp(await entry.load(), { summary: entry.summary, all })
 }
@@ -66,7 +80,9 @@ export function requireCommand(
 ): { readonly entry: CommandEntry; readonly args: readonly string[] } {
   const found = findCommand(argv, registry)
   if (found !== undefined) return found
-  // Only the names: the other arguments may be secrets, or make commander print something.
+
+  // Let commander throw its error, which suggests a similar command. It gets only the names, because the other
+  // arguments may be secrets, or make it print something.
   const names = argv.slice(0, 2).map((word) => word.replace(/=.*/s, ''))
   withFaults(() => createProgram(registry).parse(names, { from: 'user' }))
   throw new Fault('options/unknown', `unknown command '${names.join(' ')}'; see --help`)
@@ -81,6 +97,7 @@ export function createProgram(registry: Registry): Program {
     .helpCommand(false)
     .configureOutput({ writeErr() {} })
     .configureHelp({ ...helpLayout, subcommandTerm: (command) => command.name() })
+
   const addTopLevel = (name: string, summary: string): Program => {
     const [section] = Object.entries(SECTIONS).find(([, names]) => names.includes(name)) ?? []
     return program
@@ -88,6 +105,7 @@ export function createProgram(registry: Registry): Program {
       .description(summary)
       .helpGroup(section === undefined ? MORE : `${section}:`)
   }
+
   for (const { name, summary } of registry) {
     const [first = name, second] = name.split(' ')
     const top =
@@ -96,18 +114,22 @@ export function createProgram(registry: Registry): Program {
     if (second !== undefined)
       top.usage('<command> [options]').helpCommand(false).command(second).description(summary)
   }
+
   addTopLevel('version', 'Print the version and the commit (also -V and --version)')
   return program
 }
 
+/** Renders `drover --help`. Unless `all` is set, the less common commands are listed only by name. */
 function overview(program: Program, { all }: { readonly all: boolean }): string {
   const footer = "Run 'drover help <command>' for its options."
   if (all) return `${program.helpInformation()}\n${footer}\n`
+
   const more = program.commands.filter((command) => command.helpGroup() === MORE)
   program.configureHelp({
     ...program.configureHelp(),
     visibleCommands: ({ commands }) => commands.filter((command) => !more.includes(command)),
   })
+
   const names = wrap(`${MORE} ${more.map((command) => command.name()).join(', ')}`)
   return `${program.helpInformation()}\n${names}\n\n${footer}\n--help-all describes every command.\n`
 }

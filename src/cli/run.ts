@@ -10,19 +10,26 @@ import {
 } from '#service/runtime/lifecycle/exit.ts'
 import { reportFatal } from '#service/runtime/output/fatal.ts'
 
-/** Time for a service that is still checking its addresses to install its own handler. */
+/**
+ * How long a process waits after its parent has exited, so that a service which is still starting can install
+ * its own `disconnect` handler.
+ */
 const PARENT_GRACE_MS = 1_500
 
 function exitCodeOf({ code }: Fault): number {
-  return code.startsWith('options/') ? 2 : code === 'maintain/rejected' ? 75 : 1
+  if (code.startsWith('options/')) return 2
+  if (code === 'maintain/rejected') return 75 // EX_TEMPFAIL in sysexits.h
+  return 1
 }
 
 /**
- * Terminates this process if its parent (bin/drover.mjs) is killed. Services have their own graceful
- * shutdown.
+ * Terminates this process after its parent (bin/drover.mjs) has been killed, unless it is a service. A
+ * service listens for `disconnect` itself, and shuts down gracefully.
  */
 function exitWithParent(): void {
-  setTimeout(() => process.listenerCount('disconnect') > 0 || raiseSignal('SIGTERM'), PARENT_GRACE_MS).unref()
+  setTimeout(() => {
+    if (process.listenerCount('disconnect') === 0) raiseSignal('SIGTERM')
+  }, PARENT_GRACE_MS).unref()
 }
 
 // Unhandled rejections arrive here too.
@@ -32,8 +39,10 @@ process.on('uncaughtException', (error) => {
 })
 exitOnBrokenPipe()
 exitOnSignalAsInit()
+
 if (process.connected) process.once('disconnect', exitWithParent)
-else if (process.send !== undefined) exitWithParent() // it was killed while this process was loading
+else if (process.send !== undefined) exitWithParent() // the parent was killed while this process was loading
+
 try {
   await runProgram(process.argv.slice(2), registry)
 } catch (error) {

@@ -31,6 +31,7 @@ export const runCommand = defineCommand({
         'options/config-file',
         'drover run needs a cluster file: write one with drover init, or name it with --config',
       )
+
     if (values.isDryRun) return checkReload(checkMachine(cluster, values.roles))
     await runMachine(cluster, { ...values, overridesLogLevel: origins.logLevel === 'flag' })
   },

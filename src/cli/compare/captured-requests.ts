@@ -17,6 +17,7 @@ export async function* readCapturedRequests(
 ): AsyncGenerator<Request> {
   const input = path === '-' ? process.stdin : createReadStream(path)
   let number = 0
+
   try {
     for await (const line of createInterface({ input, crlfDelay: Infinity })) {
       number++
@@ -40,9 +41,11 @@ export function parseRequest(line: string): Request | undefined {
   } catch {
     return undefined
   }
+
   const items: unknown[] = Array.isArray(parsed) ? parsed : [parsed]
   if (items.length === 0 || !items.every(isCall)) return undefined
-  // Only these two fields are sent, so that no other spelling of `method` can reach the node.
+
+  // Keep only these two fields, so that no other spelling of `method`, such as `Method`, can reach the node.
   return { calls: items.map(({ method, params }) => ({ method, params })), isBatch: Array.isArray(parsed) }
 }
 

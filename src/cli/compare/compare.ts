@@ -4,7 +4,10 @@ import { compareOptions, type Run, runComparison } from './run.ts'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { renderRun, verdictOf } from './report.ts'
 
-/** Nearly all of `ruleProbes`. */
+/**
+ * The number of calls that a run must compare before it recommends `--trust-rules-at`. That is nearly as many
+ * as `ruleProbes` returns.
+ */
 const EVIDENCE_CALLS_MIN = 500
 
 export const compareCommand = defineCommand({
@@ -46,14 +49,16 @@ export const compareCommand = defineCommand({
     const trustRulesAt = trust?.block
     const json = { ok, verdict: text, requests, firstBlock, trustRulesAt, notes, forecast, ...summary }
     const detail = values.showsSummary ? 'full' : 'brief'
-    process.stdout.write(
-      `${values.json ? JSON.stringify(json, null, 2) : renderRun({ ...run, notes }, detail)}\n`,
-    )
+    const output = values.json ? JSON.stringify(json, null, 2) : renderRun({ ...run, notes }, detail)
+    process.stdout.write(`${output}\n`)
     process.exitCode = ok ? 0 : 1
   },
 })
 
-/** Says whether to set `--trust-rules-at`, and to which block. */
+/**
+ * Returns advice on `--trust-rules-at`, and the block to set it to. The block is null if the flag should not
+ * be set.
+ */
 function adviseOnTrust(run: Run): { readonly block: number | null; readonly advice: string } {
   const { same, known, different } = run.summary.total
   if (different > 0)

@@ -1,10 +1,11 @@
 /**
- * Sends requests to a node and a gateway at the same block, and reports a verdict for each call.
+ * Sends requests to a node and a gateway at the same block, and reports for each call how the two replies
+ * compare (its `Verdict`).
  *
- * Block tags are replaced by the newest block that both have. That is not enough on a live chain, so a mismatch is
- * sent again in three cases: a reorg has replaced the block meanwhile, the call reads a head that has moved, or the
- * node was ahead and one side lacked what the other returned.
- * Any other mismatch is reported at once, even if a second attempt would hide it.
+ * Block tags are replaced by the newest block that both sides have. That is not enough on a live chain, so a
+ * request with a mismatch is sent again in three cases: a reorg has replaced the block meanwhile, the call
+ * reads a head that has moved, or the node was ahead and one side lacked what the other returned. Any other
+ * mismatch is reported at once, even if a second attempt would hide it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#base/lib/fault.ts'
@@ -26,24 +27,37 @@ import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import type { Endpoint } from './endpoint.ts'
 import { judge, judgeGenerated, judgeOutcomes, type Verdict } from '#ethereum/rpc/compare/judge.ts'
 
-/** The common block is looked up again after this long, so that the node never prunes its state. */
+/**
+ * How long the common block is reused before it is looked up again, so that the node has never pruned its
+ * state.
+ */
 const BLOCK_AGE_MS_MAX = 1_000
-/** How long to wait until both are on the same branch, or until the gateway has the node's head. */
+/** How long to wait until both sides are on the same branch, or until the gateway has the node's head. */
 const CATCH_UP_MS_MAX = 20_000
 const POLL_INTERVAL_MS = 200
 const ATTEMPTS_MAX = 3
-const EXCUSES = {
+/** The length of a block hash in hex, with its 0x prefix. */
+const HASH_LENGTH = 66
+
+/** The movements of the chain that can explain a mismatch, each with the reason for reporting the call as skipped. */
+const SKIP_REASONS = {
   reorg: 'a reorg replaced the block',
+  /** The node was ahead, and the gateway has caught up since. */
   ahead: 'the gateway was behind the node',
+  /** The node was ahead, and the gateway has not caught up in time. */
   behind: 'the gateway was behind the node',
+  /** The call has no block parameter, and its result depends on the moment at which it was served. */
   moment: 'it differs, but the two sides had different heads or suggested tips',
 }
+type Cause = keyof typeof SKIP_REASONS
 
+/** The two sides of a comparison. `client` is the node. */
 export interface Pair {
   readonly client: Endpoint
   readonly gateway: Endpoint
 }
 
+/** A block that both the node and the gateway have, to which calls are pinned. */
 export interface CommonBlock {
   readonly number: number
   readonly hash: string
@@ -55,19 +69,24 @@ export interface CommonBlock {
 export interface CallContext {
   /** The request as it was sent, which contains the call. */
   readonly request: Request
-  /** Who answered the call for the gateway. Undefined if it was not sent, or the gateway has not said. */
+  /**
+   * The source that served the call for the gateway. Undefined if the call was not sent, or the gateway did
+   * not report a source.
+   */
   readonly from?: CallSource | undefined
 }
 
+/** Receives the result of each call, and the latencies of each request. */
 export interface Observer {
   verdict(call: Call, verdict: Verdict, context: CallContext): void
   latency(method: string, ms: { readonly client: number; readonly gateway: number }): void
 }
 
-/** Sends requests to both the node and the gateway, and reports a verdict for each call. */
+/** Sends requests to both the node and the gateway, and reports a `Verdict` for each call to the observer. */
 export class Comparison {
   readonly #mode: Mode
   readonly #observer: Observer
+  /** The last lookup of the common block, and when it finished. `atMs` is Infinity while it is in progress. */
   #common: { readonly block: Promise<CommonBlock>; atMs: number } | undefined
 
   constructor(mode: Mode, observer: Observer) {
@@ -76,14 +95,16 @@ export class Comparison {
   }
 
   /**
-   * Returns a recent block that both have. All callers share one lookup.
+   * Returns a recent block that both sides have. Concurrent requests share one lookup.
    *
    * @throws Fault compare/unreachable, compare/diverged
    */
   commonBlock(pair: Pair): Promise<CommonBlock> {
     if (this.#common === undefined || performance.now() - this.#common.atMs > BLOCK_AGE_MS_MAX) {
       const common = {
-        block: findCommonBlock(pair).finally(() => (common.atMs = performance.now())),
+        block: findCommonBlock(pair).finally(() => {
+          common.atMs = performance.now()
+        }),
         atMs: Infinity,
       }
       this.#common = common
@@ -100,98 +121,123 @@ export class Comparison {
       return reason === undefined
     })
     const hasSubmission = calls.some(({ method }) => isSubmission(method))
-    const { untrustedRules, isGenerated } = this.#mode
-    const judgeReplies = untrustedRules ? judgeOutcomes : isGenerated ? judgeGenerated : judge
+    const judgeReplies = chooseJudge(this.#mode)
+
     for (let attempt = 1; calls.length > 0; attempt++) {
       const block = await this.commonBlock(pair)
       const request = { isBatch: given.isBatch, calls: calls.map((call) => pinCall(call, block.tags)) }
+
+      // Let the node respond to a transaction first, because it would reject one that the gateway has just
+      // forwarded to it.
       const sent = pair.client.send(request)
-      // The node would reject a transaction that the gateway has just given it.
       if (hasSubmission) await sent
       const [client, gateway] = await Promise.all([
         sent,
-        pair.gateway.send(untrustedRules ? wrapped(request) : request),
+        pair.gateway.send(this.#mode.untrustedRules ? withNearestRules(request) : request),
       ])
       if (attempt === 1)
         this.#observer.latency(given.isBatch ? '(batch)' : (calls[0] as Call).method, {
           client: client.ms,
           gateway: gateway.ms,
         })
+
       const outcomes = request.calls.map((call, i) => {
         const replies = [client.replies[i], gateway.replies[i]] as [Reply, Reply]
         return { call, replies, verdict: judgeReplies(call, ...replies), from: gateway.sources?.[i] }
       })
       const mismatches = outcomes.filter(({ verdict }) => verdict.kind === 'different')
+
+      // Send the request again if a movement of the chain explains its mismatches. A transaction is sent only once.
       const cause = mismatches.length === 0 ? undefined : await this.#explain(mismatches, block, pair)
-      if (cause !== undefined && attempt < ATTEMPTS_MAX && !hasSubmission && cause !== 'behind') continue
-      // A mismatch that has outlasted the gateway's catching up is real.
-      const reason = cause === undefined || (cause === 'ahead' && !hasSubmission) ? undefined : EXCUSES[cause]
-      for (const { call, verdict, from } of outcomes)
-        this.#observer.verdict(
-          call,
-          reason !== undefined && verdict.kind === 'different' ? { kind: 'skipped', reason } : verdict,
-          { request, from },
-        )
+      const canRetry = attempt < ATTEMPTS_MAX && !hasSubmission
+      if (canRetry && cause !== undefined && cause !== 'behind') continue
+
+      // Report explained mismatches as skipped, except those that persisted in retries after the gateway caught up.
+      const hasPersisted = cause === 'ahead' && !hasSubmission
+      const reason = cause === undefined || hasPersisted ? undefined : SKIP_REASONS[cause]
+      for (const { call, verdict, from } of outcomes) {
+        const isExplained = reason !== undefined && verdict.kind === 'different'
+        this.#observer.verdict(call, isExplained ? { kind: 'skipped', reason } : verdict, { request, from })
+      }
       return
     }
   }
 
-  /**
-   * Finds a movement of the chain that may explain mismatches. `ahead` means that the node was ahead and the gateway
-   * has caught up since, and `behind` that it has not.
-   */
+  /** Finds a movement of the chain that may explain all mismatches of a request. Returns undefined if there is none. */
   async #explain(
     mismatches: readonly Mismatch[],
     block: CommonBlock,
     pair: Pair,
-  ): Promise<keyof typeof EXCUSES | undefined> {
+  ): Promise<Cause | undefined> {
+    // Check whether a reorg has replaced the common block.
     const hashes = await Promise.all([pair.client, pair.gateway].map((side) => hashAt(side, block.number)))
     if (hashes.some((hash) => hash !== block.hash)) {
       this.#common = undefined
       return 'reorg'
     }
-    let excused = 0
-    for (const mismatch of mismatches) if (await lacksSideBlock(mismatch, pair)) excused++
-    if (excused === mismatches.length) return 'reorg'
+
+    // Count the calls that name a block which is no longer canonical.
+    let explained = 0
+    for (const mismatch of mismatches) if (await lacksSideBlock(mismatch, pair)) explained++
+    if (explained === mismatches.length) return 'reorg'
+
+    // Add the calls that the two sides may have served at different heads, or with different suggested tips.
     const sides = [pair.client, pair.gateway].map(
       (side) => (call: Call) => side.call(call.method, ...(call.params as unknown[])),
     )
-    for (const { call } of mismatches) if (!(await hasSameInputs(call, block.hash, sides))) excused++
-    if (excused === mismatches.length) {
+    for (const { call } of mismatches) if (!(await hasSameInputs(call, block.hash, sides))) explained++
+    if (explained === mismatches.length) {
       this.#common = undefined
       return 'moment'
     }
+
+    // If the node's newer blocks may have caused every mismatch, wait until the gateway has them too.
     const clientHead = await headOf(pair.client, '--client')
     if (clientHead <= block.number || !mismatches.every((one) => mayConcernNewerBlock(one, block.number)))
       return undefined
-    for (
-      const untilMs = performance.now() + CATCH_UP_MS_MAX;
-      performance.now() < untilMs;
-      await sleep(POLL_INTERVAL_MS)
-    )
+
+    const untilMs = performance.now() + CATCH_UP_MS_MAX
+    while (performance.now() < untilMs) {
       if ((await headOf(pair.gateway, '--gateway')) >= clientHead) return 'ahead'
+      await sleep(POLL_INTERVAL_MS)
+    }
     return 'behind'
   }
 }
 
-/** Makes a replica run the calls itself, which it would otherwise forward to the node that it is compared with. */
-function wrapped({ isBatch, calls }: Request): Request {
+/** Returns the function that compares two replies in this mode. */
+function chooseJudge({ untrustedRules, isGenerated }: Mode): typeof judge {
+  if (untrustedRules) return judgeOutcomes
+  return isGenerated ? judgeGenerated : judge
+}
+
+/**
+ * Wraps each call so that a replica executes it under the nearest rules. Without trusted rules, the call would
+ * otherwise be forwarded to the same node that it is compared with.
+ */
+function withNearestRules({ isBatch, calls }: Request): Request {
   const method = 'drover_callWithNearestRules'
   return { isBatch, calls: calls.map((call) => ({ method, params: [call.method, call.params] })) }
 }
 
+/** A call to which the node and the gateway gave different replies. */
 interface Mismatch {
   readonly call: Call
   readonly replies: readonly Reply[]
 }
 
-/** Returns true if one side has no result for a block that was reorged out. Each deletes those at its own time. */
+/**
+ * Returns true if the call names a block by its hash, that block has been reorged out, and one side has no
+ * result for it. The node and the gateway delete such blocks at different times.
+ */
 async function lacksSideBlock({ call, replies }: Mismatch, { client, gateway }: Pair): Promise<boolean> {
   const index = methodOf(call.method)?.blocks.find(({ by }) => by === 'block')?.index ?? -1
   const selector = [call.params].flat()[index]
   const hash = (selector as { readonly blockHash?: unknown } | null | undefined)?.blockHash ?? selector
-  if (typeof hash !== 'string' || hash.length !== 66) return false
+  if (typeof hash !== 'string' || hash.length !== HASH_LENGTH) return false
   if (replies.every(({ result }) => result != null && result !== '0x')) return false
+
+  // Get the block's number from a side that still has it, and compare its hash with the node's canonical one.
   for (const side of [client, gateway]) {
     const { result } = await side.call('eth_getHeaderByHash', hash)
     const number = (result as { readonly number?: string } | null | undefined)?.number
@@ -206,47 +252,66 @@ function mayConcernNewerBlock({ call, replies }: Mismatch, number: number): bool
   const isNewer = (value: unknown): boolean =>
     typeof value === 'string' && /^0x[\da-f]{1,13}$/i.test(value) && Number(value) > number
   const params = [call.params].flat() as readonly ({ readonly toBlock?: unknown } | null)[]
-  return (
-    params.some((param) => isNewer(param) || isNewer(param?.toBlock)) ||
-    replies.some(({ result, error }) => {
-      const included = (result as { readonly blockNumber?: unknown } | null | undefined)?.blockNumber
-      return (
-        result === null ||
-        included === null ||
-        isNewer(included) ||
-        /not found|unknown block/.test(error?.message ?? '')
-      )
-    })
-  )
+  if (params.some((param) => isNewer(param) || isNewer(param?.toBlock))) return true
+
+  return replies.some(({ result, error }) => {
+    // A transaction's `blockNumber` is null while it is pending.
+    const included = (result as { readonly blockNumber?: unknown } | null | undefined)?.blockNumber
+    return (
+      result === null ||
+      included === null ||
+      isNewer(included) ||
+      /not found|unknown block/.test(error?.message ?? '')
+    )
+  })
 }
 
+/**
+ * Returns the block at the lower of the two heads, and waits until both sides agree on its hash.
+ *
+ * @throws Fault compare/unreachable, compare/diverged
+ */
 async function findCommonBlock({ client, gateway }: Pair): Promise<CommonBlock> {
-  for (const untilMs = performance.now() + CATCH_UP_MS_MAX; ; await sleep(POLL_INTERVAL_MS)) {
-    const [theirs, ours] = await Promise.all([headOf(client, '--client'), headOf(gateway, '--gateway')])
-    const number = Math.min(theirs, ours)
-    const [hash, ourHash] = await Promise.all([hashAt(client, number), hashAt(gateway, number)])
-    if (hash !== undefined && hash === ourHash) {
+  const untilMs = performance.now() + CATCH_UP_MS_MAX
+  for (;;) {
+    const [nodeHead, gatewayHead] = await Promise.all([
+      headOf(client, '--client'),
+      headOf(gateway, '--gateway'),
+    ])
+    const number = Math.min(nodeHead, gatewayHead)
+    const [hash, gatewayHash] = await Promise.all([hashAt(client, number), hashAt(gateway, number)])
+
+    if (hash !== undefined && hash === gatewayHash) {
       const tags: Record<string, string> = { latest: quantityText(number) }
       for (const tag of ['safe', 'finalized']) {
         const tagged = (await blockAt(gateway, tag))?.number
         if (tagged !== undefined) tags[tag] = quantityText(Math.min(number, Number(tagged)))
       }
-      return { number, hash, tags, lag: theirs - number }
+      return { number, hash, tags, lag: nodeHead - number }
     }
+
     if (performance.now() > untilMs)
       throw new Fault(
         'compare/diverged',
-        `block ${number} is ${hash ?? 'unavailable'} at the node, but ${ourHash ?? 'unavailable'} at the gateway: check that both follow the same chain`,
+        `block ${number} is ${hash ?? 'unavailable'} at the node, but ${gatewayHash ?? 'unavailable'} at the gateway: check that both follow the same chain`,
       )
+    await sleep(POLL_INTERVAL_MS)
   }
 }
 
-/** @throws Fault compare/unreachable */
+/**
+ * Returns the number of one side's head, with a few retries.
+ *
+ * @param flag the option that names this side, for the error message
+ * @throws Fault compare/unreachable
+ */
 async function headOf(side: Endpoint, flag: string): Promise<number> {
   for (let attempt = 1; ; attempt++) {
     const { result, error } = await side.call('eth_blockNumber')
     if (typeof result === 'string' && Number.isSafeInteger(Number(result))) return Number(result)
-    const hint = flag === '--gateway' && error?.code === CODE.invalidRequest ? '. Set it with --api-key' : ''
+
+    const mayNeedKey = flag === '--gateway' && error?.code === CODE.invalidRequest
+    const hint = mayNeedKey ? '. Set it with --api-key' : ''
     if (attempt === ATTEMPTS_MAX)
       throw new Fault(
         'compare/unreachable',

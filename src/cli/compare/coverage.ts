@@ -1,4 +1,7 @@
-/** Tracks which methods and tracers have been compared. Only a result counts: equal errors say nothing about it. */
+/**
+ * Tracks which methods and tracers `drover compare` has compared. A method counts only once it has returned a
+ * result, because two equal errors do not show that the results would be equal.
+ */
 import { createPrng } from '#base/lib/prng.ts'
 import { type Call, nameOf } from '#ethereum/rpc/compare/calls.ts'
 import { EMPTY_BLOCK, exampleCalls, METHOD_NAMES, whyNoExample } from '#ethereum/rpc/compare/example-calls.ts'
@@ -15,7 +18,11 @@ export class Coverage {
   /** Why each name has not been compared yet. */
   readonly #reasons = new Map<string, string>()
 
-  /** @param unsent the reason for a method or tracer that gets no verdict */
+  /**
+   * Starts with every method and tracer as not compared.
+   *
+   * @param unsent the reason to report for a method or tracer that no call has used
+   */
   constructor(unsent: string) {
     for (const method of METHOD_NAMES) {
       const names = exampleCalls(method, EMPTY_BLOCK, createPrng(0)).map(nameOf)
@@ -24,7 +31,7 @@ export class Coverage {
     }
   }
 
-  /** Adds the namespaces that no table has, from the node's result of `rpc_modules`. */
+  /** Adds the namespaces in which Drover knows no method, from the node's result of `rpc_modules`. */
   addModules(modules: unknown): void {
     if (!modules) this.#reasons.set('other namespaces', 'the node does not answer rpc_modules')
     for (const namespace of Object.keys(modules ?? {}))
@@ -32,6 +39,7 @@ export class Coverage {
         this.#reasons.set(`${namespace}_*`, 'the node has this namespace, but Drover knows no read in it')
   }
 
+  /** Marks the call's method or tracer as compared, or else updates the reason why it has not been. */
   record(call: Call, verdict: Outcome): void {
     const name = nameOf(call)
     const reason = whyNotCompared(verdict)
@@ -45,6 +53,7 @@ export class Coverage {
   }
 }
 
+/** Returns why an outcome does not count as a comparison of the method, or undefined if it does. */
 function whyNotCompared(verdict: Outcome): string | undefined {
   if (verdict.kind === 'different') return undefined
   if (verdict.kind === 'refused') return 'the gateway refused it'

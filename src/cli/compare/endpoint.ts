@@ -10,10 +10,11 @@ import { sourcesIn } from './outcome.ts'
 
 const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 
+/** The response to one request, and its latency. */
 interface Exchange {
   /** One for each call, in their order. */
   readonly replies: readonly Reply[]
-  /** Who answered each call, if the server is a gateway and has said so. */
+  /** The source that served each call, if the server is a gateway and has reported it. */
   readonly sources?: readonly (CallSource | undefined)[]
   readonly ms: number
 }
@@ -23,7 +24,9 @@ export class Endpoint {
   readonly #url: string
   readonly #timeoutMs: number
   readonly #http = createHttpClient()
+
   #socket: WebSocketConnection | undefined
+  /** Completes the request that is in flight on `#socket`. */
   #settle: ((response: string | Error) => void) | undefined
 
   constructor(url: string, timeoutMs: number) {
@@ -35,6 +38,7 @@ export class Endpoint {
   async send(request: Request): Promise<Exchange> {
     const startMs = performance.now()
     const failed = (message: string) => request.calls.map(() => ({ error: { code: NO_RESPONSE, message } }))
+
     try {
       const body = requestText(request)
       const isHttp = this.#url.startsWith('http')
@@ -68,6 +72,7 @@ export class Endpoint {
       timeoutMs: this.#timeoutMs,
       responseBytesMax: RESPONSE_BYTES_MAX,
     })
+
     return {
       status: `HTTP ${response.status}`,
       text: decodeUtf8Lossy(response.body),
@@ -75,26 +80,36 @@ export class Endpoint {
     }
   }
 
+  /** Sends a request over WebSocket or IPC, connecting first if necessary, and waits for the next message. */
   async #exchange(body: string) {
-    const socket = (this.#socket ??= await this.#connect())
+    this.#socket ??= await this.#connect()
+    const socket = this.#socket
+
     const { promise, resolve } = Promise.withResolvers<string | Error>()
     this.#settle = resolve
     const timer = setTimeout(
       () => resolve(new Error(`no response within ${this.#timeoutMs} ms`)),
       this.#timeoutMs,
     )
+
     socket.send(body)
     const response = await promise
     clearTimeout(timer)
     if (typeof response === 'string') return { status: 'not JSON-RPC', text: response, headers: {} }
-    this.close() // a late response would be taken for that of the next request
+
+    // Close the connection, because a late response would be mistaken for that of the next request.
+    this.close()
     throw new Fault('net/unreachable', response.message)
   }
 
   async #connect(): Promise<WebSocketConnection> {
     const limits = { timeoutMs: this.#timeoutMs, messageBytesMax: RESPONSE_BYTES_MAX }
     const socket = await createSocketClient().connect(this.#url, limits)
-    socket.onMessage((text) => this.#socket === socket && this.#settle?.(text))
+
+    // Ignore the events of a socket that has been closed or replaced since.
+    socket.onMessage((text) => {
+      if (this.#socket === socket) this.#settle?.(text)
+    })
     socket.onLost(() => {
       if (this.#socket !== socket) return
       this.#socket = undefined
@@ -110,7 +125,10 @@ export function requestText({ calls, isBatch }: Request): string {
   return JSON.stringify(isBatch ? objects : objects[0])
 }
 
-/** Returns undefined if the text is not a JSON-RPC response. An error for the whole batch applies to each call. */
+/**
+ * Parses a response into one reply for each of `count` calls. An error for the whole batch applies to each
+ * call. Returns undefined if the text is not a JSON-RPC response.
+ */
 function parseReplies(text: string, count: number): Reply[] | undefined {
   let parsed: unknown
   try {
@@ -118,13 +136,15 @@ function parseReplies(text: string, count: number): Reply[] | undefined {
   } catch {
     return undefined
   }
+
   const objects = [parsed].flat().filter(isReply)
   if (objects.length === 0) return undefined
+
   const byId = new Map(objects.map((object) => [object.id, object]))
   const missing = { code: NO_RESPONSE, message: 'the response omits this call' }
-  const common = objects.length === 1 ? objects[0]?.error : undefined
+  const batchError = objects.length === 1 ? objects[0]?.error : undefined
   return Array.from({ length: count }, (_, i) => {
-    const { result, error } = byId.get(i + 1) ?? { error: common ?? missing, result: undefined }
+    const { result, error } = byId.get(i + 1) ?? { error: batchError ?? missing, result: undefined }
     return error == null ? { result } : { error }
   })
 }

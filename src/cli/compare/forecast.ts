@@ -1,6 +1,7 @@
 /**
- * Forecasts what a cluster would do with captured traffic, from what it did with the replay: the share of the calls
- * that leaves the node, why the others stay, and the cores that gateways and replicas need at a given rate.
+ * Forecasts what a cluster would do with captured traffic, from what it did with the replay: the share of the
+ * calls that no longer need the node, why the other calls still do, and the cores that gateways and replicas
+ * need at a given rate.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import type { ClusterReports } from '#cluster/status/reports/member-report.ts'
@@ -13,22 +14,26 @@ import { fetchReports } from '#service/dashboard/collect.ts'
 import { UNKNOWN_SOURCE } from './outcome.ts'
 import { type ReasonCount, Reasons } from './reasons.ts'
 
-/** With fewer, the CPU time is mostly that of the members' other work. */
+/**
+ * The fewest requests from which cores are forecast. In a shorter replay, most of the CPU time goes to the
+ * members' other work.
+ */
 const MEASURED_REQUESTS_MIN = 500
 
 export interface Forecast {
   /** The share of all calls that needs no node or upstream, from 0 to 1. */
   readonly share: number
-  /** All other calls. */
+  /** The calls that still need a node or an upstream, counted by reason. */
   readonly staying: readonly ReasonCount[]
   readonly cores: Cores
 }
 
+/** The cores that all gateways and all replicas need at `rate` requests per second, or why that is unknown. */
 export type Cores =
   | { readonly kind: 'measured'; readonly rate: number; readonly gateways: number; readonly replicas: number }
   | { readonly kind: 'unknown'; readonly reason: string }
 
-/** Counts the calls that leave the node, and the others by reason. */
+/** Counts the calls that Drover serves without the node, and groups the other calls by why they need it. */
 export class Offload {
   readonly #staying = new Reasons()
   #calls = 0
@@ -46,19 +51,24 @@ export class Offload {
   }
 }
 
+/** Returns why a call still needs a node or an upstream, or undefined if Drover serves it alone. */
 function whyItStays({ method }: Call, verdict: Verdict, from: CallSource | undefined): string | undefined {
   if (verdict.kind === 'refused') return 'the gateway refuses it'
 
-  // Count a node's cached response as the node's, because a replay repeats calls faster than callers do.
+  // Use the reason that the gateway reported. A node's response from the gateway's cache has one too, and
+  // counts as the node's, because a replay repeats calls faster than real callers do.
   if (from !== undefined) return from.reason && FORWARD_REASONS[from.reason]
 
-  // Judge a call that was not replayed by its method.
+  // Classify a call without a reported source, such as one that was not replayed, by its method.
   if (isSubmission(method)) return FORWARD_REASONS.transaction
   if (methodOf(method)?.where === 'filter' || /^eth_(un)?subscribe$/.test(method)) return undefined
   return verdict.kind === 'skipped' ? verdict.reason : UNKNOWN_SOURCE
 }
 
-/** Fetches the members' reports, which have their CPU times. Returns undefined if the gateway does not serve them. */
+/**
+ * Fetches the members' reports, which include their CPU times. Returns undefined if the gateway does not
+ * serve them.
+ */
 export async function fetchCpuTimes(gatewayUrl: string): Promise<ClusterReports | undefined> {
   try {
     return await fetchReports(gatewayUrl)
@@ -69,7 +79,8 @@ export async function fetchCpuTimes(gatewayUrl: string): Promise<ClusterReports 
 }
 
 /**
- * Scales the CPU time that gateways and replicas used between two collections of reports to a rate.
+ * Returns the cores that gateways and replicas need at a given rate, by scaling the CPU time that they used
+ * for the replay. `before` and `after` are the members' reports from its start and its end.
  *
  * @param replay.rate in requests per second
  */
@@ -92,7 +103,10 @@ export function coresAt(
   return { kind: 'measured', rate, gateways: gateways * scale, replicas: replicas * scale }
 }
 
-/** Returns the CPU time of all members of a role, or undefined unless the same processes have reported twice. */
+/**
+ * Returns the CPU time that all members of a role used between two sets of reports. Returns undefined if a
+ * member is missing from either set, or has restarted.
+ */
 function cpuSecondsBetween(before: ClusterReports, after: ClusterReports, role: string): number | undefined {
   const first = before.reports.filter((report) => report.role === role)
   const last = after.reports.filter((report) => report.role === role)

@@ -1,29 +1,40 @@
-/** Decides what a call's verdict is worth, given who answered it. A node's response always equals the node's. */
+/**
+ * Decides how a compared call is counted, given the source that served it for the gateway. If the gateway
+ * forwarded the call to the node, equal replies prove nothing about Drover.
+ */
 import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
 import { type CallSource, parseSources, SOURCES_HEADER } from '#ethereum/rpc/compare/sources.ts'
 import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
 
+/** The reason for skipping a call whose source the gateway's response does not name. */
 export const UNKNOWN_SOURCE =
   'the response does not say who answered; a proxy must pass on the X-Drover-* headers'
 const FORWARDED: CallSource = { source: 'node', reason: 'other' }
 const LOCAL: CallSource = { source: 'gateway' }
 
-/** A verdict, or `forwarded` if the replies agree but the gateway only passed that of a node or an upstream on. */
+/**
+ * A call's `Verdict`, or `forwarded` if the replies agree but the gateway only relayed the reply of a node or
+ * an upstream.
+ */
 export type Outcome = Verdict | { readonly kind: 'forwarded'; readonly reason: string }
 
-/** Counts an agreement only if Drover answered the call itself. A difference counts whoever answered. */
+/**
+ * Returns the outcome of a call. Equal replies count only if Drover served the call itself, whereas a
+ * difference always counts.
+ */
 export function outcomeOf(verdict: Verdict, from: CallSource | undefined): Outcome {
   if (verdict.kind !== 'same' && verdict.kind !== 'known') return verdict
   if (from === undefined) return { kind: 'skipped', reason: UNKNOWN_SOURCE }
 
-  // A replica has computed the response even if it fetched state for it, or had a dev node confirm it.
+  // Count the response as Drover's even if a replica fetched state for it, or had a dev node confirm it.
   if (from.reason === undefined || from.reason === 'fetched' || from.source === 'replica') return verdict
   return { kind: 'forwarded', reason: FORWARD_REASONS[from.reason] }
 }
 
 /**
- * Returns who answered each of `count` calls, from the headers of a gateway's response to a request with
- * `X-Drover-Explain`. The sources are undefined if the gateway's headers have not arrived.
+ * Returns the source that served each of `count` calls, from the headers of a gateway's response to a request
+ * with `X-Drover-Explain`. The sources are undefined if the response lacks these headers, as when a proxy
+ * removes them.
  */
 export function sourcesIn(
   headers: Readonly<Record<string, string | undefined>>,
@@ -32,7 +43,8 @@ export function sourcesIn(
   const listed = parseSources(headers[SOURCES_HEADER] ?? '', count)
   if (headers['x-drover-explain'] === undefined) return listed
 
-  // Judge the calls that are not listed by the whole request. Release 0.3.0 lists none.
+  // For a call that the header does not list, use the source of the request as a whole. A gateway of release
+  // 0.3.0 lists no calls.
   const unlisted = headers['x-drover-forwarded'] === undefined ? LOCAL : FORWARDED
   return listed.map((source) => source ?? unlisted)
 }

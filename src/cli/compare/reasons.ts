@@ -1,6 +1,9 @@
 /** Counts calls by a reason, such as why they were skipped. The counts always add up to the number of calls. */
 
-/** Bounds for a file with many distinct names or errors. */
+/**
+ * The most reasons, and methods per reason, that are kept. A replayed file may have any number of distinct
+ * errors and names.
+ */
 const REASONS_MAX = 100
 const METHODS_MAX = 100
 const OTHER = 'other reasons'
@@ -8,7 +11,7 @@ const OTHER = 'other reasons'
 export interface ReasonCount {
   readonly reason: string
   readonly count: number
-  /** Most frequent first. */
+  /** The methods of these calls, most frequent first. */
   readonly methods: readonly string[]
 }
 
@@ -22,9 +25,10 @@ interface Row {
 export class Reasons {
   readonly #rows = new Map<string, Row>()
 
+  /** Counts one call. Reasons that differ only in their numbers share a row. */
   add(given: string, method: string): void {
-    const hasRoom = this.#rows.size < REASONS_MAX || this.#rows.has(withoutNumbers(given))
-    const reason = hasRoom ? given : OTHER
+    const fits = this.#rows.size < REASONS_MAX || this.#rows.has(withoutNumbers(given))
+    const reason = fits ? given : OTHER
     const key = withoutNumbers(reason)
     const row = this.#rows.get(key) ?? { reason, count: 0, methods: new Map<string, number>() }
     this.#rows.set(key, row)
@@ -45,7 +49,7 @@ export class Reasons {
   }
 }
 
-/** Keeps the first of a list's reasons, and sums up the others in a last row. */
+/** Shortens a list to `rowsMax` rows, the last of which sums up the reasons that were left out. */
 export function limitReasons(all: readonly ReasonCount[], rowsMax: number): readonly ReasonCount[] {
   if (all.length <= rowsMax) return all
 
@@ -53,7 +57,7 @@ export function limitReasons(all: readonly ReasonCount[], rowsMax: number): read
   return [...all.slice(0, rowsMax - 1), { reason: OTHER, count, methods: [] }]
 }
 
-/** Removes the numbers and hashes from a text, in which messages about the same thing differ. */
+/** Removes the numbers and hashes from a text, so that messages which differ only in those become equal. */
 export function withoutNumbers(text: string): string {
   return text.replaceAll(/(0x)?[\da-f]*\d[\da-f]*/gi, '')
 }

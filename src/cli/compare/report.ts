@@ -1,13 +1,17 @@
-/** Renders the result of a comparison: the verdict, the calls by outcome, the failures, and the forecast. */
+/**
+ * Renders the result of a comparison: whether it passed, the calls by outcome, the failures, and the
+ * forecast.
+ */
 import { formatColumns } from '#service/options/format.ts'
 import type { Cores, Forecast } from './forecast.ts'
 import { limitReasons, type ReasonCount } from './reasons.ts'
 import type { Run } from './run.ts'
 import { type Finding, KINDS, type Percentiles, type Summary } from './tally.ts'
 
-/** The rows of each list without `--summary`. */
+/** The most rows that each list shows without `--summary`. */
 const ROWS_MAX = 5
 const METHODS_NAMED_MAX = 2
+/** The explanation that follows the count of each kind of outcome. */
 const MEANINGS = {
   same: 'Drover answered as the node did',
   different: '',
@@ -17,19 +21,20 @@ const MEANINGS = {
   skipped: 'not compared',
 } satisfies Record<(typeof KINDS)[number], string>
 
-/** Returns whether a run has passed, and the sentences that say so. */
+/** Returns whether a run has passed, and a sentence or two that report this. */
 export function verdictOf({ summary, abortReason }: Pick<Run, 'summary' | 'abortReason'>): {
   readonly ok: boolean
   readonly text: string
 } {
   const { calls, total } = summary
   const compared = total.same + total.known + total.different
-  const failures = [
-    ...(total.different > 0 ? [`Drover differs from the node in ${plural(total.different, 'call')}.`] : []),
-    ...(total.refused > 0 ? [`The gateway refused ${plural(total.refused, 'call')}.`] : []),
-    ...(compared === 0 ? [`Nothing was compared, of ${plural(calls, 'call')}.`] : []),
-    ...(abortReason === undefined ? [] : [`The run stopped early: ${abortReason}.`]),
-  ]
+
+  const failures: string[] = []
+  if (total.different > 0)
+    failures.push(`Drover differs from the node in ${plural(total.different, 'call')}.`)
+  if (total.refused > 0) failures.push(`The gateway refused ${plural(total.refused, 'call')}.`)
+  if (compared === 0) failures.push(`Nothing was compared, of ${plural(calls, 'call')}.`)
+  if (abortReason !== undefined) failures.push(`The run stopped early: ${abortReason}.`)
   if (failures.length > 0) return { ok: false, text: `Failed. ${failures.join(' ')}` }
 
   const answered = `${numberText(compared)} of ${plural(calls, 'call')}`
@@ -39,22 +44,23 @@ export function verdictOf({ summary, abortReason }: Pick<Run, 'summary' | 'abort
 /**
  * Renders a run as text.
  *
- * @param detail `full` adds the table of methods and those that were not compared, and shortens no list
+ * @param detail `full` adds a table by method and the methods that were not compared, and shortens no list
  */
 export function renderRun(run: Run, detail: 'brief' | 'full'): string {
   const { summary, forecast, notes } = run
   const rowsMax = detail === 'full' ? Infinity : ROWS_MAX
-  const paragraphs = [
+
+  const paragraphs: (readonly string[])[] = [
     [verdictOf(run).text],
     outcomeLines(run, rowsMax),
     ...failureParagraphs(summary.findings, rowsMax),
-    forecast === undefined ? [] : forecastLines(forecast, summary.calls, rowsMax),
-    ...(detail === 'full' ? [methodLines(summary), coverageLines(summary)] : []),
-    notes,
-    detail === 'full'
-      ? []
-      : ['Add --summary for the counts and latency of each method, and those not compared.'],
   ]
+  if (forecast !== undefined) paragraphs.push(forecastLines(forecast, summary.calls, rowsMax))
+  if (detail === 'full') paragraphs.push(methodLines(summary), coverageLines(summary), notes)
+  else
+    paragraphs.push(notes, [
+      'Add --summary for the counts and latency of each method, and those not compared.',
+    ])
 
   // Replace control characters, because names and messages come from a file and from servers.
   return paragraphs
@@ -78,6 +84,7 @@ function outcomeLines({ requests, firstBlock, summary }: Run, rowsMax: number): 
   return lines
 }
 
+/** Renders one paragraph for each finding of a difference or a refusal, with an example request. */
 function failureParagraphs(findings: readonly Finding[], rowsMax: number): string[][] {
   const all = findings.flatMap((finding) => {
     const { kind, name, count, request } = finding
@@ -123,10 +130,12 @@ function methodLines({ methods }: Summary): string[] {
       latencyText(row.gateway),
     ]
   })
+
   const header = ['method', ...KINDS, 'forwarded share', 'node p50 / p99 ms', 'gateway p50 / p99 ms']
   return formatColumns([header, ...rows])
 }
 
+/** Lists the methods that were not compared under each reason, wrapped at about 100 columns. */
 function coverageLines({ notCompared }: Summary): string[] {
   return notCompared.flatMap(({ reason, names }) => [
     `not compared: ${reason}`,

@@ -15,9 +15,15 @@ import { outcomeOf } from './outcome.ts'
 import { ruleProbes } from './rule-probes.ts'
 import { Report, type Summary } from './tally.ts'
 
-/** The run stops after this many calls in a row that the node has failed, so that it does not add to an overload. */
+/**
+ * The run stops once the node has failed this many requests in a row, so that it does not add to an overload.
+ */
 const CLIENT_FAILURES_MAX = 20
+/** The report mentions the gateway's lag if it is more than this many blocks. */
+const USUAL_LAG_BLOCKS = 2
+
 type Requests = Generator<Request> | AsyncGenerator<Request>
+type Values = OptionValues<typeof compareOptions>
 
 export const compareOptions = {
   clientUrl: {
@@ -95,6 +101,7 @@ export const compareOptions = {
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
 } as const satisfies OptionTable
 
+/** The result of a comparison. */
 export interface Run {
   readonly requests: number
   readonly firstBlock: number
@@ -111,31 +118,23 @@ export interface Run {
  *
  * @throws Fault compare/unreachable, compare/diverged, options/wrong-port or options/invalid, if the run cannot begin
  */
-export async function runComparison(values: OptionValues<typeof compareOptions>): Promise<Run> {
-  const { path, rate, requestsMax, timeoutMs, apiKey } = values
+export async function runComparison(values: Values): Promise<Run> {
+  const { path, rate, requestsMax, untrustedRules } = values
+  const isGenerated = path === undefined && !untrustedRules
   const notes: string[] = []
 
-  // Use HTTP, which shares its port with WebSockets, because only there does a gateway say who answered.
+  // Use HTTP, which shares its port with WebSockets, because a gateway reports each call's source in HTTP headers.
   const httpUrl = values.gatewayUrl.replace(/^ws/, 'http')
   if (httpUrl !== values.gatewayUrl) notes.push('The requests went to the gateway over HTTP.')
-
-  // A proxy may serve the gateway below a path.
-  const gatewayUrl = apiKey === undefined ? httpUrl : httpUrl.replace(/\/?(?=\?|$)/, () => `/${apiKey}`)
-  const connect = (): Pair => ({
-    client: new Endpoint(values.clientUrl, timeoutMs),
-    gateway: new Endpoint(gatewayUrl, timeoutMs),
-  })
-  // Transactions must keep their order.
-  const pairs = Array.from({ length: values.sendsTransactions ? 1 : values.concurrency }, connect)
+  const pairs = createPairs(httpUrl, values)
   const first = pairs[0] as Pair
-  const isGenerated = path === undefined && !values.untrustedRules
+
   const coverage = new Coverage(
     isGenerated ? 'the run ended first, or recent blocks lack the data for a request' : 'no request used it',
   )
   const report = new Report(coverage)
-  const offload = path === undefined || values.untrustedRules ? undefined : new Offload()
-  const invalid = { count: 0, firstLine: 0 }
-  let requests = 0
+  const offload = path === undefined || untrustedRules ? undefined : new Offload()
+
   let clientFailures = 0
   let abortReason: string | undefined
   const mode = { ...values, isGenerated }
@@ -145,41 +144,64 @@ export async function runComparison(values: OptionValues<typeof compareOptions>)
       report.record(call, outcomeOf(verdict, from), request)
       offload?.record(call, verdict, from)
 
+      // Count the node's consecutive failures by request, so only the first call of a batch counts.
       if (call !== request.calls[0]) return
-      clientFailures = verdict.kind === 'skipped' && verdict.reason === CLIENT_FAILED ? clientFailures + 1 : 0
+      const hasNodeFailed = verdict.kind === 'skipped' && verdict.reason === CLIENT_FAILED
+      clientFailures = hasNodeFailed ? clientFailures + 1 : 0
       if (clientFailures >= CLIENT_FAILURES_MAX)
         abortReason ??= `the node failed ${clientFailures} requests in a row`
     },
   })
+
   let source: Requests | undefined
+  let requests = 0
   let lastHeavy = Promise.resolve()
+  /** Compares requests from `source` over one pair of connections, one after the other. */
   const work = async (pair: Pair): Promise<void> => {
     while (requests < requestsMax && abortReason === undefined) {
+      // Count the request before waiting for it, so that concurrent workers cannot exceed the limit.
       requests++
       const next = await source?.next()
-      if (next?.done !== false) return void requests--
+      if (next === undefined || next.done) {
+        requests--
+        return
+      }
+
+      // Run generated heavy calls one at a time across all workers, to limit the load on the node.
       const compare = () => comparison.compare(next.value, pair)
-      // Generated heavy calls run one at a time.
       const isQueued = isGenerated && next.value.calls.some(isHeavy)
-      await (isQueued ? (lastHeavy = lastHeavy.then(compare)) : compare()).catch((error: unknown) => {
+      const compared = isQueued ? lastHeavy.then(compare) : compare()
+      if (isQueued) lastHeavy = compared
+
+      await compared.catch((error: unknown) => {
         if (!(error instanceof Fault)) throw error
         abortReason ??= error.message
       })
     }
   }
+
   try {
     await requireSameChain(first)
     const block = await comparison.commonBlock(first)
     await requireGateway(first)
-    if (block.lag > 2) notes.push(`The gateway was ${block.lag} blocks behind the node.`)
+    if (block.lag > USUAL_LAG_BLOCKS) notes.push(`The gateway was ${block.lag} blocks behind the node.`)
     coverage.addModules((await first.client.call('rpc_modules')).result)
-    const sample = path === undefined ? await sampleBlocks(first.client, block.number) : undefined
-    const given =
-      path === undefined
-        ? sample && (values.untrustedRules ? generateCalls : generateRequests)(sample, createPrng(block.hash))
-        : readCapturedRequests(path, (line) => invalid.count++ === 0 && (invalid.firstLine = line))
-    source = values.untrustedRules ? withProbes(given) : given
 
+    // Generate the requests from recent blocks, or read them from the file.
+    const invalid = { count: 0, firstLine: 0 }
+    if (path === undefined) {
+      const sample = await sampleBlocks(first.client, block.number)
+      const generate = untrustedRules ? generateCalls : generateRequests
+      source = sample && generate(sample, createPrng(block.hash))
+    } else {
+      source = readCapturedRequests(path, (line) => {
+        if (invalid.count === 0) invalid.firstLine = line
+        invalid.count++
+      })
+    }
+    if (untrustedRules) source = withProbes(source)
+
+    // Send the requests. For a forecast, measure the members' CPU time meanwhile.
     const before = offload && (await fetchCpuTimes(httpUrl))
     await Promise.all(pairs.map(work))
     const after = before && (await fetchCpuTimes(httpUrl))
@@ -194,40 +216,68 @@ export async function runComparison(values: OptionValues<typeof compareOptions>)
     return { requests, firstBlock: block.number, summary: report.summary(), forecast, notes, abortReason }
   } finally {
     await source?.return(undefined)
-    for (const { client, gateway } of pairs) [client, gateway].forEach((side) => side.close())
+    for (const { client, gateway } of pairs) {
+      client.close()
+      gateway.close()
+    }
   }
 }
 
+/** Creates one pair of connections, to the node and to the gateway at `httpUrl`, for each request in flight. */
+function createPairs(httpUrl: string, values: Values): Pair[] {
+  const { clientUrl, apiKey, timeoutMs } = values
+
+  // Append the API key to the URL's path instead of replacing it, because a proxy may serve the gateway below one.
+  const gatewayUrl = apiKey === undefined ? httpUrl : httpUrl.replace(/\/?(?=\?|$)/, () => `/${apiKey}`)
+
+  // Use a single pair if transactions are replayed, because they must keep their order.
+  const length = values.sendsTransactions ? 1 : values.concurrency
+  return Array.from({ length }, () => ({
+    client: new Endpoint(clientUrl, timeoutMs),
+    gateway: new Endpoint(gatewayUrl, timeoutMs),
+  }))
+}
+
+/** Yields the probes of the EVM's rules, and then `requests`. */
 async function* withProbes(requests: Requests | undefined): AsyncGenerator<Request> {
   for (const call of ruleProbes()) yield { isBatch: false, calls: [call] }
   yield* requests ?? []
 }
 
 /**
- * Rejects a comparison of the node with itself, which would always pass. Both default to port 8545.
+ * Rejects a comparison of the node with itself, which would always pass. That mistake is easy to make,
+ * because a node and a gateway both default to port 8545.
+ *
  * @throws Fault options/wrong-port
  */
 async function requireGateway({ client, gateway }: Pair): Promise<void> {
-  const [theirs, { result: ours }] = await Promise.all([
+  const [{ result: nodeVersion }, { result: version }] = await Promise.all([
     client.call('web3_clientVersion'),
     gateway.call('web3_clientVersion'),
   ])
-  if (typeof ours === 'string' && ours === theirs.result && !ours.startsWith('drover/'))
+
+  if (typeof version === 'string' && version === nodeVersion && !version.startsWith('drover/'))
     throw new Fault(
       'options/wrong-port',
-      `--gateway is the node ${JSON.stringify(ours)}, not a gateway: use the URL that drover dev or drover gateway prints`,
+      `--gateway is the node ${JSON.stringify(version)}, not a gateway: use the URL that drover dev or drover gateway prints`,
     )
 }
 
-/** @throws Fault compare/diverged */
+/** Rejects a node and a gateway that report different chain IDs. @throws Fault compare/diverged */
 async function requireSameChain({ client, gateway }: Pair): Promise<void> {
-  const [theirs, ours] = (await Promise.all([client.call('eth_chainId'), gateway.call('eth_chainId')])).map(
-    ({ result }) => Number(result ?? Number.NaN),
-  )
-  // A side that does not answer is reported by the next step.
-  if (theirs !== ours && !Number.isNaN(theirs) && !Number.isNaN(ours))
+  const [nodeReply, gatewayReply] = await Promise.all([
+    client.call('eth_chainId'),
+    gateway.call('eth_chainId'),
+  ])
+  const nodeChain = Number(nodeReply.result ?? Number.NaN)
+  const gatewayChain = Number(gatewayReply.result ?? Number.NaN)
+
+  // Ignore a side that does not respond, because the lookup of the common block reports that next.
+  if (Number.isNaN(nodeChain) || Number.isNaN(gatewayChain)) return
+
+  if (nodeChain !== gatewayChain)
     throw new Fault(
       'compare/diverged',
-      `the node is on chain ${theirs}, but the gateway is on chain ${ours}: check both addresses`,
+      `the node is on chain ${nodeChain}, but the gateway is on chain ${gatewayChain}: check both addresses`,
     )
 }

@@ -5,16 +5,24 @@ import { requestText } from './endpoint.ts'
 import type { Outcome } from './outcome.ts'
 import { type ReasonCount, Reasons, withoutNumbers } from './reasons.ts'
 
-/** Bounds for a file with many distinct names or errors. The counts stay exact. */
+/**
+ * The most methods and findings that are kept, because a replayed file may have any number of distinct names
+ * and errors. The totals stay exact beyond these limits.
+ */
 const METHODS_MAX = 500
 const FINDINGS_MAX = 200
 const VALUE_CHARACTERS_MAX = 200
+
+/** The kinds of outcome, in the order in which the report lists them. */
 export const KINDS = ['same', 'different', 'refused', 'known', 'forwarded', 'skipped'] as const
 
 type Counts = Record<Outcome['kind'], number>
 export type Percentiles = { readonly p50Ms: number; readonly p99Ms: number } | null
 
-/** The first of several calls of one method and tracer that had the same kind of outcome. */
+/**
+ * A group of calls with the same method, tracer and outcome. It has the details of the first call, and the
+ * number of calls.
+ */
 export type Finding = Exclude<Outcome, { kind: 'same' | 'forwarded' }> & {
   readonly method: string
   /** The method with its tracer. */
@@ -27,7 +35,10 @@ export interface Summary {
   /** The sum of `total`. Each call of a batch counts. */
   readonly calls: number
   readonly total: Counts
-  /** Why calls were `known`, `forwarded` or `skipped`. Each list adds up to that total. */
+  /**
+   * Why calls were `known`, `forwarded` or `skipped`. The counts in each list add up to the total of that
+   * kind.
+   */
   readonly reasons: Partial<Record<Outcome['kind'], readonly ReasonCount[]>>
   readonly methods: readonly (Counts & {
     readonly method: string
@@ -53,6 +64,7 @@ export class Report {
   record(call: Call, verdict: Outcome, request: Request): void {
     const { method } = call
     const name = nameOf(call)
+
     this.#coverage.record(call, verdict)
     this.#total[verdict.kind]++
     this.#rowOf(method)[verdict.kind]++
@@ -62,13 +74,20 @@ export class Report {
     if (!isFailure) this.#reasons[verdict.kind].add(verdict.reason, method)
     if (verdict.kind === 'forwarded') return
 
+    // Add the call to a finding that differs from it only in numbers, if there is one.
     const what = verdict.kind === 'different' ? verdict.path : verdict.reason
     const key = `${verdict.kind} ${name} ${withoutNumbers(what)}`
-    const known = this.#findings.get(key)
-    if (known !== undefined) return void known.count++
-    if (this.#findings.size >= (isFailure ? 2 : 1) * FINDINGS_MAX) return
+    const existing = this.#findings.get(key)
+    if (existing !== undefined) {
+      existing.count++
+      return
+    }
 
-    // A refusal may concern the batch as a whole.
+    // Give failures a higher limit, so that harmless findings cannot crowd them out.
+    const findingsMax = isFailure ? 2 * FINDINGS_MAX : FINDINGS_MAX
+    if (this.#findings.size >= findingsMax) return
+
+    // Show the whole request of a refusal, because the gateway may have refused the batch and not this call.
     const shown = verdict.kind === 'refused' ? request : { calls: [call], isBatch: false }
     const values = verdict.kind === 'different' && {
       client: excerpt(verdict.client),
@@ -114,6 +133,7 @@ export class Report {
     }
   }
 
+  /** Returns a method's counts and latencies. The methods beyond `METHODS_MAX` share one row. */
   #rowOf(name: string) {
     const method = this.#methods.has(name) || this.#methods.size < METHODS_MAX ? name : '(other)'
     const row = this.#methods.get(method) ?? { ...noCounts(), client: [], gateway: [] }

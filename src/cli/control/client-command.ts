@@ -28,6 +28,7 @@ export function clientCommand<const T extends OptionTable>(definition: {
   const { name, description, examples, forms } = definition
   const usage = forms.map((form) => `drover ${name} ${form}`.trim())
   const alternatives = forms.filter(Boolean).join(' | ')
+
   return defineCommand({
     name,
     description,
@@ -37,11 +38,13 @@ export function clientCommand<const T extends OptionTable>(definition: {
     async run({ values, operands, cluster }) {
       if (!definition.forms.some((form) => matchesForm(operands, form)))
         throw controlOptionError(`usage: ${usage.join(', or ')}`)
+
       const { openControl } = await import('#service/control/open.ts')
       const control = openControl(
         values as unknown as ControlSettings,
         loggerFor(name, { logLevel: 'warn', logFormat: 'auto' }),
       )
+
       try {
         await definition.run(control, operands, {
           ...(values as OptionValues<T>),

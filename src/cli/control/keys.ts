@@ -36,6 +36,7 @@ export const getCommand = clientCommand({
   },
   async run(control, [key = ''], { isPrefix, json, read }) {
     if (isPrefix) return printJsonLines((await control.list(key, parseReadConsistency(read))).items)
+
     const item = await control.get(key, parseReadConsistency(read))
     if (item === undefined) throw new Fault('control/not-found', `key "${key}" not found`)
     printLines([json ? JSON.stringify(item) : item.value])
@@ -83,19 +84,25 @@ export const watchCommand = clientCommand({
     const { items, revision } =
       after === undefined ? await control.list(prefix) : { items: [], revision: after }
     printJsonLines(items)
+
     await runTask('watch', async (_scope, stop) => {
       for await (const changes of control.watch(prefix, revision, stop)) printJsonLines(changes)
     })
   },
 })
 
+/**
+ * Writes or deletes a key, and prints the new revision.
+ *
+ * @param revision if set, the key is written only if it is at this revision
+ * @throws Fault control/conflict
+ */
 async function write(control: Control, put: Put, revision: number | undefined): Promise<void> {
   const written = await control.write([put], revision === undefined ? [] : [{ key: put.key, revision }])
   if (written.kind === 'done') return printLines([`revision ${written.revision}`])
-  const reason =
-    written.kind === 'conflict'
-      ? `"${put.key}" ${revision === 0 ? 'already exists' : `is not at revision ${revision}`}`
-      : '--ttl expired before the write'
+
+  const conflict = revision === 0 ? 'already exists' : `is not at revision ${revision}`
+  const reason = written.kind === 'conflict' ? `"${put.key}" ${conflict}` : '--ttl expired before the write'
   throw new Fault('control/conflict', `nothing was written: ${reason}`)
 }
 

@@ -52,15 +52,13 @@ export const removeCommand = clientCommand({
   description: 'Stop the member afterwards. Its ID cannot be used again.',
   examples: ['drover control remove 2'],
   forms: ['ID'],
-  run: async (control, [id]) =>
-    printLines(
-      formatTopology(
-        await requireBuiltIn(control).admin({
-          kind: 'changeMembers',
-          assignments: [{ id: parsePositiveInteger(id), as: 'removed' }],
-        }),
-      ),
-    ),
+  async run(control, [id]) {
+    const topology = await requireBuiltIn(control).admin({
+      kind: 'changeMembers',
+      assignments: [{ id: parsePositiveInteger(id), as: 'removed' }],
+    })
+    printLines(formatTopology(topology))
+  },
 })
 
 export const moveLeaderCommand = clientCommand({
@@ -68,10 +66,10 @@ export const moveLeaderCommand = clientCommand({
   description: 'The target must be a voter. A leader also transfers leadership when it receives SIGTERM.',
   examples: ['drover control move-leader 3'],
   forms: ['ID'],
-  run: async (control, [id]) =>
-    printLines([
-      `member ${(await requireBuiltIn(control).admin({ kind: 'transfer', to: parsePositiveInteger(id) })).leader} is now the leader`,
-    ]),
+  async run(control, [id]) {
+    const { leader } = await requireBuiltIn(control).admin({ kind: 'transfer', to: parsePositiveInteger(id) })
+    printLines([`member ${leader} is now the leader`])
+  },
 })
 
 /** Narrows `control` to the built-in store, whose membership Drover manages. */
@@ -81,11 +79,10 @@ function requireBuiltIn(control: Control | ControlClient): ControlClient {
 }
 
 function formatTopology({ term, commit, leader, members }: Topology): string[] {
-  const rows = members.map(({ id, address, as, match, isResponsive }) => [
-    String(id),
-    address,
-    id === leader ? 'leader' : as,
-    isResponsive === false ? 'unresponsive' : match === undefined ? '' : `match index ${match}`,
-  ])
+  const rows = members.map(({ id, address, as, match, isResponsive }) => {
+    const role = id === leader ? 'leader' : as
+    const progress = match === undefined ? '' : `match index ${match}`
+    return [String(id), address, role, isResponsive === false ? 'unresponsive' : progress]
+  })
   return [`term ${term}, commit ${commit}${leader === 0 ? ', no leader' : ''}`, ...formatColumns(rows)]
 }

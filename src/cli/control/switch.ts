@@ -37,6 +37,7 @@ export const switchCommand = defineCommand({
     if ((values.generation ?? values.cluster) === undefined && values.isForced !== true)
       throw controlOptionError('no feed to switch to: pass --generation, --cluster or both')
     const group = parseGroupName(values.group)
+
     const { openControl } = await import('#service/control/open.ts')
     const control = openControl(values, loggerFor('switch', { logLevel: 'warn', logFormat: 'auto' }))
     try {

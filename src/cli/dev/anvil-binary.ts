@@ -19,13 +19,13 @@ type Machine = Pick<NodeJS.Process, 'platform' | 'arch' | 'env'>
 /** Returns the path of anvil. @throws Fault dev/no-anvil */
 export function findAnvil({ platform, arch, env }: Machine = process): string {
   const name = PACKAGES[`${platform}-${arch}`]
-  const found = [
-    ...(name === undefined ? [] : binDirectoryOf(name)),
-    ...(env['PATH']?.split(delimiter) ?? []),
-  ]
-    .map((directory) => join(directory, platform === 'win32' ? 'anvil.exe' : 'anvil'))
-    .find((file) => existsSync(file))
+  const executable = platform === 'win32' ? 'anvil.exe' : 'anvil'
+
+  const packaged = name === undefined ? [] : binDirectoryOf(name)
+  const directories = [...packaged, ...(env['PATH']?.split(delimiter) ?? [])]
+  const found = directories.map((directory) => join(directory, executable)).find((file) => existsSync(file))
   if (found !== undefined) return found
+
   const fromNpm = name === undefined ? '' : `run "npm install ${name}@${VERSION}", `
   throw new Fault(
     'dev/no-anvil',
@@ -33,10 +33,11 @@ export function findAnvil({ platform, arch, env }: Machine = process): string {
   )
 }
 
+/** Returns a list with the `bin` directory of an npm package, or an empty list if the package is not installed. */
 function binDirectoryOf(name: string): string[] {
   try {
     return [join(dirname(createRequire(import.meta.url).resolve(`${name}/package.json`)), 'bin')]
   } catch {
-    return [] // the package is not installed
+    return []
   }
 }

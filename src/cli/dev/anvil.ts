@@ -1,6 +1,7 @@
 /**
- * Starts anvil, the dev cluster's node, under a watchdog process. With `--datadir`, its chain
- * survives a restart. Everyone else reaches it through a proxy, so that it can be stopped without losing the chain.
+ * Starts anvil, the dev cluster's node, under a watchdog process. With `--datadir`, its chain survives a
+ * restart. The cluster reaches anvil through a proxy, so that an outage can be simulated without losing the
+ * chain.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -24,7 +25,10 @@ const START_MS = 10_000
 /** Time for the watchdog to save the chain and stop anvil. */
 const STOP_MS = 30_000
 const PROBE_EVERY_MS = 30
-/** anvil finalizes a block after two epochs. Users can revert (`evm_revert`) fewer blocks than that. */
+/**
+ * The number of blocks in an epoch. anvil finalizes a block after two epochs, which limits how many blocks a
+ * user can revert with `evm_revert`.
+ */
 const EPOCH_BLOCKS = 128
 /** Time for anvil to finish the block that it is mining, and for the cluster to serve it. */
 const MINING_GRACE_MS = 500
@@ -37,7 +41,10 @@ export interface Anvil {
    * number of seconds, because anvil's mining interval could not be restored afterwards.
    */
   readonly replaceBlocks: ((count: number) => Promise<void>) | undefined
-  /** Closes anvil's port and connections, and suspends its process. To the cluster, the node has exited. */
+  /**
+   * Closes the proxy's port and connections, and suspends anvil's process. To the cluster, this looks as if
+   * the node has exited.
+   */
   stop(): void
   /** Undoes `stop`. The chain continues from its last block. */
   start(): Promise<void>
@@ -55,7 +62,7 @@ export async function startAnvil(
   options: {
     readonly dir: string
     readonly genesisFile: string
-    /** The port at which everyone else reaches anvil. */
+    /** The port at which the cluster and the user reach anvil. */
     readonly proxyPort: number
     readonly blockTimeMs: number
     readonly log: Logger
@@ -68,6 +75,7 @@ export async function startAnvil(
   const port = await reservePort(scope)
   const proxyPort = options.proxyPort
   scope.signal.throwIfAborted()
+
   const http = `http://127.0.0.1:${port}`
   checkChainSaved(options.dir, files.unsaved)
   const argv = [
@@ -75,19 +83,9 @@ export async function startAnvil(
     options.dir,
     http,
     findAnvil(),
-    // Otherwise anvil would fund accounts that the genesis file does not contain.
-    ...['--accounts', String(DEV_ACCOUNTS.length)],
-    ...['--init', options.genesisFile, '--port', String(port), '--chain-id', String(DEV_CHAIN_ID)],
-    ...[
-      '--block-time',
-      String(blockSeconds),
-      '--hardfork',
-      'osaka',
-      '--no-request-size-limit', // for reloading a saved chain and for large deployments
-      '--slots-in-an-epoch',
-      String(EPOCH_BLOCKS),
-    ],
+    ...anvilFlags(options.genesisFile, port, blockSeconds),
   ]
+
   const child = superviseChild('anvil', argv, {
     log: options.log,
     restart: () => false,
@@ -99,12 +97,15 @@ export async function startAnvil(
     if (existsSync(files.unsaved))
       options.log.warn('anvil stopped without saving its chain', { log: files.log })
   })
+
   await child.ready
   await waitUntilResponsive(http, files.log, scope.signal)
   if (existsSync(files.state)) await call(http, 'anvil_loadState', [readFileSync(files.state, 'utf8')])
+
   const openProxy = () => startProxy(proxyPort, () => [port])
   let closeProxy = await openProxy()
   scope.defer(() => closeProxy())
+
   const watchdog = new Channel<NoMethods, WatchdogMethods>(child.mailbox)
   return {
     http: `http://127.0.0.1:${proxyPort}`,
@@ -122,10 +123,25 @@ export async function startAnvil(
   }
 }
 
+function anvilFlags(genesisFile: string, port: number, blockSeconds: number): string[] {
+  return [
+    // Limit the number of accounts, because anvil would also fund those that the genesis file does not contain.
+    ['--accounts', String(DEV_ACCOUNTS.length)],
+    ['--init', genesisFile],
+    ['--port', String(port)],
+    ['--chain-id', String(DEV_CHAIN_ID)],
+    ['--block-time', String(blockSeconds)],
+    ['--hardfork', 'osaka'],
+    ['--no-request-size-limit'], // for reloading a saved chain and for large deployments
+    ['--slots-in-an-epoch', String(EPOCH_BLOCKS)],
+  ].flat()
+}
+
 async function replaceBlocks(http: string, count: number, blockSeconds: number): Promise<void> {
-  // anvil 1.7.1 fails if it mines a block during a reorg.
+  // Pause mining, because anvil 1.7.1 fails if it mines a block during a reorg.
   await call(http, 'evm_setIntervalMining', [0])
   await new Promise((resolve) => setTimeout(resolve, MINING_GRACE_MS))
+
   try {
     await call(http, 'anvil_reorg', [count, []])
   } finally {

@@ -5,11 +5,11 @@ import { join } from 'node:path'
 export function chainFiles(dir: string) {
   return {
     log: join(dir, 'anvil.log'),
-    /** Held by the watchdog process for as long as it may still save the chain. */
+    /** The lock that the watchdog process holds for as long as it may still save the chain. */
     lock: join(dir, 'anvil.lock'),
     /** The chain, as `anvil_dumpState` returns it. */
     state: join(dir, 'anvil-state.hex'),
-    /** Exists while the cluster depends on blocks that are only in anvil's memory. */
+    /** A marker that exists while the cluster depends on blocks that are only in anvil's memory. */
     unsaved: join(dir, 'anvil-unsaved'),
   }
 }

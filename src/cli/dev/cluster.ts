@@ -59,7 +59,10 @@ const SERVING_MS_MAX = 8_000
 /** Timeout of a call while the node is checked. It equals the masters' default. */
 const CLIENT_TIMEOUT_MS = 10_000
 const PROBE_EVERY_MS = 25
-/** The stage in which each process starts. */
+/**
+ * The stage in which each kind of process starts. A stage begins when the processes of the previous one are
+ * ready.
+ */
 const STAGES = {
   feed: 0,
   control: 0,
@@ -72,8 +75,8 @@ const STAGES = {
 }
 
 /**
- * Shows a step until all its tasks have finished, and returns their results. If one fails, so does the step, and it
- * leaves no line.
+ * Shows a step of the startup until all its tasks have finished, and returns their results. If a task fails,
+ * the step rejects and prints no line.
  *
  * @param detail describes the results; the default is their count
  */
@@ -99,8 +102,11 @@ export interface DevCluster {
   readonly endpoints: Endpoints
   /** The path of the cluster file. */
   readonly config: string
+  /** True if the user has edited the cluster file. */
   readonly isEdited: boolean
+  /** The rows of the table of addresses that `drover dev` prints. */
   readonly addresses: readonly (readonly [what: string, where: string])[]
+  /** A curl command that sends a first request. */
   readonly example: string
 }
 
@@ -108,7 +114,7 @@ interface DevDeps {
   readonly log: Logger
   readonly scope: Scope
   readonly step: Step
-  /** Shows what the check of the node has found. */
+  /** Shows the findings from the check of the user's node. */
   onFindings(findings: Examination['findings']): void
 }
 
@@ -116,11 +122,14 @@ interface DevDeps {
 export async function startCluster(values: DevOptions, deps: DevDeps): Promise<DevCluster> {
   const { log, scope, step } = deps
   if (values.clientUrl !== undefined) process.env[NODE_URL_VARIABLE] = values.clientUrl
+
+  // Check an edited cluster file and the user's node before anything is written.
   const edited =
     values.dataPath === undefined ? undefined : readEditedFile(resolve(values.dataPath, CLUSTER_FILE))
   const editedUrl = edited && requireNodeIn(edited, values.clientUrl)
   const attached = values.clientUrl === undefined ? undefined : await attach(values.clientUrl, values, deps)
   scope.signal.throwIfAborted()
+
   const dir = await prepareDataDirectory(values, scope)
   const config = join(dir, CLUSTER_FILE)
   if (edited === undefined) resetControlStore(dir)
@@ -129,6 +138,8 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
       file: config,
     })
   const cluster = edited?.document.options['cluster']?.text ?? (await resolveClusterId(dir, log))
+
+  // Start anvil, unless the cluster follows the user's node, and then the roles.
   const anvil = attached ? undefined : await startOwnAnvil(values, { dir, url: editedUrl }, deps)
   const node = attached ?? {
     url: (anvil as Anvil).webSocket,
@@ -142,17 +153,18 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
     deps,
   )
 
-  const of = (role: Member) => processes.filter(({ process }) => process.role === role)
+  const processesOf = (role: Member) => processes.filter(({ process }) => process.role === role)
   const rpc = `http://127.0.0.1:${port}`
-  const gateways = of('gateway').map(urlOf)
-  const replicas = of('replica').map(urlOf)
-  const [dashboard] = of('dashboard')
-  const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
-  const example = `curl -s ${rpc} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
+  const gateways = processesOf('gateway').map(urlOf)
+  const replicas = processesOf('replica').map(urlOf)
+  const [dashboard] = processesOf('dashboard')
+  const example = exampleRequest(rpc, DEV_ACCOUNTS[anvil === undefined ? 0 : 1])
+
   const served = await Promise.all(
     gateways.map((url) => waitUntilServing(url, replicas.length, scope.signal)),
   )
   markStarted()
+
   if (anvil !== undefined) {
     const traffic = startTraffic(
       anvil.http,
@@ -162,11 +174,14 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
     )
     await step('traffic', [traffic], () => 'token transfers, and the reads of a wallet')
   }
-  const members = [...of('master'), ...of('replica'), ...of('gateway')].map(({ child }) => child)
-  const [model] = of('replica')
+
+  // Enable the dashboard's buttons, which stop and start members, and add an on-demand replica.
+  const stoppable = [...processesOf('master'), ...processesOf('replica'), ...processesOf('gateway')]
+  const members = stoppable.map(({ child }) => child)
+  const [model] = processesOf('replica')
   const onDemand = model && prepareOnDemandReplica(model.process, { log, scope })
   if (dashboard) offerFaults(dashboard.child, { members, anvil, onDemand, request: example })
-  const row = (one: Running, note = '') => [one.child.name, urlOf(one) + note] as const
+
   return {
     isServing: served.every(Boolean),
     example,
@@ -174,12 +189,7 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
     isEdited: edited !== undefined,
     endpoints: { rpc, gateways, replicas, dashboard: dashboard && urlOf(dashboard) },
     addresses: [
-      ...[...of('gateway'), ...of('replica')].map((one) => row(one)),
-      ...of('master').map((one) => row(one, ' (admin and metrics)')),
-      ...of('feed').flatMap(({ process: { address } }) => [
-        ['feed', `${address} (for --feed)`] as const,
-        ['gossip', `${address} (for --join)`] as const,
-      ]),
+      ...listAddresses(processesOf),
       ['secret', secret],
       ['node', anvil === undefined ? redactUrl(node.url) : `${anvil.http} (anvil, with generated traffic)`],
       ['datadir', values.dataPath === undefined ? `${dir} (removed on exit)` : dir],
@@ -187,7 +197,28 @@ export async function startCluster(values: DevOptions, deps: DevDeps): Promise<D
   }
 }
 
-/** Runs the cluster file. Returns its processes and the JSON-RPC port: that of the only gateway, or of the load balancer. */
+/** Returns a curl command that reads the balance of `account`. */
+function exampleRequest(rpc: string, account: string): string {
+  return `curl -s ${rpc} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${account}","latest"]}'`
+}
+
+/** Lists the addresses of the gateways, replicas, masters and feed host. */
+function listAddresses(processesOf: (role: Member) => readonly Running[]): DevCluster['addresses'] {
+  const row = (one: Running, note = '') => [one.child.name, urlOf(one) + note] as const
+  return [
+    ...[...processesOf('gateway'), ...processesOf('replica')].map((one) => row(one)),
+    ...processesOf('master').map((one) => row(one, ' (admin and metrics)')),
+    ...processesOf('feed').flatMap(({ process: { address } }) => [
+      ['feed', `${address} (for --feed)`] as const,
+      ['gossip', `${address} (for --join)`] as const,
+    ]),
+  ]
+}
+
+/**
+ * Starts the processes of the cluster file, stage by stage. Returns them with the JSON-RPC port, which is
+ * that of the only gateway, or of the load balancer.
+ */
 async function startRoles(
   values: DevOptions,
   {
@@ -206,46 +237,65 @@ async function startRoles(
   const { scope, step } = deps
   const hasLowFloor = node.isDev && !values.given.includes('freeDiskBytesMin')
   const written = hasLowFloor ? { ...values, freeDiskBytesMin: LOW_FLOOR_BYTES } : values
+
   const layout = await reserveLayout(values, scope)
   const { supervisor, markStarted } = createSupervisor({ retriesPorts: edited === undefined }, deps)
-  const of = (role: Member) => supervisor.running.filter(({ process }) => process.role === role)
-  const ready = (role: Member) => of(role).map(({ child }) => child.ready)
+  const processesOf = (role: Member) => supervisor.running.filter(({ process }) => process.role === role)
+  const ready = (role: Member) => processesOf(role).map(({ child }) => child.ready)
+
+  /** Starts all stages up to that of `last`. An unedited file is rewritten first, because a port may have changed. */
   const startUpTo = async (last: Member): Promise<ClusterFile> => {
     const file = readEditedFile(config) ?? writeClusterFile(config, written, { cluster, node, layout })
     unsetOverrides(file)
     const { processes } = checkMachine({ file, machine: await findMachine(file, undefined) })
     scope.signal.throwIfAborted()
+
     await supervisor.change(
       processes.filter(({ role }) => STAGES[role] <= STAGES[last]),
       file,
     )
     return file
   }
+
+  /** Starts a role that users connect to. Unless its ports are fixed, it tries the next port if one is in use. */
   const startPublic = (role: 'gateway' | 'dashboard'): Promise<unknown> => {
-    const start = () => startUpTo(role).then(() => step(of(role).length > 1 ? `${role}s` : role, ready(role)))
-    return edited || layout[role].length > 1 ? start() : choosePublicPort(role, { values, layout }, start)
+    const start = () =>
+      startUpTo(role).then(() => step(processesOf(role).length > 1 ? `${role}s` : role, ready(role)))
+
+    const hasFixedPorts = edited !== undefined || layout[role].length > 1
+    if (hasFixedPorts) return start()
+    return choosePublicPort(role, { values, layout }, start)
   }
 
   const secret = describeSecret(await startUpTo('feed'))
   await step('feed', ready('feed'))
-  if (of('control').length > 0) await step('control store', ready('control'))
+  if (processesOf('control').length > 0) await step('control store', ready('control'))
+
   await startUpTo('replica')
   await step('masters', ready('master'))
   await step('replicas', ready('replica'))
+
   await startPublic('gateway')
-  const ports = of('gateway').map(portOf)
+  const ports = processesOf('gateway').map(portOf)
   const balance = (port: number) => startLoadBalancer(port, ports, scope).then(() => port)
   const port = ports.length === 1 ? ports[0] : await listenOnFreePort(values.port, '--port', balance)
+
   await startPublic('dashboard')
   return { processes: supervisor.running, port, secret, markStarted }
 }
 
 /**
- * A role that exits during startup has invalid options, directories or chain data. A restart would not help, so the
- * whole startup fails. After `markStarted`, it is restarted.
+ * Creates the supervisor of the roles. Once `markStarted` has been called, it restarts any role that exits.
+ *
+ * Before that, an exit fails the whole startup, because it means invalid options, directories or chain data, which a
+ * restart would not fix. The exception is a damaged store, which the role replaces when it is restarted.
  */
 function createSupervisor({ retriesPorts }: { readonly retriesPorts: boolean }, { log, scope }: DevDeps) {
   let isUp = false
+  const markStarted = (): void => {
+    isUp = true
+  }
+
   const supervisor = new Processes({
     log,
     args: [],
@@ -254,20 +304,23 @@ function createSupervisor({ retriesPorts }: { readonly retriesPorts: boolean }, 
       restart: (code) => isUp || code === 'store/damaged',
       onExit(reason, code) {
         const message = `the cluster did not start: ${name} exited (${reason}); see its error above`
-        // These two have no reserved port, and their callers try the next one.
-        const retries =
-          retriesPorts && code === 'net/port-in-use' && (name === 'gateway' || name === 'dashboard')
-        return retries ? new Fault(code, message) : failScope(scope, new Fault('dev/role-failed', message))
+
+        // Keep the startup going if a public port was in use, because `choosePublicPort` then tries the next one.
+        const hasPublicPort = name === 'gateway' || name === 'dashboard'
+        if (retriesPorts && code === 'net/port-in-use' && hasPublicPort) return new Fault(code, message)
+        return failScope(scope, new Fault('dev/role-failed', message))
       },
     }),
   })
   scope.defer(() => supervisor.close())
-  // During startup there are no requests to drain, so all stop at once, except those that the others use meanwhile.
+
+  // If the startup is interrupted, stop the roles all at once, because there are no requests to drain yet. The feed
+  // host and the control store stop later, because the roles use them while they shut down.
   scope.signal.addEventListener('abort', () => {
     for (const { process, child } of supervisor.running)
-      if (!isUp && STAGES[process.role] > 0) void child.stop()
+      if (!isUp && STAGES[process.role] > STAGES.feed) void child.stop()
   })
-  return { supervisor, markStarted: () => void (isUp = true) }
+  return { supervisor, markStarted }
 }
 
 function portOf({ process: { role, options } }: Running): number {
@@ -282,12 +335,14 @@ function urlOf(running: Running): string {
 async function attach(url: string, values: DevOptions, { onFindings }: DevDeps): Promise<DevNode> {
   const { profile, findings } = await checkClient(url, values)
   onFindings(findings)
+
   const chain = values.chain ?? (await fetchChainId(url))?.toString()
   if (chain === undefined)
     throw new Fault('options/missing', 'the node did not report its chain: name it with --chain')
-  const isName = PRESET_NAMES.includes(chain.toLowerCase()) || !Number.isNaN(Number(chain))
+
+  const isNameOrId = PRESET_NAMES.includes(chain.toLowerCase()) || !Number.isNaN(Number(chain))
   const genesisPath = values.genesisPath && resolve(values.genesisPath)
-  return { url, chain: isName ? chain : resolve(chain), genesisPath, isDev: profile.isDev }
+  return { url, chain: isNameOrId ? chain : resolve(chain), genesisPath, isDev: profile.isDev }
 }
 
 /**
@@ -298,33 +353,40 @@ async function attach(url: string, values: DevOptions, { onFindings }: DevDeps):
  */
 async function checkClient(clientUrl: string, values: DevOptions): Promise<Examination> {
   installCommittedWasm()
+
+  // The disk must hold one copy of the state for each replica, if the replicas are about to download it.
   const hasFeed = values.dataPath !== undefined && existsSync(join(values.dataPath, 'feed'))
-  const copies = !hasFeed && values.genesisPath === undefined && values.state === 'sync' ? values.replicas : 0
+  const startsStateSync = !hasFeed && values.genesisPath === undefined && values.state === 'sync'
+  const copies = startsStateSync ? values.replicas : 0
   const examined = await examineClient({
     disk: { ...values, path: values.dataPath ?? tmpdir(), copies },
     clientUrl,
     clientTimeoutMs: CLIENT_TIMEOUT_MS,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
     expected: readExpectedChain(values),
-    isThorough: false, // the master and the replica that syncs the state report on their sources
+    isThorough: false, // the master and the replica that syncs the state report on their own sources later
   })
-  // A master continues an existing feed under rules with which it would not create one.
+
+  // Ignore the failures that only prevent a first start. A master continues an existing feed even under rules with
+  // which it would not create one, and a master with a local store does not need the node's state to start.
   const hasStore = hasFeed && existsSync(localStorePath({ dataPath: join(values.dataPath ?? '', 'm1') }))
-  const failed = examined.findings.find(
-    ({ topic, status, code }) =>
-      status === 'failed' &&
-      !(hasFeed && topic === 'rules' && code !== 'master/foreign-client') &&
-      !(hasStore && code === 'master/no-state'),
-  )
+  const failed = examined.findings.find(({ topic, status, code }) => {
+    if (hasFeed && topic === 'rules' && code !== 'master/foreign-client') return false
+    if (hasStore && code === 'master/no-state') return false
+    return status === 'failed'
+  })
+
   if (failed?.code === undefined) return examined
   throw new Fault(failed.code, failed.remedy ? `${failed.text}. To fix this, ${failed.remedy}` : failed.text)
 }
 
+/** Fails the scope with `fault`, which stops the whole cluster, and returns the fault. */
 function failScope(scope: Scope, fault: Fault): Fault {
   scope.spawn('child process', () => Promise.reject(fault))
   return fault
 }
 
+/** Starts anvil as a step of the startup. `url` is where an edited cluster file expects it, if there is one. */
 async function startOwnAnvil(
   { blockTimeMs, dataPath }: DevOptions,
   { dir, url }: { readonly dir: string; readonly url: string | undefined },
@@ -333,6 +395,7 @@ async function startOwnAnvil(
   const onExit = (reason: string): Fault =>
     failScope(scope, new Fault('dev/client-failed', `anvil exited (${reason}); restart drover dev`))
   const proxyPort = Number(URL.parse(url ?? '')?.port) || (await reservePort(scope))
+
   const starting = startAnvil(
     { dir, genesisFile: join(dir, DEV_GENESIS_FILE), proxyPort, blockTimeMs, log, onExit },
     scope,
@@ -342,6 +405,7 @@ async function startOwnAnvil(
     [starting],
     () => `chain ${DEV_CHAIN_ID}, a block every ${blockTimeMs / 1_000} s`,
   )
+
   if (dataPath !== undefined) anvil?.enablePersistence()
   return anvil
 }
@@ -351,15 +415,15 @@ async function startOwnAnvil(
  * whether that happened.
  */
 async function waitUntilServing(gateway: string, replicas: number, signal: AbortSignal): Promise<boolean> {
-  for (const end = performance.now() + SERVING_MS_MAX; performance.now() < end; ) {
+  const end = performance.now() + SERVING_MS_MAX
+  while (performance.now() < end) {
     const status = await fetchStatus(gateway).catch(() => undefined)
-    const hasMaster = status?.masters.some(({ client }) => client !== 'unlinked')
-    if (
-      status?.head &&
-      hasMaster &&
-      status.replicas.filter(({ phase }) => phase === 'ready').length === replicas
-    )
-      return true
+    if (status?.head) {
+      const hasMaster = status.masters.some(({ client }) => client !== 'unlinked')
+      const readyReplicas = status.replicas.filter(({ phase }) => phase === 'ready').length
+      if (hasMaster && readyReplicas === replicas) return true
+    }
+
     await sleep(PROBE_EVERY_MS, undefined, { signal })
   }
   return false

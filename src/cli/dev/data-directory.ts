@@ -27,15 +27,16 @@ const PREVIOUS_CLUSTER_MS_MAX = 30_000
 const PROBE_EVERY_MS = 25
 
 /**
- * Opens the directory, and writes the cluster's secret and anvil's genesis unless it has them. Returns its path.
+ * Opens the data directory, and writes the cluster's secret and anvil's genesis if they are missing. Returns
+ * its path.
  *
  * @throws Fault dev/locked, dev/datadir, options/invalid
  */
 export async function prepareDataDirectory(values: DevOptions, scope: Scope): Promise<string> {
   const dir = openDataDirectory(values.dataPath, scope)
   await waitForPreviousCluster(dir, scope.signal)
+
   const genesis = join(dir, DEV_GENESIS_FILE)
-  const secret = join(dir, SECRET_FILE)
   if (values.clientUrl === undefined && !existsSync(genesis)) {
     if (existsSync(join(dir, 'feed')))
       throw new Fault(
@@ -44,16 +45,23 @@ export async function prepareDataDirectory(values: DevOptions, scope: Scope): Pr
       )
     replaceFile(genesis, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
   }
-  // Every user of this machine can reach the internal ports.
+
+  // Create a secret even though the cluster is local, because every user of this machine can reach its ports.
+  const secret = join(dir, SECRET_FILE)
   if (!existsSync(secret)) replaceFile(secret, `${randomBytes(32).toString('hex')}\n`, 0o600)
   return dir
 }
 
-/** Returns the cluster ID in the directory's feed, or a new one if that is empty. @throws Fault feed/*, codec/* */
+/**
+ * Returns the cluster ID from the directory's feed, or a new ID if there is no feed or it is empty.
+ *
+ * @throws Fault feed/*, codec/*
+ */
 export async function resolveClusterId(dir: string, log: Logger): Promise<string> {
   const path = join(dir, 'feed')
   const newId = `dev-${randomBytes(4).toString('hex')}`
   if (!existsSync(path)) return newId
+
   await using scope = openScope('read the cluster ID')
   scope.defer(lockDirectory(path, { code: 'feed/locked', what: 'feed' }))
   const disk = createDisk(path, floorOf('metadata'))
@@ -62,11 +70,15 @@ export async function resolveClusterId(dir: string, log: Logger): Promise<string
     { disk, checksum, log, clock: createClock(), random: createRandom() },
   )
   scope.defer(() => feed.close())
+
   const [first] = await feed.read(feed.bounds().first, { maxBytes: 1 })
   return first === undefined ? newId : decodeRecord(first.bytes).cluster
 }
 
-/** Deletes the control store, whose members and gateways are known by the ports of the previous start. */
+/**
+ * Deletes the control store, because it identifies its members and the gateways by their ports, which change
+ * with each start.
+ */
 export function resetControlStore(dir: string): void {
   for (const path of globSync('dev[1-9]/{control,control-cache}', { cwd: dir }))
     rmSync(join(dir, path), { recursive: true })
@@ -82,6 +94,7 @@ function openDataDirectory(path: string | undefined, scope: Scope): string {
     scope.defer(() => rmSync(dir, { recursive: true, force: true }))
     return dir
   }
+
   const dir = resolve(path)
   try {
     makeDirectory(dir)
@@ -98,10 +111,14 @@ function openDataDirectory(path: string | undefined, scope: Scope): string {
   return dir
 }
 
-/** Waits for the children of a killed `drover dev`, which stop by themselves and hold their locks until then. */
+/**
+ * Waits until the child processes of a killed `drover dev` have exited. They stop by themselves, and hold
+ * their locks until then.
+ */
 async function waitForPreviousCluster(dir: string, signal: AbortSignal): Promise<void> {
   const stores = globSync('{feed,[mr][1-9]*,dev[1-9]*}/**/writer.lock', { cwd: dir })
   const locks = [chainFiles(dir).lock, ...stores.map((lock) => join(dir, lock))]
+
   const deadlineMs = performance.now() + PREVIOUS_CLUSTER_MS_MAX
   while (locks.some((lock) => lockHolderPid(lock) !== undefined)) {
     if (performance.now() > deadlineMs)

@@ -12,6 +12,7 @@ import { type DevCluster, startCluster } from './cluster.ts'
 import { completeOptions, devOptions } from './options.ts'
 import { readyLine } from './ready-line.ts'
 
+/** How often to check whether npm's shell has exited. */
 const PARENT_EVERY_MS = 500
 
 export const devCommand = defineCommand({
@@ -44,6 +45,7 @@ export const devCommand = defineCommand({
     const log = loggerFor('dev', values)
     const scope = openScope('dev')
     stopWithNpm(scope)
+
     const start = async () => {
       const cluster = await startCluster(values, {
         log,
@@ -55,6 +57,7 @@ export const devCommand = defineCommand({
         },
       })
       scope.signal.throwIfAborted()
+
       if (values.json) process.stdout.write(await readyLine(cluster, scope.signal))
       else {
         printCluster(cluster, values.port)
@@ -63,6 +66,7 @@ export const devCommand = defineCommand({
       }
       return { gateway: cluster.endpoints.rpc, page: cluster.endpoints.dashboard }
     }
+
     await runService({ log, scope }, start, { stopMs: STOP_ALL_MS, report: 'afterStop' })
   },
 })
@@ -73,6 +77,7 @@ export const devCommand = defineCommand({
  */
 function stopWithNpm(scope: Scope): void {
   if (process.env['npm_lifecycle_event'] === undefined) return
+
   const shell = process.ppid
   const timer = setInterval(() => {
     if (process.ppid === shell) return
@@ -89,6 +94,7 @@ function printCluster(
   const note = isEdited || endpoints.rpc.endsWith(`:${port}`) ? '' : ` (port ${port} is in use)`
   const rows = addresses.map(([what, where]) => `  ${what.padEnd(8)} ${where}`).join('\n')
   const seconds = process.uptime().toFixed(1)
+
   const paragraphs = [
     isStyled(process.stdout) ? styleText('dim', rows) : rows,
     isServing ? `  Ready in ${seconds} s` : `  Started in ${seconds} s, and still catching up with the chain`,

@@ -13,9 +13,9 @@ import { serveDevCommands } from '#service/dashboard/dashboard-channel.ts'
 const REORG_DEPTH = 3
 
 /**
- * Offers the dashboard's buttons, and executes their commands.
+ * Enables the dashboard's fault-injection buttons, and executes their commands.
  *
- * @param cluster its `request` is an example to paste into a terminal
+ * @param cluster.request an example request, which the dashboard shows for pasting into a terminal
  */
 export function offerFaults(
   dashboard: Child,
@@ -27,19 +27,31 @@ export function offerFaults(
   },
 ): void {
   const { members, anvil, onDemand, request } = cluster
+  /** The names of the stopped members, and `client` while anvil is stopped. */
   const stopped = new Set<string>()
+
   const execute = async (command: DevCommand): Promise<void> => {
     if (command.kind === 'addReplica') return onDemand?.add()
     if (command.kind === 'removeReplica') return onDemand?.remove()
-    if (command.kind === 'replaceBlocks')
-      return stopped.has('client') ? undefined : anvil?.replaceBlocks?.(REORG_DEPTH)
+    if (command.kind === 'replaceBlocks') {
+      if (stopped.has('client')) return
+      return anvil?.replaceBlocks?.(REORG_DEPTH)
+    }
+
+    // Ignore the command if the process is already in that state, as when another browser tab sent it first.
     const { kind, id } = command
-    if (stopped.has(id) === (kind === 'stop')) return // another page was faster
+    const isStop = kind === 'stop'
+    if (stopped.has(id) === isStop) return
+
     const child = members.find(({ name }) => name === id)
-    if (child !== undefined) await (kind === 'stop' ? child.kill() : child.revive())
-    else await anvil?.[kind]()
-    if (!stopped.delete(id)) stopped.add(id)
+    if (child === undefined) await anvil?.[kind]()
+    else if (isStop) await child.kill()
+    else child.revive()
+
+    if (stopped.has(id)) stopped.delete(id)
+    else stopped.add(id)
   }
+
   const capabilities = (): DevCapabilities => ({
     stoppable: [...(anvil === undefined ? [] : ['client']), ...members.map(({ name }) => name)],
     stopped: [...stopped],
@@ -47,5 +59,6 @@ export function offerFaults(
     onDemand: onDemand && (onDemand.isAdded() ? 'removeReplica' : 'addReplica'),
     request,
   })
+
   serveDevCommands(dashboard.mailbox, capabilities, execute)
 }

@@ -6,8 +6,8 @@ import { Fault, faultCode } from '#base/lib/fault.ts'
 const TRIES_MAX = 50
 
 /**
- * Calls `listen` with each loopback port from `preferred` on that looks free, until it does not fail with
- * net/port-in-use. Another program can take a port at any time, so only binding it decides.
+ * Calls `listen` with each loopback port that looks free, from `preferred` on, until a call does not fail
+ * with net/port-in-use. Checking a port first is not enough, because another program can take it at any time.
  *
  * @param flag the option that sets the port, for the error message
  * @throws Fault net/port-in-use
@@ -24,6 +24,7 @@ export async function listenOnFreePort<T>(
       if (faultCode(error) !== 'net/port-in-use') throw error
     }
   }
+
   throw new Fault(
     'net/port-in-use',
     `no free port found at or above ${preferred}: choose another with ${flag}`,

@@ -47,6 +47,7 @@ export function devGenesis(timestampSeconds: number): unknown {
     'london',
   ]
   const blobs = { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716 }
+
   return {
     config: {
       chainId: DEV_CHAIN_ID,

@@ -8,10 +8,11 @@ const CHECK_EVERY_MS = { ready: 1_000, notReady: 200 }
 const CHECK_TIMEOUT_MS = 2_000
 
 /**
- * Balances the connections to `port` until `scope` closes. Gateways that are not ready are tried last, because they may
- * still serve, or else explain why not.
+ * Balances the connections to `port` over the gateways until `scope` closes. Gateways that are not ready are
+ * tried last and not skipped, because they may still serve a request, or else return an error that explains
+ * why not.
  *
- * @param gateways their loopback ports
+ * @param gateways the loopback ports of the gateways
  * @throws Fault net/port-in-use, net/listen-failed
  */
 export async function startLoadBalancer(
@@ -20,12 +21,13 @@ export async function startLoadBalancer(
   scope: Scope,
 ): Promise<void> {
   const ready = new Set<number>()
-  const inTurn = [...gateways]
+  const rotation = [...gateways]
   const close = await startProxy(port, () => {
-    inTurn.push(inTurn.shift() as number)
-    return inTurn.toSorted((a, b) => Number(ready.has(b)) - Number(ready.has(a)))
+    rotation.push(rotation.shift() as number)
+    return [...rotation.filter((one) => ready.has(one)), ...rotation.filter((one) => !ready.has(one))]
   })
   scope.defer(close)
+
   for (const gateway of gateways)
     scope.spawn('check a gateway', async (signal) => {
       for (;;) {
@@ -33,6 +35,7 @@ export async function startLoadBalancer(
         const response = await httpRequest(url, { timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined)
         if (response?.status === 200) ready.add(gateway)
         else ready.delete(gateway)
+
         await sleep(CHECK_EVERY_MS[ready.has(gateway) ? 'ready' : 'notReady'], undefined, { signal })
       }
     })

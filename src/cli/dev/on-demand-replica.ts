@@ -12,7 +12,7 @@ import { type Child, superviseChild } from '#service/runtime/lifecycle/superviso
 import { withheldVariables } from './environment.ts'
 
 const ID = 'od1'
-/** The options that it takes from a replica of the cluster file. */
+/** The options that the on-demand replica copies from a replica of the cluster file. */
 const SHARED_FLAGS = /^(join|secret|secret-file|min-free-disk|rpc-threads|(log|tls|kafka)-.*)$/
 
 export interface OnDemandReplica {
@@ -48,7 +48,10 @@ export function prepareOnDemandReplica(
   }
 }
 
-/** Passes the options as variables, so that no secret appears on a command line. */
+/**
+ * Returns the environment variables that give the on-demand replica the shared options of `model`. Unlike
+ * flags, they keep secrets off the command line. An undefined value removes an inherited variable.
+ */
 function variablesOf(model: Process): Record<string, string | undefined> {
   const hasOwnSecret = ['secret', 'secret-file'].some((flag) => environmentName(flag) in process.env)
   const shared = Object.entries(pick(model.options, SHARED_FLAGS))

@@ -153,41 +153,59 @@ export function completeOptions({ values, origins }: ParsedOptions<typeof devOpt
   checkForwardLists(values)
   checkMethodLists(values)
   parseCorsOrigins(values)
-  const chainFlag = values.genesisPath !== undefined ? '--genesis' : values.chain !== undefined && '--chain'
-  if (chainFlag && values.clientUrl === undefined)
-    throw new Fault(
-      'options/invalid',
-      `${chainFlag} applies only to an external node: add --client, or omit ${chainFlag}`,
-    )
+  checkChainOptions(values)
+  checkStateSources(values)
+
+  // Default to one master and one gateway beside a real node. A second master would double the load on the node, and
+  // may keep another copy of its state.
+  const redundancy = values.clientUrl === undefined ? 2 : 1
+  const freeDiskBytesMin =
+    origins.freeDiskBytesMin === 'default' && values.clientUrl !== undefined
+      ? defaultFloorBeside(values.clientUrl, values.dataPath ?? tmpdir(), values.freeDiskBytesMin)
+      : values.freeDiskBytesMin
+  const given = Object.entries(origins)
+    .filter(([, origin]) => origin === 'flag' || origin === 'environment')
+    .map(([name]) => name)
+
+  return {
+    ...values,
+    masters: values.masters ?? redundancy,
+    gateways: values.gateways ?? redundancy,
+    freeDiskBytesMin,
+    given,
+  }
+}
+
+/** Rejects `--genesis` and `--chain` without `--client`, because anvil's chain is fixed. */
+function checkChainOptions({ clientUrl, genesisPath, chain }: OptionValues<typeof devOptions>): void {
+  if (clientUrl !== undefined) return
+  if (genesisPath === undefined && chain === undefined) return
+
+  const chainFlag = genesisPath !== undefined ? '--genesis' : '--chain'
+  throw new Fault(
+    'options/invalid',
+    `${chainFlag} applies only to an external node: add --client, or omit ${chainFlag}`,
+  )
+}
+
+/** Rejects a source for state sync that is invalid, or that is given although no state is synced. */
+function checkStateSources(values: OptionValues<typeof devOptions>): void {
   for (const enode of values.stateSyncEnodes) parseEnode(enode)
+
   const syncsState =
     values.clientUrl !== undefined && values.genesisPath === undefined && values.state === 'sync'
-  const sourceFlag =
-    values.stateSyncEnodes.length > 0
-      ? '--state-sync-enode'
-      : values.rethDataPath !== undefined && '--reth-datadir'
-  if (sourceFlag && !syncsState)
+  const hasEnodes = values.stateSyncEnodes.length > 0
+  if (!syncsState && (hasEnodes || values.rethDataPath !== undefined)) {
+    const sourceFlag = hasEnodes ? '--state-sync-enode' : '--reth-datadir'
     throw new Fault(
       'options/invalid',
       `${sourceFlag} applies only to state sync: add --client, and omit --genesis and --state on-demand`,
     )
+  }
+
   if (values.rethDataPath !== undefined && !existsSync(join(values.rethDataPath, 'db', 'mdbx.dat')))
     throw new Fault(
       'options/invalid',
       `cannot find db/mdbx.dat in ${values.rethDataPath}: set --reth-datadir to reth's --datadir, which this user must be able to read`,
     )
-  // Beside a real node, a second master would double the load on it, and may keep another copy of its state.
-  const redundancy = values.clientUrl === undefined ? 2 : 1
-  return {
-    ...values,
-    masters: values.masters ?? redundancy,
-    gateways: values.gateways ?? redundancy,
-    freeDiskBytesMin:
-      origins.freeDiskBytesMin === 'default' && values.clientUrl !== undefined
-        ? defaultFloorBeside(values.clientUrl, values.dataPath ?? tmpdir(), values.freeDiskBytesMin)
-        : values.freeDiskBytesMin,
-    given: Object.entries(origins).flatMap(([name, origin]) =>
-      origin === 'flag' || origin === 'environment' ? name : [],
-    ),
-  }
 }

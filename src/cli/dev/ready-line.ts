@@ -20,6 +20,7 @@ export async function readyLine({ endpoints, config }: DevCluster, signal: Abort
     ...[rpc, ...gateways, ...replicas].map((url) => call(url, 'eth_blockNumber', [])),
     ...(dashboard === undefined ? [] : [fetchPage(dashboard)]),
   ]
+
   while ((await Promise.allSettled(probe())).some(({ status }) => status === 'rejected'))
     await sleep(RETRY_MS, undefined, { signal })
   return `${JSON.stringify({ ...endpoints, config })}\n`

@@ -15,19 +15,23 @@ export function startStatusLine(gateways: readonly string[], out: NodeJS.WriteSt
   const redraws = isStyled(out)
   let isStopped = false
   const everyMs = redraws ? TERMINAL_EVERY_MS : NON_TERMINAL_EVERY_MS
+
   const draw = async (): Promise<void> => {
     const polls = await Promise.allSettled(
       gateways.map(
         async (url) => jsonOf(await httpRequest(`${url}/status`, { timeoutMs: 2_000 })) as GatewayStatus,
       ),
     )
-    const statuses = polls.flatMap((poll) => (poll.status === 'fulfilled' ? poll.value : []))
+    const statuses = polls.filter((poll) => poll.status === 'fulfilled').map((poll) => poll.value)
+
+    // Show the status of a gateway that has a head, with the request rate of all gateways together.
     const requestsPerSecond = statuses.reduce((sum, status) => sum + status.requestsPerSecond, 0)
     const shown = statuses.find(({ head }) => head !== null) ?? statuses[0]
     const line =
       shown === undefined ? 'no gateway is responding' : renderLine({ ...shown, requestsPerSecond })
     if (!isStopped) out.write(redraws ? overwriteLine(line, out.columns) : `${line}\n`)
   }
+
   const timer = setInterval(() => void draw(), everyMs)
   void draw()
   return {
@@ -49,23 +53,39 @@ export function overwriteLine(line: string, columns: number): string {
 
 /** Formats a gateway's status as one line. */
 export function renderLine(status: GatewayStatus): string {
-  const lags = status.replicas.map(({ id, lag, conditions, syncProgress = [] }) => {
-    const progress = syncProgress
-      .filter(({ permille }) => permille < 1_000)
-      .map(({ what, permille }) => `, ${what} ${permille / 10} %`)
-    if (conditions.includes('state-sync/stalled')) progress.push(', state sync stalled')
-    if (conditions.includes('state-sync/no-source')) progress.push(', state on demand')
-    if (conditions.includes('trie/mismatch')) progress.push(', repairing state')
-    return `${id} ${lag === null ? 'unreachable' : lag === 0 ? 'at head' : `−${lag}`}${progress.join('')}`
-  })
+  const lags = status.replicas.map(describeReplica)
   const head = status.head === null ? 'no head yet' : `head ${status.head.number}`
   const verified = status.verified === null ? '' : `  verified ${status.verified}`
-  // Replicas stay "at head" while the node is down. This comes early because a terminal clips the line.
+
+  // Mention an unreachable node, because the replicas still show "at head" while it is down. The note comes early in
+  // the line, because a terminal clips the end.
   const isClientDown = status.masters.some(({ client }) => client === 'unreachable')
   const client = isClientDown ? '  node unreachable' : ''
-  const hint = status.replicas.some(({ conditions }) => conditions.includes('state-sync/no-source'))
-    ? '  (no source of state: see --reth-datadir or --state-sync-enode)'
-    : ''
-  const calls = status.rules ? '  no trusted rules: the node serves traces and fees' : ''
-  return `${head}${verified}${client}${calls}  ${lags.join('  ')}  ${status.requestsPerSecond} req/s${hint}`
+
+  const hasNoSource = status.replicas.some(({ conditions }) => conditions.includes('state-sync/no-source'))
+  const hint = hasNoSource ? '  (no source of state: see --reth-datadir or --state-sync-enode)' : ''
+  const rules = status.rules ? '  no trusted rules: the node serves traces and fees' : ''
+  return `${head}${verified}${client}${rules}  ${lags.join('  ')}  ${status.requestsPerSecond} req/s${hint}`
+}
+
+/** Formats a replica's lag, followed by the progress of its unfinished downloads and the conditions of its state. */
+function describeReplica({
+  id,
+  lag,
+  conditions,
+  syncProgress = [],
+}: GatewayStatus['replicas'][number]): string {
+  const progress = syncProgress
+    .filter(({ permille }) => permille < 1_000)
+    .map(({ what, permille }) => `, ${what} ${permille / 10} %`)
+
+  if (conditions.includes('state-sync/stalled')) progress.push(', state sync stalled')
+  if (conditions.includes('state-sync/no-source')) progress.push(', state on demand')
+  if (conditions.includes('trie/mismatch')) progress.push(', repairing state')
+  return `${id} ${describeLag(lag)}${progress.join('')}`
+}
+
+function describeLag(lag: number | null): string {
+  if (lag === null) return 'unreachable'
+  return lag === 0 ? 'at head' : `−${lag}`
 }

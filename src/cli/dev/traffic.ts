@@ -11,7 +11,7 @@ import token from './token.json' with { type: 'json' }
 
 /** Transactions in each round. There is one round per block. */
 const TRANSFERS_PER_ROUND = 3
-/** A wallet sends its five reads together. */
+/** How often the simulated wallet refreshes. Each refresh sends five reads at once. */
 const REFRESHES_PER_SECOND = 4
 
 const SELECTORS = { mint: '0x40c10f19', transfer: '0xa9059cbb', balanceOf: '0x70a08231' } as const
@@ -41,9 +41,12 @@ export async function startTraffic(
       await send(client, i === 0 ? { from: owner, to, value: amount } : { from: owner, to: address, data })
     }
   }
+
   let refreshes = 0
   const read = async (): Promise<void> => {
-    const holder = holders[Math.floor(refreshes++ / REFRESHES_PER_SECOND) % holders.length] as string
+    // Read another account each second.
+    const holder = holders[Math.floor(refreshes / REFRESHES_PER_SECOND) % holders.length] as string
+    refreshes++
     const requests = [
       ['eth_blockNumber', []],
       ['eth_call', [{ to: address, data: SELECTORS.balanceOf + word(holder) }, 'latest']],
@@ -51,7 +54,9 @@ export async function startTraffic(
       ['eth_getBalance', [holder, 'latest']],
       ['eth_getLogs', [{ address }]],
     ] as const
-    // Not through the load balancer, which could spread the reads only if each had a connection of its own.
+
+    // Rotate over the gateways here, because the load balancer spreads connections and not requests. A read that
+    // fails is sent again through the load balancer.
     const gateway = gateways[refreshes % gateways.length] as string
     await Promise.all(
       requests.map(([method, params]) =>
@@ -72,6 +77,7 @@ export async function startTraffic(
   )
 }
 
+/** Deploys the token, waits until it is mined, and returns its address. */
 async function deploy(client: JsonRpcUrl, from: string, signal: AbortSignal): Promise<string> {
   const hash = await send(client, { from, data: token.bytecode })
   for (;;) {
@@ -92,6 +98,7 @@ function word(hex: string): string {
   return hex.slice(2).padStart(64, '0')
 }
 
+/** Runs `action` every `everyMs`, one run at a time, until `signal` aborts. A failure goes to `onError`. */
 async function repeat(
   action: () => Promise<void>,
   everyMs: number,

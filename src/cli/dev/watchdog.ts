@@ -26,9 +26,11 @@ const STOP_TIMEOUT_MS = 5_000
 
 const [dir = '', url = '', command = '', ...args] = process.argv.slice(2)
 setProcessTitle(['watchdog', dir])
+
 const files = chainFiles(dir)
 const log = openSync(files.log, 'a')
 let isStopping = false
+
 // Register the handlers before anvil starts, so that no signal can orphan it.
 for (const event of ['disconnect', 'SIGTERM', 'SIGINT', 'SIGHUP']) process.on(event, () => void stop())
 process.on('exit', lockFile(files.lock))
@@ -39,27 +41,32 @@ anvil.on('error', (error) => {
   writeSync(log, `cannot start ${command}: ${error.message}\n`)
   process.exit(1)
 })
+
 new Channel<WatchdogMethods>(createProcessMailbox(process)).serve({
   signal: (name) => isStopping || anvil.kill(name),
 })
+
 if (process.connected) process.send?.({ kind: 'ready' }, undefined, undefined, () => {})
 else void stop() // the parent exited while this process was loading
 
 async function stop(): Promise<void> {
   if (isStopping) return
   isStopping = true
+
   anvil.kill('SIGCONT')
   try {
     if (existsSync(files.unsaved)) await saveChain()
   } catch (error) {
     writeSync(log, `cannot save the chain: ${messageOf(error)}\n`)
   }
+
   anvil.kill('SIGINT')
   setTimeout(() => anvil.kill('SIGKILL'), STOP_TIMEOUT_MS).unref()
 }
 
 async function saveChain(): Promise<void> {
-  // A master may still be running, and must not publish a block that the dump lacks.
+  // Stop mining first, because a master may still be running, and must not publish a block that the dump
+  // lacks.
   await call(url, 'evm_setIntervalMining', [0])
   replaceFile(files.state, String(await call(url, 'anvil_dumpState', [true])))
   rmSync(files.unsaved)

@@ -40,15 +40,20 @@ export const feedUpgradeCommand = defineCommand({
     installCommittedWasm() // the handshake needs its hash functions
     const schema = RECORD_VERSIONS_WRITTEN.to
     const log = await feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })()
+
     try {
       const { cluster, schema: before } = await readClusterAndSchema(log)
       if (before >= schema) {
         process.stdout.write(`the feed already uses schema ${before}\n`)
         return
       }
+
       const statuses = values.override ? [] : await Promise.all((values.gateways ?? []).map(fetchStatus))
       const blocker = values.override ? undefined : findUpgradeBlocker(schema, cluster, statuses)
       if (blocker !== undefined) throw new Fault('feed/upgrade', blocker, { schema })
+
+      // Append the record that raises the schema. The producer is the operator, because no master writes this
+      // one.
       const origin = { producer: 'operator', epoch: 0, incarnation: 0n, sequence: 0 }
       const [position] = await log.append([
         encodeRecord({ schema, cluster, ...origin, body: { kind: 'schemaRaise' } }),

@@ -18,6 +18,7 @@ export const feedVerifyCommand = defineCommand({
     const open = feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })
     const log = await open()
     const verifier = createVerifier()
+
     const { first: oldest } = await log.bounds()
     if (oldest > 0)
       throw new Fault(
@@ -25,6 +26,7 @@ export const feedVerifyCommand = defineCommand({
         `cannot verify a trimmed feed: it starts at position ${oldest}, but fork choice must be replayed from the first record. Run drover feed inspect --summary to see what remains`,
         { first: oldest },
       )
+
     const { first, next } = await readAll(log, 'records', verifier.verify)
     await log.close()
     process.stdout.write(

@@ -65,6 +65,7 @@ const inspectOptions = {
   },
 } as const satisfies OptionTable
 
+/** The size of each read from the feed. */
 const READ_BYTES = 1_000_000
 
 export const feedInspectCommand = defineCommand({
@@ -78,18 +79,22 @@ export const feedInspectCommand = defineCommand({
   async run({ values, origins }) {
     if (values.summary && [origins.from, origins.limit, origins.follow].includes('flag'))
       throw new Fault('options/invalid', '--summary cannot be combined with --from, --limit or --follow')
+
     installCommittedWasm() // the handshake needs its hash functions
     const log = await feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })()
+
     if (values.summary) {
       for await (const lines of summarizeFeed(log)) process.stdout.write(lines)
       return log.close()
     }
+
     const { first, next } = await log.bounds()
     const from = Math.max(first, values.from ?? next - values.limit)
     const end = Math.max(from, Math.min(next, from + values.limit))
     process.stdout.write(`feed ${await log.identity()}: positions ${first} to ${next - 1}\n`)
     for await (const records of readRange(log, from, end, undefined, READ_BYTES))
       for (const record of records) process.stdout.write(`${describeRecord(record)}\n`)
+
     if (!values.follow) return
     for await (const records of log.tail(end, new AbortController().signal)) {
       for (const record of records) process.stdout.write(`${describeRecord(record)}\n`)

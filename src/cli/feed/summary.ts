@@ -9,12 +9,19 @@ import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 import { readAll } from '#service/feed/read-all.ts'
 
-/** Yields the summary in two parts: what the first record shows, and then what takes a read of the entire feed. */
+/**
+ * Yields the summary in two parts. The first needs only the feed's bounds and its first record, and so
+ * appears at once. The second takes a read of the entire feed.
+ */
 export async function* summarizeFeed(log: TrimmableLog): AsyncGenerator<string> {
   const { first, next } = await log.bounds()
   const start = createFeedStats()
-  if (first < next) (await log.read(first, { maxBytes: 1 })).forEach(start.add)
+  if (first < next) {
+    const records = await log.read(first, { maxBytes: 1 })
+    records.forEach(start.add)
+  }
   yield describeRange({ identity: await log.identity(), first, next, segments: await log.segments() }, start)
+
   const whole = createFeedStats()
   await readAll(log, 'records', (records) => records.forEach(whole.add))
   yield describeContents(whole)
@@ -37,24 +44,32 @@ interface FeedStats {
 
 function createFeedStats(): FeedStats {
   const kinds = new Map<RecordBody['kind'], { records: number; bytes: number }>()
+  /** The parts read so far of each producer's current frame. */
   const parts = new Map<string, FramePart[]>()
   let generation: string | undefined
+  /** The first and the last complete frame. */
   let ends: { oldest: readonly FramePart[]; newest: readonly FramePart[] } | undefined
+
   const addPart = ({ producer }: FeedRecord, part: FramePart): void => {
     const earlier = part.index === 0 ? [] : (parts.get(producer) ?? [])
     const known = [...earlier, part]
     parts.set(producer, known)
-    // The first parts of a frame may have been trimmed.
-    if (known.length !== part.count || part.index !== part.count - 1) return
+
+    // Count the parts even at the last one, because the first parts of a frame may have been trimmed.
+    const isComplete = known.length === part.count && part.index === part.count - 1
+    if (!isComplete) return
+
     ends = { oldest: ends?.oldest ?? known, newest: known }
     parts.delete(producer)
   }
+
   return {
     add({ bytes }) {
       const record = decodeRecord(bytes)
       const { body, cluster } = record
       const { records = 0, bytes: sum = 0 } = kinds.get(body.kind) ?? {}
       kinds.set(body.kind, { records: records + 1, bytes: sum + bytes.length })
+
       if (body.kind === 'generation')
         generation ??= `${body.generation} of chain ${body.chainId}, cluster ${cluster}, base ${describeBlock(body.base)}`
       if (body.kind === 'framePart') addPart(record, body)
@@ -65,6 +80,7 @@ function createFeedStats(): FeedStats {
   }
 }
 
+/** Decodes a complete frame, and returns the name and the timestamp of its block. */
 function timeOf(parts: readonly FramePart[]): BlockTime {
   const { block } = decodeFrame(concatBytes(...parts.map(({ bytes }) => bytes)), createZstd())
   return { name: describeBlock((parts[0] as FramePart).block), timeMs: block.header.timestamp * 1_000 }
@@ -80,18 +96,16 @@ interface FeedInfo {
 function describeRange({ identity, first, next, segments }: FeedInfo, stats: FeedStats): string {
   const bytes = segments.reduce((sum, each) => sum + each.bytes, 0)
   const begun = segments.find(({ startedMs }) => startedMs !== undefined)?.startedMs
+  const inSegments = segments.length > 1 ? ` in ${segments.length} segments` : ''
+  const since = begun === undefined ? '' : `, since ${iso(begun)}`
+  const noGeneration =
+    first > 0 ? 'unknown (its record was trimmed): a new master needs a snapshot' : 'none yet'
+
   return [
     line('feed', identity),
-    line(
-      'generation',
-      stats.generation() ??
-        (first > 0 ? 'unknown (its record was trimmed): a new master needs a snapshot' : 'none yet'),
-    ),
+    line('generation', stats.generation() ?? noGeneration),
     line('positions', next === first ? `none (next is ${first})` : `${first} to ${next - 1}`),
-    line(
-      'on disk',
-      `${formatQuantity(bytes, 'bytes')}${segments.length > 1 ? ` in ${segments.length} segments` : ''}${begun === undefined ? '' : `, since ${iso(begun)}`}`,
-    ),
+    line('on disk', `${formatQuantity(bytes, 'bytes')}${inSegments}${since}`),
   ].join('')
 }
 

@@ -58,11 +58,13 @@ export const gatewayCommand = defineCommand({
   },
   async run(invocation) {
     if (invocation.values.controlDataPath === undefined) return runGateway(invocation)
-    // The embedded member starts first, because the store may need it for a quorum.
+
+    // Start the embedded member of the control store before the gateway, because the store may need it for a quorum.
     await using scope = openScope('embedded member')
     const { startEmbeddedMember } = await import('#service/control/embedded-member.ts')
     const member = await startEmbeddedMember(invocation.values, scope)
     await member.untilJoined()
+
     await runGateway(invocation, member.port)
   },
 })

@@ -1,5 +1,6 @@
 /** `drover key`: manages the API keys in the control store. */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import type { Process } from '#service/cluster-file/processes.ts'
 import { randomBytes } from 'node:crypto'
 import { clientCommand, printLines } from '#cli/control/client-command.ts'
 import { parsePositiveInteger } from '#service/options/roles/control.ts'
@@ -102,34 +103,39 @@ export const apiKeyCommand = clientCommand({
   async run(control, [verb, name = ''], values) {
     const policy = parsePolicy(values)
     checkMethods(policy)
+
     const warning = values.clusterFile && unenforcedWarning(values.clusterFile)
     if (warning !== undefined) process.stderr.write(`warning: ${warning}\n`)
+
+    // Generate a new key, and print it. The control store keeps only its hash. The anonymous policy has no
+    // key.
     if (verb === 'add' && name !== ANONYMOUS) {
       installCommittedWasm()
       const key = randomBytes(KEY_BYTES).toString('hex')
       await addApiKey(control, name, { digest: hashApiKey(key), ...policy })
       return printLines([key])
     }
+
     if (verb === 'add') await addApiKey(control, name, policy)
     if (verb === 'set') await changeApiKey(control, name, policy)
     if (verb === 'remove') await removeApiKey(control, name)
+
     const keys = await listApiKeys(control, (reason) => printLines([`skipping invalid API key: ${reason}`]))
-    printLines(
-      formatColumns(
-        [...keys].map(([each, { digest: _, ...fields }]) => [each, Object.entries(fields).flat().join(' ')]),
-      ),
-    )
+    const rows = [...keys].map(([keyName, { digest: _, ...fields }]) => [
+      keyName,
+      Object.entries(fields).flat().join(' '),
+    ])
+    printLines(formatColumns(rows))
   },
 })
 
 /** Describes the gateways that ignore the control store's keys. Returns undefined if there are none. */
 export function unenforcedWarning({ machines, path }: ClusterFile): string | undefined {
-  const names = machines.flatMap(({ name, processes }) =>
-    processes.some(({ role, options }) => role === 'gateway' && options['keys']?.text !== 'control')
-      ? name
-      : [],
-  )
+  const ignoresKeys = ({ role, options }: Process): boolean =>
+    role === 'gateway' && options['keys']?.text !== 'control'
+  const names = machines.filter(({ processes }) => processes.some(ignoresKeys)).map(({ name }) => name)
   if (names.length === 0) return undefined
+
   return `these keys are not checked on ${names.join(', ')}: set gateway.keys to control in ${path}, and reload`
 }
 
@@ -138,13 +144,15 @@ export function unenforcedWarning({ machines, path }: ClusterFile): string | und
  * the field.
  */
 function parsePolicy(values: OptionValues<typeof options>): KeyPolicy {
-  const entries = (Object.keys(options) as (keyof typeof options)[]).flatMap((name): [string, unknown][] => {
+  const policy: Record<string, unknown> = {}
+  for (const name of Object.keys(options) as (keyof typeof options)[]) {
     const value = values[name]
-    if (value === undefined) return []
-    if (String(value) === 'unset') return [[name, undefined]]
-    return [
-      [name, options[name].type !== 'text' ? value : value === '0' ? 0 : parsePositiveInteger(String(value))],
-    ]
-  })
-  return Object.fromEntries(entries)
+    if (value === undefined) continue
+
+    // The numeric limits are declared as text, so that they also accept `unset`.
+    if (String(value) === 'unset') policy[name] = undefined
+    else if (options[name].type !== 'text') policy[name] = value
+    else policy[name] = value === '0' ? 0 : parsePositiveInteger(String(value))
+  }
+  return policy
 }

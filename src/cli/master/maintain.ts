@@ -18,6 +18,9 @@ import {
   createMaintenanceClient,
 } from '#service/master/maintenance.ts'
 
+/** A command that serves as the lease's reason is cut to this length. */
+const REASON_CHARACTERS_MAX = 200
+
 const options = {
   masterUrl: {
     flag: 'master',
@@ -79,22 +82,27 @@ export const maintainCommand = defineCommand({
         'options/invalid',
         '--status and --release run no command: remove the flag or the command',
       )
+
     installCommittedWasm() // authentication needs its hash functions
     const master = createMaintenanceClient(values.masterUrl, resolveSecret(values))
+
     if (values.status) {
       process.stdout.write(renderStatus(await master.status()))
       return
     }
+
     if (values.release !== undefined) {
       const ended = await master.post({ action: 'release', lease: values.release })
       if (!ended.ok) throw new Fault('maintain/rejected', ended.reason)
       return
     }
+
     if (operands.length === 0)
       throw new Fault('options/missing', 'no command to run; usage: drover maintain --master URL -- COMMAND')
     if (cluster !== undefined && origins.masterUrl === 'cluster file') requireOwnMaster(cluster)
+
     const { alarmAfterMs, override } = values
-    const reason = values.reason ?? operands.join(' ').slice(0, 200)
+    const reason = values.reason ?? operands.join(' ').slice(0, REASON_CHARACTERS_MAX)
     const lease = await acquireLease(
       master,
       { action: 'begin', reason, alarmAfterMs, override },
@@ -106,13 +114,16 @@ export const maintainCommand = defineCommand({
 })
 
 /**
- * Any master can show or release a lease, but a new one is for the node of the master that grants it.
+ * Checks that this machine runs a master, before a lease is requested from the master that the cluster file
+ * implies. A lease covers the node of the master that grants it, so another machine's master would protect
+ * the wrong node.
  *
  * @throws Fault options/machine if the cluster file has no master on this machine
  */
 function requireOwnMaster({ file, machine }: ClusterContext): void {
   if (file.machines.length === 0 || machine?.roles.includes('master')) return
-  const names = file.machines.flatMap(({ name, roles }) => (roles.includes('master') ? name : []))
+
+  const names = file.machines.filter(({ roles }) => roles.includes('master')).map(({ name }) => name)
   throw new Fault(
     'options/machine',
     `${machine?.name ?? 'this machine'} runs no master: run this on the machine of the node, ${names.join(' or ')}, or name its master with --master`,
@@ -124,6 +135,7 @@ function renderStatus({ open, masters, clientCare }: MaintenanceStatus): string 
     ({ lease, holder, client, reason, tooFewClients }) =>
       `${lease}  ${holder} (node ${client}): ${reason}${tooFewClients ? '  WARNING: too few other nodes are serving' : ''}`,
   )
+
   return [
     open.length === 0 ? 'no node is under maintenance' : 'under maintenance',
     ...leases,

@@ -26,6 +26,7 @@ function report(result: CheckResult, seconds: number): void {
       { what, expected, computed },
     )
   }
+
   const { block, root, accounts, slots } = result
   process.stdout.write(
     `block ${block}: ${accounts} accounts and ${slots} slots match the header's state root ${toHex(root)} (${seconds.toFixed(1)} s)\n`,

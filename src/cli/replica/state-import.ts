@@ -17,6 +17,7 @@ export const stateImportCommand = defineCommand({
         'options/invalid',
         'expected one dump directory: drover state import --datadir ./r1 ./dump',
       )
+
     await importState(directory, values)
   },
 })

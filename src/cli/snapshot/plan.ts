@@ -58,6 +58,7 @@ const options = {
 } as const satisfies OptionTable
 
 type PlanInputs = Record<keyof typeof inputOptions, number>
+const INPUT_NAMES = Object.keys(inputOptions) as (keyof PlanInputs)[]
 
 /** Default inputs, from Ether Cattle's example. */
 const ASSUMED: PlanInputs = {
@@ -76,43 +77,52 @@ export const planCommand = defineCommand({
   ],
   options,
   async run({ values }) {
-    const measured = await measure(values)
-    const names = Object.keys(inputOptions) as (keyof PlanInputs)[]
-    const inputs = { ...ASSUMED }
-    for (const name of names) inputs[name] = values[name] ?? measured[name] ?? ASSUMED[name]
-    const sources = Object.fromEntries(
-      names.map((name) => [
-        name,
-        values[name] !== undefined ? 'given' : name in measured ? 'measured' : 'assumed',
-      ]),
-    )
-    if (values.json)
-      return printLine(JSON.stringify({ ...estimateAvailability(inputs), inputs, sources }, null, 2))
-    const shown = { duration: formatDuration, integer: String }
-    const inputRows = names.map((name) => [
-      `--${inputOptions[name].flag}`,
-      shown[inputOptions[name].type](inputs[name]),
-      `${sources[name]}`,
-    ])
-    const plans = Array.from({ length: inputs.clusters + 1 }, (_, i) =>
-      estimateAvailability({ ...inputs, clusters: i + 1 }),
-    ).map((plan) => [
-      `${plan.clusters}${plan.clusters === inputs.clusters ? ' *' : ''}`,
-      `${Math.min(100 * plan.availability, 99.9999999).toFixed(7)} %`,
-      formatDuration(plan.downMsAYear),
-    ])
-    const table = formatColumns([['clusters', 'availability', 'downtime/year'], ...plans])
-    printLine(
-      [
-        ...formatColumns(inputRows),
-        '',
-        ...table,
-        '',
-        'These figures exclude failures that clusters share, such as a feed, a region or a release.',
-      ].join('\n'),
-    )
+    const { inputs, sources } = chooseInputs(values, await measure(values))
+
+    if (values.json) printLine(JSON.stringify({ ...estimateAvailability(inputs), inputs, sources }, null, 2))
+    else printLine(renderPlan(inputs, sources))
   },
 })
+
+/** Takes each input from its option, or else from a measurement, or else assumes it. Also returns which it did. */
+function chooseInputs(values: OptionValues<typeof inputOptions>, measured: Partial<PlanInputs>) {
+  const inputs = { ...ASSUMED }
+  const sources: Record<string, string> = {}
+  for (const name of INPUT_NAMES) {
+    inputs[name] = values[name] ?? measured[name] ?? ASSUMED[name]
+
+    if (values[name] !== undefined) sources[name] = 'given'
+    else sources[name] = name in measured ? 'measured' : 'assumed'
+  }
+  return { inputs, sources }
+}
+
+/** Renders the inputs, and the availability of each number of clusters up to one more than planned. */
+function renderPlan(inputs: PlanInputs, sources: Readonly<Record<string, string>>): string {
+  const formatters = { duration: formatDuration, integer: String }
+  const inputRows = INPUT_NAMES.map((name) => [
+    `--${inputOptions[name].flag}`,
+    formatters[inputOptions[name].type](inputs[name]),
+    `${sources[name]}`,
+  ])
+
+  const planRows = Array.from({ length: inputs.clusters + 1 }, (_, i) => {
+    const plan = estimateAvailability({ ...inputs, clusters: i + 1 })
+    return [
+      `${plan.clusters}${plan.clusters === inputs.clusters ? ' *' : ''}`,
+      `${Math.min(100 * plan.availability, 99.9999999).toFixed(7)} %`, // never rounded up to 100 %
+      formatDuration(plan.downMsAYear),
+    ]
+  })
+
+  return [
+    ...formatColumns(inputRows),
+    '',
+    ...formatColumns([['clusters', 'availability', 'downtime/year'], ...planRows]),
+    '',
+    'These figures exclude failures that clusters share, such as a feed, a region or a release.',
+  ].join('\n')
+}
 
 /** Computes the availability (0 to 1) and the downtime per year of clusters that fail independently. */
 export function estimateAvailability({ mtbfMs, mttrMs, clusters }: PlanInputs) {
@@ -122,16 +132,23 @@ export function estimateAvailability({ mtbfMs, mttrMs, clusters }: PlanInputs) {
   return { clusters, availability: 1 - down, downMsAYear: down * YEAR_MS }
 }
 
+/** Measures the inputs that it can: the clusters as a gateway's masters, and the MTTR as the last test restore. */
 async function measure(values: OptionValues<typeof options>): Promise<Partial<PlanInputs>> {
   installCommittedWasm()
   await using scope = openScope('plan')
+
   const { gatewayUrl } = values
   const status = gatewayUrl === undefined ? undefined : await fetchStatus(gatewayUrl)
   const clusters = status?.masters.length || undefined
+
   const repository = await openRepository(values, scope.signal)
   const { faults } = await repository.list()
   if (faults[0] !== undefined) throw faults[0]
   const testRestore = await lastTestRestore(repository)
-  // The time to detect a failure is unknown, and so not included.
-  return { ...(clusters && { clusters }), ...(testRestore && { mttrMs: testRestore.restoreMs }) }
+
+  const measured: Partial<PlanInputs> = {}
+  if (clusters) measured.clusters = clusters
+  // The time to repair excludes the time to detect a failure, which is unknown.
+  if (testRestore) measured.mttrMs = testRestore.restoreMs
+  return measured
 }

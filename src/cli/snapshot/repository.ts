@@ -20,6 +20,20 @@ import {
   feedAndScheduleOptions,
 } from '#service/snapshot/task.ts'
 
+/** The columns of `drover snapshot list`. */
+const COLUMNS = [
+  'snapshot',
+  'age',
+  'size',
+  'generation',
+  'block',
+  'position',
+  'layers',
+  'history',
+  'checked',
+  'restores',
+]
+
 export const listCommand = defineCommand({
   name: 'snapshot list',
   description: 'Reads only the manifests. With --feed, also shows which snapshots can still join that feed.',
@@ -34,44 +48,39 @@ export const listCommand = defineCommand({
       const { found, faults } = await repository.list()
       const { feed } = values
       requireDirectory(repository.first.address)
+
       const rejectionReason =
         feed !== undefined && found[0]
           ? await joinCheckFromRecords(await openFeed({ ...values, feed }, found[0], scope), found)
           : undefined
       const snapshots = found.map((one) => ({ ...summaryOf(one), rejectionReason: rejectionReason?.(one) }))
-      const rows = [
-        [
-          'snapshot',
-          'age',
-          'size',
-          'generation',
-          'block',
-          'position',
-          'layers',
-          'history',
-          'checked',
-          'restores',
-        ],
-        ...snapshots.map((one) => [
-          shortId(one),
-          formatDuration(Date.now() - one.takenAtMs),
-          formatSize(one.bytes),
-          ...[one.generation, one.block.number, one.position, one.layers].map(String),
-          one.history.blocks === 0 ? 'none' : `${one.history.blocks} blocks from ${one.history.from}`,
-          one.isChecked ? 'yes' : `${formatDuration(Date.now() - one.checkedAtMs)} ago`,
-          one.rejectionReason
-            ? `nothing: ${one.rejectionReason}`
-            : one.startsMasters
-              ? 'replicas and masters'
-              : 'replicas',
-        ]),
-      ]
-      const lines = [...formatColumns(rows), ...describeSharedBases(found)]
+
+      const lines = [...formatColumns([COLUMNS, ...snapshots.map(rowOf)]), ...describeSharedBases(found)]
       printLine(values.json ? JSON.stringify({ snapshots }, null, 2) : lines.join('\n'))
       if (faults[0] !== undefined) throw faults[0]
     }),
 })
 
+/** A snapshot's summary, with the reason why a new member cannot join the feed from it, if there is one. */
+type ListedSnapshot = ReturnType<typeof summaryOf> & { readonly rejectionReason: string | undefined }
+
+/** Returns the cells of a snapshot's row, in the order of `COLUMNS`. */
+function rowOf(snapshot: ListedSnapshot): string[] {
+  const { history, rejectionReason } = snapshot
+  const restores = snapshot.startsMasters ? 'replicas and masters' : 'replicas'
+
+  return [
+    shortId(snapshot),
+    formatDuration(Date.now() - snapshot.takenAtMs),
+    formatSize(snapshot.bytes),
+    ...[snapshot.generation, snapshot.block.number, snapshot.position, snapshot.layers].map(String),
+    history.blocks === 0 ? 'none' : `${history.blocks} blocks from ${history.from}`,
+    snapshot.isChecked ? 'yes' : `${formatDuration(Date.now() - snapshot.checkedAtMs)} ago`,
+    rejectionReason ? `nothing: ${rejectionReason}` : restores,
+  ]
+}
+
+/** Summarizes a manifest for the list, with counts and sizes in place of its lists of chunks. */
 function summaryOf(snapshot: Manifest) {
   const {
     layers,
@@ -82,6 +91,7 @@ function summaryOf(snapshot: Manifest) {
     joinPoint: _point,
     ...summary
   } = snapshot
+
   return {
     ...summary,
     isChecked: isChecked(snapshot),
@@ -104,11 +114,13 @@ export const verifyCommand = defineCommand({
       const { repository } = task
       const snapshot = await chooseSnapshot(repository, id)
       const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
-      // A replica has the history in its store, and keeps no chunks of it.
+
+      // Skip the block history if the snapshot comes from a replica, which has it in its store and not as chunks.
       if (snapshot.history && locationKind(repository.first.address) !== 'peer') {
         await verifyHistory(snapshot, task)
         printLine(`verified ${countBlocks(snapshot.history)} blocks from before the feed`)
       }
+
       printLine(
         `verified snapshot ${shortId(snapshot)}: ${accounts} accounts, ${slots} slots and ${codes} codes match the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
       )

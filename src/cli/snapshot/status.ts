@@ -25,30 +25,45 @@ export async function snapshotStatusLines(
   const testRestore = await lastTestRestore(repository)
   const [newest] = found
   const { feed } = values
+
+  let joining: string | undefined
+  if (newest && feed !== undefined) {
+    const checking = openFeed({ ...values, feed }, newest, scope).then((log) => joiningText(found, log))
+    joining = await collectFault(faults, checking)
+  } else if (newest) {
+    joining = 'add --feed to check whether new members can join from this snapshot'
+  }
+
   const ago = (atMs: number): string => `${formatDuration(Date.now() - atMs)} ago`
-  const joining =
-    newest && feed !== undefined
-      ? await collectFault(
-          faults,
-          openFeed({ ...values, feed }, newest, scope).then((log) => joiningText(found, log)),
-        )
-      : newest && 'add --feed to check whether new members can join from this snapshot'
+  const snapshot = newest
+    ? `${shortId(newest)} of block ${newest.block.number}, taken ${ago(newest.takenAtMs)}`
+    : 'none'
+  const restored = testRestore
+    ? `${shortId(testRestore)} in ${formatDuration(testRestore.restoreMs)}, tested ${ago(testRestore.atMs)}`
+    : 'never tested: see drover snapshot retain'
+
   return [
-    `snapshot   ${newest ? `${shortId(newest)} of block ${newest.block.number}, taken ${ago(newest.takenAtMs)}` : 'none'}`,
-    `restored   ${testRestore ? `${shortId(testRestore)} in ${formatDuration(testRestore.restoreMs)}, tested ${ago(testRestore.atMs)}` : 'never tested: see drover snapshot retain'}`,
+    `snapshot   ${snapshot}`,
+    `restored   ${restored}`,
     ...(joining ? [`joining    ${joining}`] : []),
     ...faults.map(({ message }) => `  ${message}`),
   ]
 }
 
+/** Describes whether new replicas and masters can join the feed from one of the snapshots, which are newest first. */
 async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<string> {
   const identity = await feed.identity()
   const { first } = await feed.bounds()
   if (first === 0) return 'new replicas and masters can join at any time: the feed has not been trimmed'
-  const own = all.filter((one) => one.feed === identity && one.position >= first)
-  const best = own.find(({ checkpoint }) => checkpoint) ?? own[0] ?? (all[0] as Manifest)
-  const reason = (await joinCheckFromRecords(feed, [best]))(best)
+
+  // Prefer a snapshot that the feed still continues, and among those one with a checkpoint, which a master needs.
+  const covered = all.filter((one) => one.feed === identity && one.position >= first)
+  const best = covered.find(({ checkpoint }) => checkpoint) ?? covered[0] ?? (all[0] as Manifest)
+  const whyUnusable = await joinCheckFromRecords(feed, [best])
+  const reason = whyUnusable(best)
   if (reason !== undefined) return `NO usable snapshot: ${reason}. Create a new one`
+
+  // The margin is the time between the feed's oldest record and the snapshot.
   const marginMs = best.takenAtMs - ((await writtenAtMs(feed, first)) ?? best.takenAtMs)
   const who = best.checkpoint ? 'new replicas and masters' : 'new replicas, but NO masters,'
   return `${who} can join from ${shortId(best)} until another ${formatDuration(marginMs)} of the feed is trimmed (drover snapshot retain never trims that far)`

@@ -1,7 +1,10 @@
 /**
- * The last accepted version of a cluster file, so that a rejected edit cannot keep a process from restarting.
- * `drover run` passes it to its children in a variable. A copy on disk serves the processes that systemd starts, and
- * other commands. Under systemd, the accepted secrets and certificates have a copy too, but only in memory.
+ * Keeps the last accepted version of a cluster file, so that a rejected edit cannot keep a process from
+ * restarting.
+ *
+ * `drover run` passes that version to its children in an environment variable. The processes that systemd
+ * starts, and other commands, read a copy on disk. Under systemd, the accepted secrets and certificates have
+ * a copy too, but only in the unit's runtime directory, which is in memory.
  */
 import { createHash } from 'node:crypto'
 import { globSync, statSync } from 'node:fs'
@@ -20,12 +23,16 @@ import { ACCEPTED_CREDENTIALS, loadedCredentials } from '#service/runtime/creden
 import { makeDirectory } from '#base/io/node/disk/make-directory.ts'
 import { readCheckedFile, writeCheckedFile } from '#base/io/node/disk/small-file.ts'
 
-/** Where the systemd units keep their copies. */
+/** The directories in which the systemd units keep their copies of the file. */
 const UNIT_CACHES = '/var/cache/drover*'
+/** The directories in which the systemd units keep their copies of the credentials. */
 const UNIT_RUNTIME_DIRECTORIES = '/run/drover*'
-/** The commands with which an operator checks an edit. */
+/** The commands with which an operator checks an edit. For `run`, that is with `--dry-run`. */
 const CHECKS_THE_FILE = ['doctor', 'config show', 'run']
-/** These run programs or write to paths that the file names, so they must not trust a copy that another user could have changed. */
+/**
+ * The commands that run programs or write to paths that the file names. They must not trust a copy that another user
+ * could have changed.
+ */
 const NEEDS_OWN_COPY = /^(snapshot (?!list)|check|import|state import)/
 
 /** Returns the name of the variable that holds the accepted text of the file at `path`. */
@@ -33,12 +40,16 @@ export function acceptedName(path: string): string {
   return `CLUSTER_FILE_${createHash('sha256').update(resolve(path)).digest('hex').slice(0, 16)}`
 }
 
-/** Saves the copy, which may contain secrets. A failure is only logged. */
+/**
+ * Saves a copy of the accepted file, and under systemd also of the loaded credentials. Only the owner can
+ * read the copies, because the file may contain secrets too. A failure is only logged.
+ */
 export function saveAccepted({ path, text }: ClusterFile, environment: Environment, log: Logger): void {
   const copy = copyIn(cacheOf(environment), path)
   try {
     const inMemory = environment['RUNTIME_DIRECTORY']?.split(':')[0]
     if (inMemory) writeCheckedFile(copyIn(inMemory, path), loadedCredentials() ?? '{}', 0o600)
+
     makeDirectory(cacheOf(environment))
     writeCheckedFile(copy, text, 0o600)
   } catch (error) {
@@ -49,7 +60,8 @@ export function saveAccepted({ path, text }: ClusterFile, environment: Environme
 }
 
 /**
- * Opens the cluster file of a command. If it has mistakes, the command gets the last accepted version, unless it checks the file.
+ * Opens the cluster file for a command. If the file has mistakes, returns its last accepted version instead,
+ * except to a command that checks the file and to a role that was started by hand.
  *
  * @throws Fault options/config-file, options/machine
  */
@@ -60,21 +72,19 @@ export async function openClusterFor(
 ): Promise<ClusterContext> {
   const given = (flag: string) => flags[flag] ?? environment[environmentName(flag)]
   const source = { path, machine: given('machine'), text: environment[acceptedName(path)] }
+
+  // A service is `drover run`, or a role that systemd has started with a cache directory.
   const role = roleOf(command)
   const isService = role
     ? 'CACHE_DIRECTORY' in environment
     : command === 'run' && given('dry-run') === undefined
-  if (source.text !== undefined || (!isService && (role || CHECKS_THE_FILE.includes(command))))
-    return openCluster(source, environment)
+
+  // Use no copy on disk if the supervisor has passed the accepted text, or if the user must see the mistakes.
+  const reportsMistakes = !isService && (role !== undefined || CHECKS_THE_FILE.includes(command))
+  if (source.text !== undefined || reportsMistakes) return openCluster(source, environment)
+
   const log = loggerFor(command, { logLevel: 'warn', logFormat: 'auto' })
-  const isTrusted = (dir: string): boolean =>
-    !isService && (!NEEDS_OWN_COPY.test(command) || statSync(dir).uid === process.geteuid?.())
-  const readCopy = (own: string | undefined, ofUnits: string): string | undefined =>
-    [...(own ? [own] : []), ...globSync(ofUnits).filter(isTrusted).sort()]
-      .flatMap((dir) => readCheckedFile(copyIn(dir, path), log) ?? [])
-      .at(0)
-  const text = readCopy(cacheOf(environment), UNIT_CACHES)
-  const credentials = readCopy(environment['RUNTIME_DIRECTORY']?.split(':')[0], UNIT_RUNTIME_DIRECTORIES)
+  const { text, credentials } = readAccepted(path, { command, isService }, environment, log)
   try {
     const cluster = await openCluster(source, environment)
     const isEdited = text !== undefined && cluster.file.text !== text
@@ -83,13 +93,44 @@ export async function openClusterFor(
     return cluster
   } catch (error) {
     if (faultCode(error) !== 'options/config-file' || text === undefined) throw error
+
     log.error('the cluster file is rejected; using its last accepted version', { error: messageOf(error) })
     if (credentials) process.env[ACCEPTED_CREDENTIALS] = credentials
     return openCluster({ ...source, text }, environment)
   }
 }
 
-/** Checks what the file refers to, as far as the command needs it. @throws Fault options/config-file, options/machine */
+/**
+ * Reads the accepted text of the file at `path` and the accepted credentials. Each is undefined if it has no copy.
+ * A service reads only its own copies, whereas another command falls back to those of the systemd units.
+ */
+function readAccepted(
+  path: string,
+  { command, isService }: { readonly command: string; readonly isService: boolean },
+  environment: Environment,
+  log: Logger,
+): { readonly text: string | undefined; readonly credentials: string | undefined } {
+  const isTrusted = (unitDir: string): boolean =>
+    !isService && (!NEEDS_OWN_COPY.test(command) || statSync(unitDir).uid === process.geteuid?.())
+
+  const readCopy = (ownDir: string | undefined, unitsPattern: string): string | undefined => {
+    const unitDirs = globSync(unitsPattern).filter(isTrusted).sort()
+    const dirs = ownDir ? [ownDir, ...unitDirs] : unitDirs
+    return dirs.map((dir) => readCheckedFile(copyIn(dir, path), log)).find((copy) => copy !== undefined)
+  }
+
+  return {
+    text: readCopy(cacheOf(environment), UNIT_CACHES),
+    credentials: readCopy(environment['RUNTIME_DIRECTORY']?.split(':')[0], UNIT_RUNTIME_DIRECTORIES),
+  }
+}
+
+/**
+ * Checks the variables, files and directories that the cluster file refers to, as far as the command needs
+ * them.
+ *
+ * @throws Fault options/config-file, options/machine
+ */
 function checkFor(
   command: string,
   cluster: ClusterContext,
@@ -100,16 +141,20 @@ function checkFor(
     if (isEdited) checkReplacement(processes)
     return
   }
+
   const role = roleOf(command)
   const options = withoutOverridden(optionsFor(command, cluster), given)
-  // A shell lacks the variables of the units, which says nothing about the file.
+
+  // Count an unset variable as a mistake only after an edit, and only for a role or `drover status`. An operator's
+  // shell lacks the variables of the systemd units, which does not mean that the file is wrong.
   const needsVariables = isEdited && (role !== undefined || command === 'status')
-  checkInputs([
-    Object.fromEntries(Object.entries(options).filter(([, { unset }]) => needsVariables || !unset)),
-  ])
+  const checked = Object.entries(options).filter(([, { unset }]) => needsVariables || !unset)
+  checkInputs([Object.fromEntries(checked)])
+
   if (role && isEdited) checkReplacement([{ role, options }])
 }
 
+/** Returns the role that a command runs, or undefined if it runs none. */
 function roleOf(command: string): Member | undefined {
   return STOP_ORDER.find((role) => role === command.replace(' serve', ''))
 }

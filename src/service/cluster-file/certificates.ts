@@ -8,10 +8,16 @@ import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 
 const DAY_MS = 86_400_000
-/** Covers clocks that differ, including one that is set to the wrong time zone. */
+/**
+ * How far in the past a certificate becomes valid. This allows for clock skew, and for a clock that is set to
+ * the wrong time zone.
+ */
 const BACKDATED_MS = 2 * DAY_MS
 const VALID_MS = 20 * 365 * DAY_MS
-/** Unlike Ed25519, browsers accept it, and the dashboard serves the same certificate. */
+/**
+ * The algorithm of keys and signatures. It is not Ed25519, because browsers reject that, and the dashboard
+ * serves the same certificate.
+ */
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }
 
 /** Returns the CA's certificate, and the members' certificate and key, in PEM. `hosts` are IP addresses or names. */
@@ -27,6 +33,7 @@ export async function createCertificates(
     notAfter: new Date(nowMs + VALID_MS),
     signingAlgorithm: ALGORITHM,
   }
+
   const ca = await x509.X509CertificateGenerator.createSelfSigned({
     ...common,
     name: [{ O: [cluster] }, { CN: ['Drover CA'] }],
@@ -37,6 +44,7 @@ export async function createCertificates(
       await x509.SubjectKeyIdentifierExtension.create(authority.publicKey),
     ],
   })
+
   const cert = await x509.X509CertificateGenerator.create({
     ...common,
     subject: [{ O: [cluster] }, { CN: ['Drover member'] }],
@@ -56,6 +64,7 @@ export async function createCertificates(
       await x509.AuthorityKeyIdentifierExtension.create(authority.publicKey),
     ],
   })
+
   return {
     ca: `${ca.toString('pem')}\n`,
     cert: `${cert.toString('pem')}\n`,

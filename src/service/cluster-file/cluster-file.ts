@@ -1,9 +1,10 @@
 /**
  * The cluster file: one YAML file that describes all machines of a cluster (docs/reference/cluster-file.md).
  *
- * `document.ts` checks each key and value, `topology.ts` what the cluster consists of, `processes.ts` derives the options of
- * every process, and `conflicts.ts` checks those against each other. Every command checks the whole file, so a mistake that
- * concerns one machine shows on all of them.
+ * It is read in four steps. `document.ts` checks each key and value, `topology.ts` finds the machines, the
+ * feed and the control store, `processes.ts` derives the options of every process, and `conflicts.ts` checks
+ * those options against each other. Every command checks the whole file, so a mistake that concerns one
+ * machine is reported on all of them.
  */
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -19,14 +20,17 @@ const MISTAKES_SHOWN_MAX = 20
 export interface ClusterFile extends Topology {
   readonly text: string
   readonly machines: readonly Machine[]
-  /** What the cluster does not survive, for `init`, `run` and `doctor` to print. */
+  /**
+   * The weaknesses of this topology, such as single points of failure, for `init`, `run` and `doctor` to
+   * print.
+   */
   readonly warnings: readonly string[]
 }
 
 export interface Machine extends Host {
   readonly name: string
   readonly address: string
-  /** In the order in which they stop. */
+  /** The machine's processes, in the order in which they stop. */
   readonly processes: readonly Process[]
 }
 
@@ -42,25 +46,38 @@ export function readClusterFile(path: string, environment: Environment = process
   return parseClusterFile(text, { path, environment })
 }
 
-/** Checks the text of a cluster file, whose relative paths start at `path`. @throws Fault options/config-file */
+/**
+ * Parses and checks the text of a cluster file. Relative paths in it are resolved against the directory of
+ * `path`.
+ *
+ * @throws Fault options/config-file
+ */
 export function parseClusterFile(
   text: string,
   where: { readonly path: string; readonly environment: Environment },
 ): ClusterFile {
   const mistakes = new Set<string>()
-  const report: Report = (source, message) => void mistakes.add(`${source}: ${message}`)
-  // Each step relies on the previous one, and would otherwise report the consequences of its mistakes.
+  const report: Report = (source, message) => {
+    mistakes.add(`${source}: ${message}`)
+  }
+
+  // Stop after a step that has found mistakes, because the next step would only report their consequences.
   const valid = <T>(result: T | undefined): T => {
     if (result === undefined || mistakes.size > 0) throw mistakesFault([...mistakes])
     return result
   }
+
   const document = valid(readDocument(text, where, report))
   const topology = valid(readTopology(document, { ...where, path: resolve(where.path) }, report))
-  const machines = topology.hosts.flatMap(({ name, address, ...host }) =>
-    name === undefined || address === undefined
-      ? []
-      : { ...host, name, address, processes: processesOf(topology, { ...host, name, address }) },
-  )
+
+  // Skip the placeholder host of a file without machines, which has no name or address.
+  const machines: Machine[] = []
+  for (const { name, address, ...rest } of topology.hosts) {
+    if (name === undefined || address === undefined) continue
+    const host = { ...rest, name, address }
+    machines.push({ ...host, processes: processesOf(topology, host) })
+  }
+
   checkConflicts(topology, report)
   return valid({ ...topology, text, machines, warnings: warningsOf(topology) })
 }

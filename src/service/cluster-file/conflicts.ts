@@ -1,5 +1,8 @@
-/** Checks the derived options of all processes: each process's own, and those that must differ between processes. */
-import { type FileOption, type FileOptions, resolveOptions } from '#service/options/parse.ts'
+/**
+ * The last step in reading a cluster file. It checks the derived options of each process, and that no two
+ * processes use the same port, directory, address or id.
+ */
+import { type FileOptions, resolveOptions } from '#service/options/parse.ts'
 import { checkProcesses } from '#service/options/roles/gateway-workers.ts'
 import { parseGroupName } from '#service/options/roles/control.ts'
 import { checkEnodes, checkRethDatadir, checkServeMode } from '#service/options/roles/replica.ts'
@@ -22,14 +25,17 @@ import { addressOf, isWildcard, type Member, memberOptions, membersOn, snapshotJ
 import { type Host, optionsIn, parseHost, splitAddress, type Topology } from './topology.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 
-/** Something that only one process may have. */
+/** A resource that only one process may use: a port, a directory, an address or an id. */
 interface Claim {
+  /** Describes the resource. Two claims of the same resource have the same text. */
   readonly what: string
+  /** The key and the machine that use the resource. */
   readonly owner: string
+  /** `FILE:LINE` of that key. */
   readonly source: string
   /** For a port: the address that it is bound to. */
   readonly bound?: string
-  /** The port of a node, which several masters may follow. */
+  /** True for the port of a node, which several masters may follow. */
   readonly isNode: boolean
 }
 
@@ -37,7 +43,7 @@ interface Claim {
 export const HTTP_LISTENERS = ['', 'admin-', 'metrics-', 'control-'].map(
   (prefix) => [`${prefix}port`, `${prefix}host`] as const,
 )
-/** Keys that are useless without another one. */
+/** Pairs of flags, of which the first has no effect without the second. */
 const NEEDS = [
   ['https-cert', 'https-key'],
   ['https-key', 'https-cert'],
@@ -49,7 +55,7 @@ const NEEDS = [
   ['kafka-user', 'kafka-password'],
   ['kafka-password', 'kafka-user'],
 ] as const
-/** The values with which a needed key counts as absent. */
+/** The values that turn an option off, so that it does not satisfy `NEEDS`. */
 const OFF: Readonly<Record<string, string>> = { 'kafka-tls': 'false', 'kafka-sasl': 'none' }
 
 /** Reports the mistakes that show only once the options of every process are known. */
@@ -61,17 +67,24 @@ export function checkConflicts(topology: Topology, report: Report): void {
       checkProcess(process, report)
       if (host.name !== undefined) claims.push(...claimsOf(process))
     }
-  for (const same of Map.groupBy(claims, ({ what }) => what).values())
-    for (const [i, claim] of same.entries()) {
-      const rival = same
-        .slice(0, i)
-        .find((other) => overlap(other.bound, claim.bound) && !(other.isNode && claim.isNode))
-      if (rival !== undefined)
-        report(claim.source, `${rival.owner} and ${claim.owner} both use ${claim.what}`)
-    }
+
+  checkClaims(claims, report)
   checkSnapshots(topology, report)
 }
 
+/** Reports each claim of a resource that an earlier claim already uses. */
+function checkClaims(claims: readonly Claim[], report: Report): void {
+  for (const same of Map.groupBy(claims, ({ what }) => what).values())
+    for (const [i, claim] of same.entries()) {
+      const earlier = same
+        .slice(0, i)
+        .find((other) => overlap(other.bound, claim.bound) && !(other.isNode && claim.isNode))
+      if (earlier !== undefined)
+        report(claim.source, `${earlier.owner} and ${claim.owner} both use ${claim.what}`)
+    }
+}
+
+/** One role on one machine, with its derived options. */
 interface Process {
   readonly topology: Topology
   readonly host: Host
@@ -80,58 +93,98 @@ interface Process {
 }
 
 function checkProcess(process: Process, report: Report): void {
-  const { topology, host, role, options } = process
-  const at = (flag: string): string => sourceOf(process, options[flag])
-  const { listen, advertise } = options
+  checkInternalAddress(process, report)
+  checkDependentKeys(process, report)
+  checkAuthentication(process, report)
+
+  if (process.options['control-datadir'] && process.topology.control.kind === 'etcd')
+    report(sourceOf(process, 'control-datadir'), 'controlDatadir cannot be combined with control.etcd')
+  if (process.role === 'master') checkMaster(process, report)
+  if (process.role === 'dashboard') checkDashboard(process, report)
+
+  checkValues(process, report)
+}
+
+/** Checks the form of `listen` and `advertise`, unless they depend on a variable that is not set. */
+function checkInternalAddress(process: Process, report: Report): void {
+  const { role } = process
+  const { listen, advertise } = process.options
   if (listen && !listen.unset && !splitAddress(listen.text)?.port)
-    report(at('listen'), `${role}.listen must be HOST:PORT`)
-  const advertised = splitAddress(advertise?.text ?? '')
-  if (
-    advertise &&
-    !advertise.unset &&
-    (advertised?.port === 0 || !parseHost(advertised?.host ?? advertise.text))
-  )
-    report(at('advertise'), `${role}.advertise must be a HOST or HOST:PORT that others can reach`)
+    report(sourceOf(process, 'listen'), `${role}.listen must be HOST:PORT`)
+
+  if (!advertise || advertise.unset) return
+  const advertised = splitAddress(advertise.text)
+  if (advertised?.port === 0 || !parseHost(advertised?.host ?? advertise.text))
+    report(
+      sourceOf(process, 'advertise'),
+      `${role}.advertise must be a HOST or HOST:PORT that others can reach`,
+    )
+}
+
+/** Reports the keys that are set without another key that they need. */
+function checkDependentKeys(process: Process, report: Report): void {
+  const { options } = process
   for (const [flag, needed] of NEEDS)
     if (options[flag] && (!options[needed] || options[needed].text === OFF[needed]))
-      report(at(flag), `${keyOf(flag)} requires ${keyOf(needed)}`)
-  if ((options['kafka-sasl']?.text ?? 'none') !== 'none' && !options['kafka-user'])
-    report(at('kafka-sasl'), 'kafkaSasl requires kafkaUser')
+      report(sourceOf(process, flag), `${keyOf(flag)} requires ${keyOf(needed)}`)
+
+  const usesSasl = (options['kafka-sasl']?.text ?? 'none') !== 'none'
+  if (usesSasl && !options['kafka-user'])
+    report(sourceOf(process, 'kafka-sasl'), 'kafkaSasl requires kafkaUser')
+}
+
+/** Reports an internal port without a secret, or a control port without a token, where one is needed. */
+function checkAuthentication(process: Process, report: Report): void {
+  const { topology, host, role, options } = process
   const isExposed = (address: string | undefined): boolean => !!address && !isLocal(address)
-  if (!topology.hasSecret && (isExposed(listen?.text) || isExposed(addressOf(topology, host, role))))
-    report(at('listen'), `a ${role} that other machines can reach needs a shared secret: set secretFile`)
+
   if (
-    options['control-port'] &&
-    !options['control-token-file'] &&
-    (topology.hasSecret || isExposed(`${options['control-host']?.text || 'localhost'}:0`))
+    !topology.hasSecret &&
+    (isExposed(options['listen']?.text) || isExposed(addressOf(topology, host, role)))
   )
-    report(at('control-port'), 'controlPort requires controlTokenFile')
-  if (options['control-datadir'] && topology.control.kind === 'etcd')
-    report(at('control-datadir'), 'controlDatadir cannot be combined with control.etcd')
-  if (role === 'master' && options['genesis'] && /[/\\]/.test(topology.chain))
     report(
-      at('genesis'),
+      sourceOf(process, 'listen'),
+      `a ${role} that other machines can reach needs a shared secret: set secretFile`,
+    )
+
+  if (!options['control-port'] || options['control-token-file']) return
+  const controlHost = options['control-host']?.text || 'localhost'
+  if (topology.hasSecret || isExposed(`${controlHost}:0`))
+    report(sourceOf(process, 'control-port'), 'controlPort requires controlTokenFile')
+}
+
+function checkMaster(process: Process, report: Report): void {
+  const { topology, host, options } = process
+  const isChainFile = /[/\\]/.test(topology.chain)
+  if (options['genesis'] && isChainFile)
+    report(
+      sourceOf(process, 'genesis'),
       "genesis has the chain's rules already: set chain to the chain ID instead of a file",
     )
-  if (host.name !== undefined && role === 'master' && !options['client'])
+
+  if (host.name !== undefined && !options['client'])
     report(host.entry.source, `the master on ${host.name} needs a node: set master.client`)
-  if (role === 'dashboard') {
-    if (host.name !== undefined && !options['gateway'])
-      report(
-        host.entry.source,
-        `the dashboard on ${host.name} cannot reach the admin port of a gateway: move it to a machine with a gateway, or set gateway.adminHost`,
-      )
-    const hasToken = options['dashboard-token-file']
-    if (
-      options['host']?.text &&
-      !isLocal(`${options['host'].text}:0`) &&
-      !(hasToken && options['https-cert'])
+}
+
+function checkDashboard(process: Process, report: Report): void {
+  const { host, options } = process
+  if (host.name !== undefined && !options['gateway'])
+    report(
+      host.entry.source,
+      `the dashboard on ${host.name} cannot reach the admin port of a gateway: move it to a machine with a gateway, or set gateway.adminHost`,
     )
-      report(
-        at('host'),
-        'a dashboard that other machines can reach needs dashboardTokenFile, and tls or httpsCert',
-      )
-  }
+
+  const isExposed = options['host']?.text && !isLocal(`${options['host'].text}:0`)
+  const isProtected = options['dashboard-token-file'] && options['https-cert']
+  if (isExposed && !isProtected)
+    report(
+      sourceOf(process, 'host'),
+      'a dashboard that other machines can reach needs dashboardTokenFile, and tls or httpsCert',
+    )
+}
+
+/** Runs the role's own checks of its values, and reports the first failure with keys in place of flags. */
+function checkValues(process: Process, report: Report): void {
   let flag = ''
   try {
     for (const [name, check] of Object.entries(checksOf(process))) {
@@ -141,24 +194,34 @@ function checkProcess(process: Process, report: Report): void {
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     const message = error.message.replaceAll(/--([a-z][a-z-]*)/g, (_, one: string) => keyOf(one))
-    report(at(flag), message)
+    report(sourceOf(process, flag), message)
   }
 }
 
-/** Returns a role's checks of values that are plain text in its table, by the flag at fault. None of them is secret. */
+/**
+ * Returns the checks that a role makes at its start, of values that its option table treats as plain text.
+ * Each check is keyed by the flag at whose line a failure is reported. None of these values is secret, so an
+ * error may quote them.
+ */
 function checksOf({ topology, role, options }: Process): Record<string, () => unknown> {
   const file = Object.fromEntries(Object.entries(options).filter(([, { unset }]) => unset === undefined))
   const valuesOf = <T extends OptionTable>(table: T): OptionValues<T> =>
     resolveOptions(table, { args: [], environment: {}, file }).values
-  // `checkSnapshots` has stricter rules for the cluster's own location.
+
+  // Skip a location that is inherited from the `snapshots` section, for which `checkSnapshots` has stricter rules.
   const shared = optionsIn(topology.document, 'snapshots')['snapshots']
-  const checkLocations = (all: readonly string[]) => options['snapshots'] === shared || all.map(locationKind)
+  const checkLocations = (all: readonly string[]): void => {
+    if (options['snapshots'] === shared) return
+    for (const location of all) locationKind(location) // throws if it is invalid
+  }
+
   if (role === 'feed') {
     const values = valuesOf(PROCESS_OPTIONS.feed)
     return {
       [values.acceptHistoryLoss ? 'retention-size' : 'accept-history-loss']: () => checkRetention(values),
     }
   }
+
   if (role === 'master') {
     const values = valuesOf(PROCESS_OPTIONS.master)
     return {
@@ -167,6 +230,7 @@ function checksOf({ topology, role, options }: Process): Record<string, () => un
       snapshots: () => checkLocations(values.snapshots),
     }
   }
+
   if (role === 'replica') {
     const values = valuesOf(PROCESS_OPTIONS.replica)
     return {
@@ -179,6 +243,7 @@ function checksOf({ topology, role, options }: Process): Record<string, () => un
       'trusted-proxies': () => checkProxies(values),
     }
   }
+
   if (role !== 'gateway') return {}
   const values = valuesOf(PROCESS_OPTIONS.gateway)
   return {
@@ -209,47 +274,53 @@ function checkProxies({ trustedProxies }: { readonly trustedProxies: readonly st
     )
 }
 
+/** Lists the addresses, ids, directories and ports that a process uses. */
 function claimsOf(process: Process): Claim[] {
   const { topology, host, role, options } = process
-  // Machines with one address share their ports and directories.
+  // Name the first machine with this address, because machines with one address share their ports and directories.
   const where = topology.hosts.find(({ address }) => address === host.address)?.name
-  const specs = Object.values<OptionTable[string]>(PROCESS_OPTIONS[role])
+
+  /** Returns an option's value or default, or undefined if the role has no such option. */
   const textOf = (flag: string): string | undefined => {
-    const spec = specs.find((one) => one.flag === flag)
+    const spec = Object.values<OptionTable[string]>(PROCESS_OPTIONS[role]).find((one) => one.flag === flag)
     return spec && (options[flag]?.text ?? spec.default)
   }
-  const claim = (flag: string, what: string, bound?: string): Claim => ({
+  const claim = (flag: string, what: string): Claim => ({
     what,
     owner: `${role}.${keyOf(flag)} of ${host.name}`,
-    source: sourceOf(process, options[flag]),
+    source: sourceOf(process, flag),
     isNode: flag === 'client',
-    ...(bound !== undefined && { bound }),
   })
-  const port = (flag: string, { host: bound = '', port: number = 0 } = {}): Claim[] =>
-    number > 0 ? [claim(flag, `port ${number} on ${where}`, bound)] : []
-  const client =
-    role === 'master' ? URL.parse(options['client']?.text.replace(/^(?!\w+:\/\/)/, 'http://') ?? '') : null
-  const isClientHere = client && (isLocal(`${client.hostname}:0`) || client.hostname === host.address)
-  return [
-    claim('advertise', `the address ${addressOf(topology, host, role)}`),
-    ...(textOf('id') ? [claim('id', `the id ${textOf('id')}`)] : []),
-    ...['datadir', 'base-datadir', 'control-datadir'].flatMap((flag) =>
-      textOf(flag) ? claim(flag, `${textOf(flag)} on ${where}`) : [],
-    ),
-    ...port('listen', splitAddress(textOf('listen') ?? '')),
-    ...HTTP_LISTENERS.flatMap(([flag, hostFlag]) =>
-      port(flag, { host: textOf(hostFlag) ?? '', port: Number(textOf(flag) ?? 0) }),
-    ),
-    ...(role === 'replica' ? snapshotJobsOn(topology, host) : []).flatMap((job) =>
-      port('port', job).map((one) => ({
-        ...one,
-        owner: `the metrics of the ${job.role} job of ${host.name}`,
-      })),
-    ),
-    ...(isClientHere ? port('client', { host: client.hostname, port: Number(client.port) }) : []),
-  ]
+
+  const claims = [claim('advertise', `the address ${addressOf(topology, host, role)}`)]
+  if (textOf('id')) claims.push(claim('id', `the id ${textOf('id')}`))
+  for (const flag of ['datadir', 'base-datadir', 'control-datadir'])
+    if (textOf(flag)) claims.push(claim(flag, `${textOf(flag)} on ${where}`))
+
+  // Add the ports that the process listens on. Port 0 is not a fixed port, so it cannot conflict.
+  const claimPort = (flag: string, { host: bound = '', port = 0 } = {}, owner?: string): void => {
+    const base = claim(flag, `port ${port} on ${where}`)
+    if (port > 0) claims.push({ ...base, bound, owner: owner ?? base.owner })
+  }
+  claimPort('listen', splitAddress(textOf('listen') ?? ''))
+  for (const [flag, hostFlag] of HTTP_LISTENERS)
+    claimPort(flag, { host: textOf(hostFlag) ?? '', port: Number(textOf(flag) ?? 0) })
+
+  // Add the metrics ports of the snapshot jobs, which follow from the replica's port.
+  if (role === 'replica')
+    for (const job of snapshotJobsOn(topology, host))
+      claimPort('port', job, `the metrics of the ${job.role} job of ${host.name}`)
+
+  // Add the port of the master's node, if the node runs on this machine.
+  if (role === 'master') {
+    const client = URL.parse(options['client']?.text.replace(/^(?!\w+:\/\/)/, 'http://') ?? '')
+    if (client && (isLocal(`${client.hostname}:0`) || client.hostname === host.address))
+      claimPort('client', { host: client.hostname, port: Number(client.port) })
+  }
+  return claims
 }
 
+/** Returns true if listeners on these two hosts could not share a port. */
 function overlap(a = '', b = ''): boolean {
   const plain = (host: string): string => host.replace('localhost', '127.0.0.1').replaceAll(/[[\]]/g, '')
   return plain(a) === plain(b) || isWildcard(a) || isWildcard(b)
@@ -258,8 +329,11 @@ function overlap(a = '', b = ''): boolean {
 function checkSnapshots({ document, feed }: Topology, report: Report): void {
   const { snapshots: url, trim } = optionsIn(document, 'snapshots')
   if (url === undefined) return
-  if (!url.unset && (url.text === GOSSIP_LOCATION || !/^(s3:\/\/[^/,]|[^:,]+$)/.test(url.text)))
+
+  const isBucketOrDirectory = url.text !== GOSSIP_LOCATION && /^(s3:\/\/[^/,]|[^:,]+$)/.test(url.text)
+  if (!url.unset && !isBucketOrDirectory)
     report(url.source, 'snapshots.url must be s3://BUCKET/PREFIX or a directory')
+
   const hasTrimSecret = Object.keys(optionsIn(document, 'feed')).some((flag) =>
     flag.startsWith('trim-secret'),
   )
@@ -270,7 +344,8 @@ function checkSnapshots({ document, feed }: Topology, report: Report): void {
     )
 }
 
-/** Returns the line of an option or, if it is derived, the line of its machine. */
-function sourceOf({ host }: Process, option: FileOption | undefined): string {
+/** Returns `FILE:LINE` of an option or, if the option is derived or absent, of the process's machine. */
+function sourceOf({ host, options }: Process, flag: string): string {
+  const option = options[flag]
   return option !== undefined && /:\d+$/.test(option.source) ? option.source : host.entry.source
 }

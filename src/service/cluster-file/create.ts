@@ -7,7 +7,12 @@ import { makeDirectory, syncDirectory } from '#base/io/node/disk/make-directory.
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { type ClusterFile, parseClusterFile } from './cluster-file.ts'
 
-/** Parses a rendered file. It does not exist yet, so errors omit its line numbers. @throws Fault options/invalid */
+/**
+ * Parses a cluster file that is about to be written. Errors omit the line numbers, because the file does not
+ * exist yet.
+ *
+ * @throws Fault options/invalid
+ */
 export function checkRendered(
   text: string,
   { path, environment }: { readonly path: string; readonly environment: Environment },
@@ -28,6 +33,7 @@ export function writeAll(
   files: readonly (readonly [name: string, text: string, mode: number])[],
 ): void {
   for (const [name] of files) requireAbsent(join(directory, name))
+
   const written: string[] = []
   try {
     for (const [name, text, mode] of files) {
@@ -53,7 +59,7 @@ export function requireAbsent(path: string): void {
   try {
     lstatSync(path)
   } catch {
-    return // if it is only inaccessible, the write reports that
+    return // the path may also be inaccessible, which the write then reports
   }
   throw new Fault(
     'options/exists',
@@ -68,6 +74,8 @@ export function inline(value: unknown): string {
     collectionStyle: 'flow',
     lineWidth: 0,
   })
+
+  // Remove the spaces inside the brackets of a list, and double each `$` that does not begin `${NAME}`.
   return text
     .trimEnd()
     .replaceAll(/(?<=\[) | (?=\])/g, '')

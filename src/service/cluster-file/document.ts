@@ -1,8 +1,8 @@
 /**
  * Reads the YAML of a cluster file into sections of options, and checks each key and value on its own.
  *
- * Every scalar is read as text and parsed like the value of a flag, so YAML's own types play no part. A message never
- * quotes a value, because it may be a secret.
+ * Every scalar is read as text and parsed like the value of a flag, so YAML's own types are never used. A
+ * message never quotes a value, because it may be a secret.
  */
 import { dirname, resolve } from 'node:path'
 import { type Document, isAlias, isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml'
@@ -31,10 +31,11 @@ export interface Section {
 /** Records a mistake at `FILE:LINE`. */
 export type Report = (source: string, message: string) => void
 
+/** What a mapping of the file may contain: options, and further mappings. */
 interface Shape {
   readonly keys: Keys
   readonly sections: Readonly<Record<string, Shape>>
-  /** The shape of every entry, in a mapping whose keys are names. */
+  /** The shape of every entry, in a mapping whose keys are the names of machines. */
   readonly each?: Shape
 }
 
@@ -49,11 +50,18 @@ const FILE_SHAPE: Shape = {
   },
 }
 
-/** Leaves room for the role in the 45 characters that a gateway group keeps of an id. */
+/**
+ * A valid name of a machine. Its limit of 36 characters ensures that the default id, `NAME-ROLE`, fits into the 45
+ * characters that a gateway group keeps of an id.
+ */
 const MACHINE_NAME = /^[A-Za-z0-9][\w.-]{0,35}$/
+/** Matches `$$`, `${NAME}` and `${NAME:-default}`, and a `${` that begins neither. */
 const VARIABLE = /\$\$|\$\{(?:([A-Za-z_]\w*)(?::-([^}]*))?\})?/g
 
-/** The parser's own messages may quote the file. */
+/**
+ * Advice for each error code of the YAML parser. The parser's own messages are not shown, because they may
+ * quote a secret.
+ */
 const SYNTAX_ERRORS: Readonly<Record<string, string>> = {
   DUPLICATE_KEY: 'this key appears twice',
   TAB_AS_INDENT: 'indent with spaces, not with tabs',
@@ -72,21 +80,23 @@ export function readDocument(
   const lines = new LineCounter()
   const document = parseDocument(text, { schema: 'failsafe', lineCounter: lines, prettyErrors: false })
   const sourceAt = (offset: number): string => `${path}:${Math.max(1, lines.linePos(offset).line)}`
-  // Later errors are mostly consequences of the first.
+
+  // Report only the first syntax error, because the later ones are mostly its consequences.
   const [error] = document.errors
-  if (error === undefined)
-    return new Reader({ document, sourceAt, directory: dirname(path), environment, report }).section(
-      document.contents,
-      FILE_SHAPE,
-      { name: '', source: sourceAt(0) },
-    )
-  const hasVariable = /(^|[\s[,])\$\{/.test(text.split('\n')[lines.linePos(error.pos[0]).line - 1] ?? '')
+  if (error === undefined) {
+    const reader = new Reader({ document, sourceAt, directory: dirname(path), environment, report })
+    return reader.section(document.contents, FILE_SHAPE, { name: '', source: sourceAt(0) })
+  }
+
+  const line = text.split('\n')[lines.linePos(error.pos[0]).line - 1] ?? ''
+  const hasVariable = /(^|[\s[,])\$\{/.test(line)
   const advice = hasVariable ? 'inside brackets, put ${VARIABLE} in quotes' : SYNTAX_ERRORS[error.code]
   report(sourceAt(error.pos[0]), `invalid YAML${advice === undefined ? '' : `: ${advice}`}`)
   return undefined
 }
 
-interface Place {
+/** The position of a key in the file. */
+interface KeyLocation {
   /** The path of keys, such as `machines.node1.replica`. Empty at the top level. */
   readonly name: string
   readonly source: string
@@ -100,6 +110,7 @@ interface ReaderDeps {
   readonly report: Report
 }
 
+/** Converts YAML nodes to sections and options, and reports those that do not fit their shape. */
 class Reader {
   readonly #deps: ReaderDeps
 
@@ -107,7 +118,8 @@ class Reader {
     this.#deps = deps
   }
 
-  section(written: unknown, shape: Shape, { name, source }: Place): Section {
+  /** Reads a mapping, and the mappings below it. */
+  section(written: unknown, shape: Shape, { name, source }: KeyLocation): Section {
     const { report, sourceAt } = this.#deps
     const node = this.#resolve(written)
     const options: Record<string, FileOption> = {}
@@ -116,47 +128,57 @@ class Reader {
       report(source, `${name || 'the file'} must be a mapping of keys and values`)
       return { source, options, sections }
     }
+
     const seen = new Set<string>()
-    for (const pair of isMap(node) ? node.items : []) {
+    const pairs = isMap(node) ? node.items : []
+    for (const pair of pairs) {
       const key = isScalar(pair.key) ? String(pair.key.value) : ''
-      const place = {
+      const location = {
         name: name ? `${name}.${key}` : key,
         source: sourceAt((pair.key as Node | null)?.range?.[0] ?? 0),
       }
+      seen.add(key)
+
       const inner = shape.each ?? own(shape.sections, key)
       const spec = own(shape.keys, key)
-      seen.add(key)
       if (shape.each !== undefined && !MACHINE_NAME.test(key))
         report(
-          place.source,
+          location.source,
           "a machine's name must consist of 1 to 36 letters, digits, dots, dashes or underscores",
         )
-      else if (inner !== undefined) sections[key] = this.section(pair.value, inner, place)
+      else if (inner !== undefined) sections[key] = this.section(pair.value, inner, location)
       else if (spec === undefined)
-        report(place.source, describeUnknown(key, shape, { name, isBare: isEmpty(pair.value) }))
-      else Object.assign(options, this.#option(pair.value, spec, place))
+        report(location.source, describeUnknown(key, shape, { name, isBare: isEmpty(pair.value) }))
+      else Object.assign(options, this.#option(pair.value, spec, location))
     }
+
     for (const [key, { required }] of Object.entries(shape.keys))
       if (required && !seen.has(key)) report(source, `${name || 'the file'} needs the key "${key}"`)
     return { source, options, sections }
   }
 
-  #option(written: unknown, spec: OptionSpec, { name, source }: Place): FileOptions {
+  /** Reads the value of one key. Returns it by its flag, or no option if the value is invalid or expands to nothing. */
+  #option(written: unknown, spec: OptionSpec, { name, source }: KeyLocation): FileOptions {
     const node = this.#resolve(written)
     const nodes = spec.type === 'list' && isSeq(node) ? node.items.map((item) => this.#resolve(item)) : [node]
     try {
       if (nodes.some(isEmpty)) throw invalid(`${name} has no value`)
       if (!nodes.every(isScalar))
         throw invalid(`${name} must be ${spec.type === 'list' ? 'a list of values' : 'a single value'}`)
+
+      // Expand variables. An unset one is only recorded, because it is a mistake only for a command that
+      // uses the option.
       const expanded = nodes.map(({ value }) => expand(String(value), name, this.#deps.environment))
       const unset = expanded.find((item) => item.unset !== undefined)?.unset
       if (unset !== undefined) return { [spec.flag]: { text: '', source, unset } }
+
+      // Treat a value that expands to nothing as absent, so that `${VARIABLE:-}` makes a key optional.
       const items = expanded.flatMap(({ text }) => (spec.type === 'list' ? text.split(',') : text))
       const present = items.map((item) => item.trim()).filter((item) => item !== '')
-      // `${VARIABLE:-}` makes a key optional.
       if (present.length === 0 && spec.type !== 'list' && !spec.required) return {}
+
       const text = present.map((item) => absolute(spec, item, this.#deps.directory)).join()
-      parseValue(spec, text, { name, quotesText: false })
+      parseValue(spec, text, { name, quotesText: false }) // throws if the value is invalid
       return { [spec.flag]: { text, source } }
     } catch (error) {
       if (!(error instanceof Fault)) throw error
@@ -165,11 +187,13 @@ class Reader {
     }
   }
 
+  /** Follows a YAML alias to its anchor. */
   #resolve(node: unknown): unknown {
     return isAlias(node) ? node.resolve(this.#deps.document) : node
   }
 }
 
+/** Looks up a key without the prototype, so that a name such as `constructor` finds nothing. */
 function own<T>(record: Readonly<Record<string, T>>, key: string): T | undefined {
   return Object.hasOwn(record, key) ? record[key] : undefined
 }
@@ -184,7 +208,10 @@ function invalid(message: string): Fault {
   return new Fault('options/invalid', message)
 }
 
-/** Replaces `${NAME}`, `${NAME:-default}` and `$$`. `unset` is the first variable that has no value. */
+/**
+ * Replaces `${NAME}`, `${NAME:-default}` and `$$` in a value. The result's `unset` names the first variable
+ * that has no value.
+ */
 function expand(
   written: string,
   key: string,
@@ -197,6 +224,7 @@ function expand(
       throw invalid(
         `${key} has a malformed variable: write \${NAME} or \${NAME:-default}, or $$ for a dollar sign`,
       )
+
     const value = own(environment, name) || fallback
     if (value === undefined) unset ??= name
     return value ?? ''
@@ -210,6 +238,7 @@ function absolute({ flag, value, address }: OptionSpec, text: string, directory:
     const [, scheme = '', path] = /^(ipc:|unix:)?([^:~][^:]*)$/.exec(text) ?? []
     return path === undefined || path.startsWith('//') ? text : scheme + resolve(directory, path)
   }
+
   const isPath =
     value === 'file' ||
     value === 'dir' ||
@@ -219,34 +248,44 @@ function absolute({ flag, value, address }: OptionSpec, text: string, directory:
   return isPath ? resolve(directory, text) : text
 }
 
-/** @param isBare the key has no value, so it may be the rest of a value with a comma, such as a password */
+/**
+ * Returns the message for an unknown key, with the most likely correction.
+ *
+ * @param isBare true if the key has no value. It may then be the rest of a value with a comma, such as a password.
+ */
 function describeUnknown(
   key: string,
   shape: Shape,
   { name, isBare }: { name: string; isBare: boolean },
 ): string {
   const where = name === '' ? '' : ` in ${name}`
-  const [word = ''] = /^[A-Za-z][\w-]{0,39}/.exec(key) ?? []
   const known = [...Object.keys(shape.keys), ...Object.keys(shape.sections)]
+  const [word = ''] = /^[A-Za-z][\w-]{0,39}/.exec(key) ?? []
   if (key.startsWith(`${word}:`) && known.includes(word)) return `"${word}:" needs a space after the colon`
+
+  // Do not quote a key that may be part of a value, which could be a secret.
+  const needsQuotes = `unknown key${where}; a value that contains a comma or a colon needs quotes`
+  if (word !== key) return needsQuotes
+
   const camel = keyOf(word)
-  const homes = known.includes(camel) ? [] : homesOf(camel)
-  if (word === key && homes.length > 0)
-    return `"${key}" does not belong ${where.trim() || 'at the top level'}: set it ${homes.join(' or ')}`
-  const similar = word === key ? nearest(camel, known) : undefined
+  const elsewhere = known.includes(camel) ? [] : whereAccepted(camel)
+  if (elsewhere.length > 0)
+    return `"${key}" does not belong ${where.trim() || 'at the top level'}: set it ${elsewhere.join(' or ')}`
+
+  const similar = nearest(camel, known)
   if (similar !== undefined) return `unknown key "${key}"${where}; did you mean "${similar}"?`
-  if (word !== key || isBare)
-    return `unknown key${where}; a value that contains a comma or a colon needs quotes`
+  if (isBare) return needsQuotes
   return `unknown key "${key}"${where}; see docs/reference/cluster-file.md`
 }
 
-/** Lists the places that accept a key, or the option that it names. */
-function homesOf(key: string): string[] {
-  const sections = (Object.keys(SECTIONS) as SectionName[]).flatMap((section) =>
+/** Lists where in the file a key is accepted, under this name or as the key of the flag with this name. */
+function whereAccepted(key: string): string[] {
+  if (Object.hasOwn(TOP_KEYS, key) || Object.hasOwn(FILE_SHAPE.sections, key)) return ['at the top level']
+  if (Object.hasOwn(MACHINE_KEYS, key)) return ["in a machine's entry"]
+
+  return (Object.keys(SECTIONS) as SectionName[]).flatMap((section) =>
     Object.entries<OptionSpec>(SECTIONS[section])
       .filter(([name, { flag }]) => name === key || keyOf(flag) === key)
       .map(([name]) => `as ${section}.${name}`),
   )
-  if (Object.hasOwn(TOP_KEYS, key) || Object.hasOwn(FILE_SHAPE.sections, key)) return ['at the top level']
-  return Object.hasOwn(MACHINE_KEYS, key) ? ["in a machine's entry"] : sections
 }

@@ -1,24 +1,37 @@
-/** Translates the flags in remedies for an operator who has only a cluster file, or Helm values. */
+/**
+ * Translates the flags that `drover doctor` and `drover status` mention in their remedies into keys of the
+ * cluster file, for an operator who configures Drover only through that file or Helm values.
+ */
 import { type Keys, SECTIONS, TOP_KEYS } from './layout.ts'
 
-/** A flag, unless it is part of a command to run, or has a dot like most of a node's. */
+/**
+ * Matches a flag, unless it follows a `drover` command to run, or contains a dot, as a node's flags such as
+ * `--http.api` do.
+ */
 const FLAG = /(?<!drover(?: [a-z]+){1,2} )--([a-z][\w-]*)(?![\w-]|\.\w)/g
 
 /** Returns lines that give the keys of the flags in `remedies`, or undefined if none has a key. */
 export function describeKeys(remedies: readonly string[]): string | undefined {
   const flags = new Set(remedies.flatMap((text) => [...text.matchAll(FLAG)].map(([, flag = '']) => flag)))
-  const lines = [...flags].flatMap((flag) => {
+
+  const lines: string[] = []
+  for (const flag of flags) {
     const keys = keysOf(flag)
-    return keys.length === 0 ? [] : `  --${flag} is ${keys.join(' or ')}\n`
-  })
-  return lines.length === 0
-    ? undefined
-    : `In the cluster file, which is "config" in Helm values:\n${lines.join('')}`
+    if (keys.length > 0) lines.push(`  --${flag} is ${keys.join(' or ')}\n`)
+  }
+
+  if (lines.length === 0) return undefined
+  return `In the cluster file, which is "config" in Helm values:\n${lines.join('')}`
 }
 
+/** Returns the top-level key of a flag if it has one, and otherwise its key in each section, as `SECTION.KEY`. */
 function keysOf(flag: string): string[] {
   const within = (keys: Keys, prefix: string): string[] =>
-    Object.entries(keys).flatMap(([key, spec]) => (spec.flag === flag ? `${prefix}${key}` : []))
+    Object.entries(keys)
+      .filter(([, spec]) => spec.flag === flag)
+      .map(([key]) => `${prefix}${key}`)
+
   const top = within(TOP_KEYS, '')
-  return top.length > 0 ? top : Object.entries(SECTIONS).flatMap(([name, keys]) => within(keys, `${name}.`))
+  if (top.length > 0) return top
+  return Object.entries(SECTIONS).flatMap(([name, keys]) => within(keys, `${name}.`))
 }

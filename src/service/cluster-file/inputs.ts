@@ -23,7 +23,7 @@ import { readChainId } from '#service/runtime/expected-chain.ts'
 import { readChainConfig } from '#service/runtime/genesis-file.ts'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
 
-/** The files that a process reads at its start. */
+/** Matches the flags of the files that a process reads at its start. */
 const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
 /** The options that may name a file with the chain's rules, and their readers. */
 const RULES = {
@@ -33,7 +33,9 @@ const RULES = {
   },
   chain: readChainId,
 }
-/** The options that name what a role writes, where that is not just its `datadir`. */
+/**
+ * The flags of the paths that each role writes to. A role that is not listed writes only to its `datadir`.
+ */
 const OUTPUTS: Partial<Record<Process['role'], readonly string[]>> = {
   gateway: ['control-datadir', 'control-cache-dir', 'audit-log'],
   control: ['control-datadir'],
@@ -47,9 +49,11 @@ const OUTPUTS: Partial<Record<Process['role'], readonly string[]>> = {
  */
 export function checkMachine(cluster: ClusterContext, roles = 'all'): Machine {
   const machine = requireMachine(cluster)
-  const processes = machine.processes.filter(
-    ({ role }) => roles === 'all' || (role === 'master') === (roles === 'master'),
-  )
+  const processes = machine.processes.filter(({ role }) => {
+    if (roles === 'all') return true
+    return roles === 'master' ? role === 'master' : role !== 'master'
+  })
+
   checkInputs(processes.map(({ options }) => options))
   return { ...machine, processes }
 }
@@ -59,32 +63,39 @@ export function checkInputs(processes: readonly FileOptions[]): void {
   const mistakes = new Set<string>()
   for (const options of processes.map((all) => withoutOverridden(all, variableOf)))
     for (const [flag, { source, unset }] of Object.entries(options)) {
+      // Skip a value of the file that the option's own variable overrides.
       if (variableOf(flag) !== undefined) continue
+
       try {
         if (unset !== undefined) mistakes.add(`${source}: the variable ${unset} is not set`)
         else checkInput(flag, options)
       } catch (error) {
-        mistakes.add(
-          `${source}: ${error instanceof Fault ? '' : 'cannot read this file: '}${messageOf(error)}`,
-        )
+        const prefix = error instanceof Fault ? '' : 'cannot read this file: '
+        mistakes.add(`${source}: ${prefix}${messageOf(error)}`)
       }
     }
+
   if (mistakes.size > 0) throw mistakesFault([...mistakes])
 }
 
 /** Lists the directories that a process writes to. `isOwn` is false if other programs may have files there. */
 export function outputsOf({ role, options }: Pick<Process, 'role' | 'options'>) {
-  return (OUTPUTS[role] ?? ['datadir']).flatMap((flag) => {
+  const outputs: { path: string; isOwn: boolean; source: string }[] = []
+  for (const flag of OUTPUTS[role] ?? ['datadir']) {
     const text = variableOf(flag) ?? options[flag]?.text
-    const isOwn = flag !== 'audit-log'
-    if (text?.startsWith('/dev/') && !isOwn) return []
-    return text ? { path: isOwn ? text : dirname(text), isOwn, source: options[flag]?.source ?? flag } : []
-  })
+    if (!text) continue
+
+    // The audit log is a file, so list its directory, unless it is a device such as /dev/stdout.
+    const source = options[flag]?.source ?? flag
+    if (flag !== 'audit-log') outputs.push({ path: text, isOwn: true, source })
+    else if (!text.startsWith('/dev/')) outputs.push({ path: dirname(text), isOwn: false, source })
+  }
+  return outputs
 }
 
 /**
- * Checks the directories and the chain's rules of a file that would replace an accepted one. At a first start, only the role
- * that needs them fails.
+ * Checks the directories and the chain's rules of a cluster file that would replace an accepted one. A first
+ * start skips these checks, so that a mistake there stops only the role that it concerns.
  *
  * @throws Fault options/config-file
  */
@@ -97,6 +108,7 @@ export function checkReplacement(processes: readonly Pick<Process, 'role' | 'opt
   checkRules(processes, mistakes)
 }
 
+/** Reads the files with the chain's rules, and throws their mistakes together with the earlier `mistakes`. */
 function checkRules(processes: readonly Pick<Process, 'options'>[], mistakes = new Set<string>()): void {
   for (const [flag, read] of Object.entries(RULES))
     for (const { text, source } of new Set(processes.flatMap(({ options }) => options[flag] ?? [])))
@@ -106,11 +118,13 @@ function checkRules(processes: readonly Pick<Process, 'options'>[], mistakes = n
         if (!(error instanceof Fault)) throw error
         mistakes.add(`${source}: ${error.message}`)
       }
+
   if (mistakes.size > 0) throw mistakesFault([...mistakes])
 }
 
 /**
- * Checks a reload. Only that checks the file of API keys, because a gateway can start with the last accepted keys.
+ * Makes the checks that a reload needs beyond `checkMachine`. A start does not check the file of API keys,
+ * because a gateway can start with the last accepted keys.
  *
  * @throws Fault options/config-file, options/keys
  */
@@ -125,21 +139,25 @@ export async function checkContents({ processes }: Machine): Promise<void> {
   await checkKeys(processes)
 }
 
+/** Reads the gateway's file of API keys, if the cluster file names one. @throws Fault options/keys */
 async function checkKeys(processes: readonly Process[]): Promise<void> {
   const path = processes.find(({ role }) => role === 'gateway')?.options['keys']?.text ?? 'control'
   if (path === 'control' || variableOf('keys') !== undefined) return
+
   const { readKeys } = await import('#service/options/key-file.ts')
   installCommittedWasm()
   readKeys(path)
 }
 
-/** Loads an option's secret or file with the function that its role uses. */
+/** Checks an option's secret or file, by loading it with the same function as the role that uses it. */
 function checkInput(flag: string, options: FileOptions): void {
   const textOf = (one: string) => variableOf(one) ?? options[one]?.text
   const path = textOf(flag) ?? ''
   const secret = { secret: textOf('secret'), secretPath: textOf('secret-file') }
+
   if (INPUT_FILES.test(flag) && path !== 'control' && !hasAcceptedVersion(path))
     accessSync(path, constants.R_OK)
+
   if (/^secret(-file)?$/.test(flag)) resolveSecret(secret)
   else if (flag.startsWith('trim-secret'))
     resolveTrimSecret(
@@ -148,6 +166,7 @@ function checkInput(flag: string, options: FileOptions): void {
     )
   else if (flag === 'control-token-file') loadControlToken(path, tryResolveSecret(secret))
   else if (flag.endsWith('token-file')) loadSecretFile(flag, path)
+
   if (flag === 'tls-key')
     loadIdentity({ tlsCertPath: textOf('tls-cert'), tlsKeyPath: path, tlsCaPath: textOf('tls-ca') })
   if (flag === 'https-key') loadCertificate(textOf('https-cert'), path)
@@ -156,7 +175,10 @@ function checkInput(flag: string, options: FileOptions): void {
   if (flag === 'engine-jwt') loadJwtSecret(path)
 }
 
-/** Returns undefined for an invalid secret, which is reported at its own line. */
+/**
+ * Resolves the cluster's secret. Returns undefined if it is invalid, because the check of its own key reports
+ * that.
+ */
 function tryResolveSecret(settings: SecretSettings): string | undefined {
   try {
     return resolveSecret(settings)

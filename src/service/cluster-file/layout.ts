@@ -1,6 +1,7 @@
 /**
- * The keys of the cluster file. A key is an option in camelCase, so the reader, the JSON schema and the commands all
- * derive from the same tables. This file imports the tables and not the commands, which take 50 MB to load.
+ * Defines the keys of the cluster file. A key is an option's flag in camelCase, so the reader, the JSON
+ * schema and the commands all derive from the same option tables. This file imports only those tables,
+ * because the commands take 50 MB to load.
  */
 import { controlOptions } from '#service/options/roles/control.ts'
 import { dashboardCommandOptions } from '#service/options/roles/dashboard.ts'
@@ -47,6 +48,7 @@ export const PROCESS_OPTIONS = {
   control: { ...embeddedMemberOptions, ...internalPort },
 } as const satisfies Record<Role | 'feed' | 'control', OptionTable>
 
+/** The keys at the top level of the file, apart from its sections. */
 export const TOP_KEYS: Keys = {
   cluster: {
     flag: 'cluster',
@@ -88,6 +90,7 @@ export const MACHINE_KEYS: Keys = {
   datadir: { flag: 'datadir', type: 'text', value: 'dir', help: 'Replaces the top-level datadir' },
 }
 
+/** The keys of each role's section, at the top level or in a machine's entry. */
 export const ROLE_SECTIONS = {
   master: sectionOf(PROCESS_OPTIONS.master),
   replica: sectionOf(PROCESS_OPTIONS.replica),
@@ -95,6 +98,7 @@ export const ROLE_SECTIONS = {
   dashboard: sectionOf(PROCESS_OPTIONS.dashboard),
 } satisfies Record<Role, Keys>
 
+/** The keys of each top-level section, apart from `machines`. */
 export const SECTIONS = {
   tls: { cert: tlsOptions.tlsCertPath, key: tlsOptions.tlsKeyPath, ca: tlsOptions.tlsCaPath },
   feed: {
@@ -155,12 +159,16 @@ export function keyOf(flag: string): string {
   return flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
 }
 
+/** Returns the keys of the options whose flags match. */
 function keysOf(table: OptionTable, flags = /./): Keys {
   const specs = Object.values(table).filter(({ flag }) => flags.test(flag))
   return Object.fromEntries(specs.map((spec) => [keyOf(spec.flag), spec]))
 }
 
-/** No key of such a section is required, because a machine's entry may supply it, or it is derived. */
+/**
+ * Returns the keys of a role's section. None of them is required, because a machine's entry may supply the
+ * value, or it may be derived.
+ */
 function sectionOf(table: OptionTable): Keys {
   const specs = Object.values({ ...table, ...logOptions }).filter(({ flag }) => !CLUSTER_WIDE.test(flag))
   return Object.fromEntries(specs.map(({ required: _, ...spec }: OptionSpec) => [keyOf(spec.flag), spec]))

@@ -40,7 +40,7 @@ export type Invocation<T extends OptionTable> = ParsedOptions<T> & {
   readonly cluster?: ClusterContext | undefined
 }
 
-/** How this machine is known. */
+/** The host name and the addresses by which this machine is found in the file. */
 export interface Identity {
   readonly hostName: string
   readonly addresses: readonly string[]
@@ -63,8 +63,9 @@ export async function openCluster(
 }
 
 /**
- * Finds the machine with this name or, without one, the only machine with this host's name or one of its addresses.
- * Machines that share a loopback address count as the first of them, with the processes of all.
+ * Finds the machine called `name` or, without a name, the only machine with this host's name or one of its
+ * addresses. Returns undefined if none or several match. Machines that share a loopback address are merged
+ * into the first of them, which then has the processes of all.
  *
  * @throws Fault options/machine if `name` is not in the file
  */
@@ -80,20 +81,25 @@ export async function findMachine(
     const advice = machines.length === 0 ? 'omit --machine' : `its machines are ${namesOf(machines)}`
     throw new Fault('options/machine', `${file.path} has no machine "${name}": ${advice}`)
   }
+
   if (machines[0] !== undefined && isOneHost(machines)) {
-    const rank = ({ role }: Process): number => STOP_ORDER.indexOf(role as Member) // snapshot jobs stop first
+    // Snapshot jobs are not in `STOP_ORDER`, so they get rank -1 and stop first.
+    const rank = ({ role }: Process): number => STOP_ORDER.indexOf(role as Member)
     const processes = machines.flatMap((machine) => machine.processes).sort((a, b) => rank(a) - rank(b))
     return { ...machines[0], processes }
   }
+
   const own = identity.hostName.toLowerCase()
   const isOwnName = (one: string): boolean => [own, own.replace(/\..*/, '')].includes(one.toLowerCase())
   const isOwnAddress = (one: string): boolean =>
     isLocal(`${one}:0`) || identity.addresses.includes(one.replaceAll(/[[\]]/g, ''))
+  const isDnsName = (address: string): boolean => !address.startsWith('[') && !isIP(address)
+
+  // Match by host name, then by IP address, and only then by DNS lookup. The first test with a match decides.
   const tests: ((machine: Machine) => boolean | Promise<boolean>)[] = [
     (machine) => isOwnName(machine.name) || isOwnName(machine.address),
     ({ address }) => isOwnAddress(address),
-    async ({ address }) =>
-      !/^\[/.test(address) && !isIP(address) && (await identity.resolve(address)).some(isOwnAddress),
+    async ({ address }) => isDnsName(address) && (await identity.resolve(address)).some(isOwnAddress),
   ]
   for (const test of tests) {
     const results = await Promise.all(machines.map(async (machine) => test(machine)))
@@ -126,14 +132,32 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
       'options/config-file',
       `drover ${command} does not use a cluster file: omit --config, and unset DROVER_CONFIG`,
     )
+
   const host = file.machines.length === 0 ? file.hosts[0] : machine
   const role = STOP_ORDER.find((one) => one === command.replace(' serve', ''))
   if (role !== undefined)
     return memberOptions(file, requireRole(file, host ?? requireMachine(cluster), role), role)
   if (command === 'snapshot create') return snapshotOptions(file, host, 'snapshot')
   if (command === 'snapshot retain') return snapshotOptions(file, host, 'retain')
-  const local = (one: Role, flags: RegExp): FileOptions =>
-    host?.roles.includes(one) ? pick(memberOptions(file, host, one), flags) : {}
+
+  const options = operatorOptions(command, file, host)
+  if (command === 'run') return options
+  if (command !== 'status') return pick(options, /^(?!log-)/)
+
+  // Leave out whatever may need credentials, because `drover status` must work in a shell that lacks those of the
+  // services. The feed stays if all variables for Kafka are set.
+  const canReadFeed = Object.values(pick(options, /^kafka-/)).every(({ unset }) => unset === undefined)
+  return pick(
+    options,
+    canReadFeed ? /^(?!log-|snapshots|s3-|client)/ : /^(?!log-|snapshots|s3-|client|feed|kafka-)/,
+  )
+}
+
+/** Returns the options of a command that runs no role: how to reach the cluster, and some of this machine's options. */
+function operatorOptions(command: string, file: ClusterFile, host: Host | undefined): FileOptions {
+  const local = (role: Role, flags: RegExp): FileOptions =>
+    host?.roles.includes(role) ? pick(memberOptions(file, host, role), flags) : {}
+
   const options = {
     ...clusterOptions(file),
     ...repositoryOptions(file),
@@ -141,35 +165,38 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
     ...pick(optionsIn(file.document, 'gateway'), /^group$/),
     ...local('gateway', /^group$/),
     ...local('master', /^(client(-.*)?|genesis)$/),
-    ...(command === 'doctor' && local('master', /^min-free-disk$/)),
-    ...(ON_REPLICA.includes(command) &&
-      local('replica', /^(datadir|base-datadir|trie|min-free-disk|map-size)$/)),
-    ...(command === 'snapshot prune' && pick(snapshotOptions(file, undefined, 'snapshot'), /^keep$/)),
-    ...endpointsFor(command, file, host),
   }
-  if (command === 'run') return options
-  if (command !== 'status') return pick(options, /^(?!log-)/)
-  // The status must be available in a shell that lacks the credentials of the services.
-  const hasFeed = Object.values(pick(options, /^kafka-/)).every(({ unset }) => unset === undefined)
-  return pick(
-    options,
-    hasFeed ? /^(?!log-|snapshots|s3-|client)/ : /^(?!log-|snapshots|s3-|client|feed|kafka-)/,
-  )
+
+  if (command === 'doctor') Object.assign(options, local('master', /^min-free-disk$/))
+  if (ON_REPLICA.includes(command))
+    Object.assign(options, local('replica', /^(datadir|base-datadir|trie|min-free-disk|map-size)$/))
+  if (command === 'snapshot prune')
+    Object.assign(options, pick(snapshotOptions(file, undefined, 'snapshot'), /^keep$/))
+  return { ...options, ...endpointsFor(command, file, host) }
 }
 
+/**
+ * Returns the URL of a gateway and, for `drover maintain`, of a master. It prefers the process on the machine `from`,
+ * and then one whose port other machines can reach.
+ */
 function endpointsFor(command: string, file: ClusterFile, from: Host | undefined): FileOptions {
-  const urlsOf = (role: Role): string[] =>
-    file.hosts
+  const bestUrlOf = (role: Role): string | undefined => {
+    const candidates = file.hosts
       .filter(({ roles }) => roles.includes(role))
       .map((host) => ({ isOwn: host.name === from?.name, ...urlOf(file, { host, role, from }) }))
-      .sort((a, b) => Number(b.isOwn) - Number(a.isOwn) || Number(b.isReachable) - Number(a.isReachable))
-      .map(({ url }) => url)
-  const master = command === 'maintain' ? urlsOf('master')[0] : undefined
-  return derived(file, { gateway: urlsOf('gateway')[0], master })
+    const best =
+      candidates.find((one) => one.isOwn) ?? candidates.find((one) => one.isReachable) ?? candidates[0]
+    return best?.url
+  }
+
+  const master = command === 'maintain' ? bestUrlOf('master') : undefined
+  return derived(file, { gateway: bestUrlOf('gateway'), master })
 }
 
+/** Returns `host` if it runs the role. @throws Fault options/machine */
 function requireRole(file: ClusterFile, host: Host, role: Member): Host {
   if (membersOn(file, host).includes(role)) return host
+
   const keys: Partial<Record<Member, string>> = { feed: 'feed.embedded', control: 'control.standalone' }
   const advice = role in keys ? `see ${keys[role]}` : 'add it to its roles'
   throw new Fault(

@@ -5,17 +5,22 @@ import type { OptionTable } from '#base/lib/options.ts'
 import type { Machine } from './cluster-file.ts'
 import { resolveHost } from './machine.ts'
 
-/** The keys that are meant only for the file's value of an address. */
+/**
+ * The flags whose values in the file apply only to the file's own `address`, such as the password for its
+ * Kafka brokers. `isSame` reports whether a given address still refers to that one.
+ */
 const DEPENDENT_KEYS = [
   { address: 'snapshots', keys: /^keep$/, isSame: Object.is },
-  // TLS stays on, or a password from another source would be sent in the clear.
+  // The TLS options are kept, because a password from a flag or a variable would otherwise be sent in the
+  // clear.
   { address: 'feed', keys: /^kafka-(sasl|user|password)/, isSame: sharesServer },
   { address: 'control', keys: /^etcd-/, isSame: sharesServer },
 ]
 
 /**
- * Drops the keys that depend on an overridden address. It also drops a secret if a file of that secret is given, and
- * the reverse. `keep` remains if the command's default is lower, because the address may be another spelling of the file's.
+ * Returns the file's options without those that must not be combined with the given flags and variables.
+ * These are the options that depend on an overridden address, a secret if its `-file` option is given, and a
+ * `-file` option if its secret is given.
  *
  * @param given returns the value of a flag or its variable
  * @param options the command's options
@@ -30,9 +35,14 @@ export function withoutOverridden(
     const own = file[address]?.text
     return text !== undefined && own !== undefined && !isSame(text, own)
   })
-  const isDropped = (flag: string): boolean =>
-    overridden.some(({ keys }) => keys.test(flag)) ||
-    given(flag.endsWith('-file') ? flag.replace(/-file$/, '') : `${flag}-file`) !== undefined
+
+  const isDropped = (flag: string): boolean => {
+    const otherForm = flag.endsWith('-file') ? flag.replace(/-file$/, '') : `${flag}-file`
+    return overridden.some(({ keys }) => keys.test(flag)) || given(otherForm) !== undefined
+  }
+
+  // Never drop `keep` in favour of a lower default. The given address may be another spelling of the file's, and the
+  // command would then delete snapshots that the file keeps.
   const keepsMore = Number(file['keep']?.text) > Number(options['keep']?.default ?? Infinity)
   return Object.fromEntries(
     Object.entries(file).filter(([flag]) => (flag === 'keep' && keepsMore) || !isDropped(flag)),
@@ -42,8 +52,9 @@ export function withoutOverridden(
 /**
  * Returns the flag of a given address that belongs to another cluster than the file's, if there is one.
  *
- * `--gateway` may be a load balancer, so its address proves nothing. It receives no credentials, and a command that
- * acts on its response checks the cluster's name in it.
+ * `--gateway` is not checked, because it may name a load balancer that the file does not know. That is safe,
+ * because a gateway receives no credentials, and a command that acts on its response checks the cluster's
+ * name in it.
  */
 export async function findForeignAddress(
   given: Environment,
@@ -51,9 +62,11 @@ export async function findForeignAddress(
   machines: readonly Machine[],
 ): Promise<string | undefined> {
   for (const flag of ['feed', 'control']) {
-    const [text, own = ''] = [given[flag], file[flag]?.text]
+    const text = given[flag]
+    const own = file[flag]?.text ?? ''
     if (text && !(sharesServer(text, own) && pathOf(text) === pathOf(own))) return flag
   }
+
   for (const flag of ['join', 'master']) {
     const text = given[flag]
     if (text && machines.length > 0 && !(await isOnAny(machines, text.split(',')))) return flag
@@ -61,12 +74,16 @@ export async function findForeignAddress(
   return undefined
 }
 
+/** Returns true if two addresses of a feed or a control store have a `HOST:PORT` in common. */
 function sharesServer(a: string, b: string): boolean {
   const serversOf = (text: string): readonly string[] => text.match(/[^,/]+:\d+/g) ?? [text]
   return serversOf(a).some((server) => serversOf(b).includes(server))
 }
 
-/** Returns what tells the clusters on one Kafka or etcd apart. */
+/**
+ * Returns the path of a Kafka or etcd address, which distinguishes the clusters that share those servers. The
+ * default generation is left out.
+ */
 function pathOf(address: string): string | undefined {
   return /^\w+:\/\/[^/]*\/(.*?)(\?generation=1)?$/.exec(address)?.[1]
 }
@@ -77,9 +94,12 @@ async function isOnAny(machines: readonly Machine[], addresses: readonly string[
   const known = machines
     .flatMap((one) => [one, ...one.processes].flatMap(({ address }) => address ?? []))
     .map(hostOf)
+
   const isKnown = (host: string): boolean =>
     isLocal(`${host}:0`) || known.includes(host) || machines.some(({ name }) => name === host)
   if (hosts.some(isKnown)) return true
+
+  // Compare IP addresses too, because the user and the file may have different names for one machine.
   const resolve = async (names: string[]) => (await Promise.all([...new Set(names)].map(resolveHost))).flat()
   const [resolved, own] = await Promise.all([resolve(hosts), resolve(known)])
   return resolved.some((host) => isKnown(host) || own.includes(host))

@@ -2,8 +2,9 @@
  * Derives the options of every process from a cluster's topology. A machine's entry overrides the role's section, which
  * overrides what is derived here.
  *
- * Internal ports authenticate their callers, and a master's HTTP port its admin requests, so they listen on all
- * addresses, as does the gateway's public port. A port that needs no credentials listens on loopback.
+ * Internal ports listen on all addresses, because they authenticate their callers. So does a master's HTTP
+ * port, which authenticates admin requests, and the gateway's public port. Any other port needs no
+ * credentials, and so listens on loopback.
  */
 import { join } from 'node:path'
 import { LOW_FLOOR_BYTES } from '#base/io/storage/disk-floor.ts'
@@ -17,6 +18,7 @@ import { type Host, isLoopback, optionsIn, servedBy, splitAddress, type Topology
 /** A process with an internal port. */
 export type Member = Role | 'feed' | 'control'
 
+/** A process that `drover run` starts: a member, or a scheduled snapshot job. */
 export interface Process {
   readonly role: Member | 'snapshot' | 'retain'
   readonly machine: string | undefined
@@ -28,15 +30,21 @@ export interface Process {
   readonly options: FileOptions
 }
 
-/** Each one stops before those that it depends on. */
+/** The order in which a machine's members stop. Each one stops before those that it depends on. */
 export const STOP_ORDER = ['dashboard', 'gateway', 'replica', 'master', 'control', 'feed'] as const
 /** A gateway's admin port, unless the file sets another. */
 export const ADMIN_PORT = 8611
-/** Any one seed is enough to join, so a large cluster does not list all its members. */
+/**
+ * The most gossip seeds in `--join`. Any one seed is enough to join, so a large cluster does not list all its
+ * members.
+ */
 const SEEDS_MAX = 16
-/** The machines that compete for each snapshot. */
+/** The number of machines that run the snapshot jobs, and compete to take each snapshot. */
 const SNAPSHOT_MACHINES = 3
-/** From the replica's HTTP port. The port in between is usually its internal one. */
+/**
+ * The distance of each job's metrics port from the replica's HTTP port. An offset of 1 is usually the
+ * replica's internal port.
+ */
 export const METRICS_PORT_OFFSETS = { snapshot: 2, retain: 3 }
 
 /** Lists the processes that `drover run` starts on a machine, in the order in which they stop. */
@@ -52,12 +60,12 @@ export function processesOf(topology: Topology, host: Host): Process[] {
   return [...snapshotProcesses(topology, host), ...members]
 }
 
+/** Lists a machine's roles in `STOP_ORDER`, including the feed host and the standalone control store if it has them. */
 export function membersOn({ feed, control }: Topology, { name, roles }: Host): Member[] {
   return STOP_ORDER.filter((role) => {
     if (role === 'feed') return feed.kind === 'embedded' && feed.host.name === name
-    return role === 'control'
-      ? control.host !== undefined && control.host.name === name
-      : roles.includes(role)
+    if (role === 'control') return control.host !== undefined && control.host.name === name
+    return roles.includes(role)
   })
 }
 
@@ -77,9 +85,12 @@ export function memberOptions(topology: Topology, host: Host, role: Member): Fil
     ...defaultsOf(topology, host, role),
     ...writtenOptions(topology, host, role),
   }
-  // Without an admin port, a gateway serves the operator's endpoints on its public one.
+
+  // Drop an admin port that equals the public port. Without one, a gateway serves the admin endpoints on the latter.
   if (Number(options['admin-port']?.text) > 0 && options['admin-port']?.text === options['port']?.text)
     delete options['admin-port']
+
+  // Give each generation of the feed its own data directory, for the roles whose data depends on the feed.
   const { datadir } = options
   if (datadir === undefined || role === 'gateway' || role === 'dashboard') return options
   return { ...options, datadir: { ...datadir, text: generationPath(datadir.text, generationOf(topology)) } }
@@ -92,14 +103,15 @@ function generationOf({ document }: Topology): number {
 /** Returns the options with which any command connects to the cluster. */
 export function clusterOptions(topology: Topology): FileOptions {
   const { document, feed, control, hosts } = topology
-  const addressesOf = (role: Member) =>
-    hosts.flatMap(
-      (host) => (membersOn(topology, host).includes(role) && addressOf(topology, host, role)) || [],
-    )
-  // A master joins only after it has read the feed, so it is the last resort.
-  const seeds = (['gateway', 'replica', 'feed', 'master'] as const).flatMap((role) =>
-    addressesOf(role).slice(0, SEEDS_MAX / 4),
-  )
+  const addressesOf = (role: Member): string[] =>
+    hosts
+      .filter((host) => membersOn(topology, host).includes(role))
+      .flatMap((host) => addressOf(topology, host, role) ?? [])
+
+  // List the masters last among the seeds, because a master joins the gossip only after it has read the feed.
+  const seedRoles = ['gateway', 'replica', 'feed', 'master'] as const
+  const seeds = seedRoles.flatMap((role) => addressesOf(role).slice(0, SEEDS_MAX / seedRoles.length))
+
   const generation = generationOf(topology)
   const query = feed.kind === 'embedded' && generation > 1 ? `?generation=${generation}` : ''
   return {
@@ -129,24 +141,27 @@ export function snapshotOptions(
 ): FileOptions {
   const { document } = topology
   const replica = host?.roles.includes('replica') ? memberOptions(topology, host, 'replica') : {}
-  return {
+  const common = {
     ...clusterOptions(topology),
     ...derived(topology, { keep: document.sections['snapshots'] && SECTIONS.snapshots.keep.default }),
     ...pick(optionsIn(document, 'snapshots'), /^(?!interval$)/),
     ...pick(replica, /^(vhosts|min-free-disk|map-size)$/),
-    ...(role === 'snapshot'
-      ? pick(replica, /^datadir$/)
-      : {
-          ...derived(topology, { datadir: host && join(dataPathOf(topology, host), 'snapshots') }),
-          ...pick(optionsIn(document, 'feed'), /^trim-secret/),
-        }),
+  }
+
+  // `snapshot create` reads the replica's store, whereas `snapshot retain` restores into a directory of its own.
+  if (role === 'snapshot') return { ...common, ...pick(replica, /^datadir$/) }
+  return {
+    ...common,
+    ...derived(topology, { datadir: host && join(dataPathOf(topology, host), 'snapshots') }),
+    ...pick(optionsIn(document, 'feed'), /^trim-secret/),
   }
 }
 
 /**
- * Returns the URL of a process's HTTP port, or of a gateway's admin port.
+ * Returns the URL of a process's HTTP port, or of a gateway's admin port, and whether that port can be
+ * reached from the machine `from`.
  *
- * @param from the machine of the caller, if it is known
+ * @param from the machine on which the URL is used, if it is known
  */
 export function urlOf(
   topology: Topology,
@@ -155,19 +170,23 @@ export function urlOf(
   const written = writtenOptions(topology, host, role)
   const prefix = role === 'gateway' ? 'admin-' : ''
   const bound = written[`${prefix}host`]?.text || (role === 'master' ? publicHost(host) : privateHost(host))
-  const usual = role === 'gateway' ? ADMIN_PORT : PROCESS_OPTIONS[role].port.default
-  const isOwn = from?.name === host.name
-  const reached = !isOwn
-    ? host.address
-    : isWildcard(bound)
-      ? privateHost(host)
-      : bound.replace(/^([^[]*:.*)$/, '[$1]')
+  const usualPort = role === 'gateway' ? ADMIN_PORT : PROCESS_OPTIONS[role].port.default
+  const port = written[`${prefix}port`]?.text || usualPort
+
+  // On the process's own machine, connect to the address that the port is bound to, with brackets around IPv6.
+  if (from?.name === host.name) {
+    const address = isWildcard(bound) ? privateHost(host) : bound.replace(/^([^[]*:.*)$/, '[$1]')
+    return { url: `http://${address}:${port}`, isReachable: true }
+  }
+
+  const isBoundToLoopback = /^(127\.|localhost$|\[?::1\]?$)/.test(bound)
   return {
-    url: `http://${reached ?? privateHost(host)}:${written[`${prefix}port`]?.text || usual}`,
-    isReachable: isOwn || isLoopback(host) || !/^(127\.|localhost$|\[?::1\]?$)/.test(bound),
+    url: `http://${host.address ?? privateHost(host)}:${port}`,
+    isReachable: isLoopback(host) || !isBoundToLoopback,
   }
 }
 
+/** Returns true if a listener on this host accepts connections on all addresses. */
 export function isWildcard(host: string): boolean {
   return /^(0\.0\.0\.0|::|\[::\])$/.test(host)
 }
@@ -188,22 +207,30 @@ export function derived(
   )
 }
 
-/** Lowers the disk floor of a machine that has no node: it runs no master, and each master is beside its node. */
+/**
+ * Returns a low default for `--min-free-disk` if the machine is known to run no node, whose disk the usual
+ * default protects. That is known if every master is on another machine, and reaches its node there over IPC
+ * or loopback.
+ */
 function defaultFloor(topology: Topology, host: Host): FileOptions {
   const masters = topology.hosts.filter(({ roles }) => roles.includes('master'))
-  const isNodeElsewhere = (master: Host): boolean =>
-    master.address !== host.address &&
-    /^(ipc:|[^:]+$|\w+:\/\/(127\.|localhost[:/]))/.test(
-      writtenOptions(topology, master, 'master')['client']?.text ?? '',
-    )
+  const isNodeElsewhere = (master: Host): boolean => {
+    const client = writtenOptions(topology, master, 'master')['client']?.text ?? ''
+    const isBesideMaster = /^(ipc:|[^:]+$|\w+:\/\/(127\.|localhost[:/]))/.test(client)
+    return master.address !== host.address && isBesideMaster
+  }
+
   const hasNoNode = !isLoopback(host) && masters.every(isNodeElsewhere)
   return derived(topology, { 'min-free-disk': hasNoNode ? LOW_FLOOR_BYTES : undefined })
 }
 
+/** Returns the defaults that the cluster file gives to one role in particular. */
 function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
   const { document, control } = topology
-  const [anyHost, ownHost] = [publicHost(host), privateHost(host)].map((one) => one.replaceAll(/[[\]]/g, ''))
+  const anyHost = withoutBrackets(publicHost(host))
+  const ownHost = withoutBrackets(privateHost(host))
   const written = writtenOptions(topology, host, role)
+
   switch (role) {
     case 'feed':
       return derived(topology, { 'metrics-host': ownHost })
@@ -246,22 +273,27 @@ function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
   }
 }
 
+/** Returns the dashboard's defaults. It listens on all addresses only if it has both a token and a certificate. */
 function dashboardDefaults(topology: Topology, host: Host): FileOptions {
   const written = writtenOptions(topology, host, 'dashboard')
   const { 'tls-cert': cert, 'tls-key': key } = optionsIn(topology.document, 'tls')
   const hasToken = written['dashboard-token-file'] !== undefined
   const isPublic = hasToken && (written['https-cert'] ?? cert) !== undefined
+
+  // Prefer the gateway on the same machine, and otherwise take the first one whose admin port is reachable.
   const gateways = topology.hosts
     .filter(({ roles }) => roles.includes('gateway'))
     .map((other) => ({ name: other.name, ...urlOf(topology, { host: other, role: 'gateway', from: host }) }))
     .filter(({ name, isReachable }) => name !== undefined && isReachable)
-  return {
-    ...derived(topology, {
-      host: (isPublic ? publicHost(host) : privateHost(host)).replaceAll(/[[\]]/g, ''),
-      gateway: (gateways.find(({ name }) => name === host.name) ?? gateways[0])?.url,
-    }),
-    ...(isPublic && !written['https-cert'] && cert && key && { 'https-cert': cert, 'https-key': key }),
-  }
+  const defaults = derived(topology, {
+    host: withoutBrackets(isPublic ? publicHost(host) : privateHost(host)),
+    gateway: (gateways.find(({ name }) => name === host.name) ?? gateways[0])?.url,
+  })
+
+  // Serve HTTPS with the members' certificate, unless the dashboard has its own.
+  if (isPublic && !written['https-cert'] && cert && key)
+    return { ...defaults, 'https-cert': cert, 'https-key': key }
+  return defaults
 }
 
 /**
@@ -273,15 +305,8 @@ export function snapshotJobsOn(
   host: Host,
 ): { readonly role: 'snapshot' | 'retain'; readonly host: string; readonly port: number }[] {
   const written = topology.document.sections['snapshots']?.options
-  const serving = (data: string): Host[] =>
-    topology.hosts.filter((one) => servedBy(one, topology.document) === data)
-  const replicas = serving(serving('none').length > 0 ? 'none' : 'all')
-  const complete = replicas.filter(
-    (one) => writtenOptions(topology, one, 'replica')['state']?.text !== 'on-demand',
-  )
-  // If there is none, the jobs report that no replica has the state.
-  const takers = (complete.length > 0 ? complete : replicas).slice(0, SNAPSHOT_MACHINES)
-  if (written === undefined || !takers.some(({ name }) => name === host.name)) return []
+  if (written === undefined || !snapshotHosts(topology).some(({ name }) => name === host.name)) return []
+
   const replica = memberOptions(topology, host, 'replica')
   const port = Number(replica['port']?.text || PROCESS_OPTIONS.replica.port.default)
   const roles =
@@ -293,19 +318,35 @@ export function snapshotJobsOn(
   }))
 }
 
+/** Returns the machines that run the snapshot jobs. Replicas with `serve: none` are preferred, if there are any. */
+function snapshotHosts(topology: Topology): Host[] {
+  const serving = (data: string): Host[] =>
+    topology.hosts.filter((one) => servedBy(one, topology.document) === data)
+  const dedicated = serving('none')
+  const replicas = dedicated.length > 0 ? dedicated : serving('all')
+
+  // Skip on-demand replicas, unless there are no others. The jobs then report that no replica has the state.
+  const complete = replicas.filter(
+    (one) => writtenOptions(topology, one, 'replica')['state']?.text !== 'on-demand',
+  )
+  return (complete.length > 0 ? complete : replicas).slice(0, SNAPSHOT_MACHINES)
+}
+
+/** Returns the processes of a machine's snapshot jobs, with their schedules. */
 function snapshotProcesses(topology: Topology, host: Host): Process[] {
   const written = topology.document.sections['snapshots']?.options ?? {}
   const { every, retentionTime } = SECTIONS.snapshots
-  const [everyMs = 0, retainMs = 0] = [every, retentionTime].map(({ flag, default: usual }) =>
-    parseDuration(written[flag]?.text ?? usual),
-  )
-  // Each trim restores a snapshot first, so trims are no more frequent than the retention time makes useful.
+  const everyMs = parseDuration(written[every.flag]?.text ?? every.default) ?? 0
+  const retainMs = parseDuration(written[retentionTime.flag]?.text ?? retentionTime.default) ?? 0
+
+  // Trim no more often than the retention time, because each trim first restores a snapshot, which is costly.
   const trimMs = Math.min(Math.max(everyMs, retainMs), every.max)
+
   return snapshotJobsOn(topology, host).map(({ role, ...metrics }) => ({
     role,
     machine: host.name,
     command: role === 'snapshot' ? 'snapshot create' : 'snapshot retain',
-    // As arguments, so that the same command can also be run by hand.
+    // These are arguments and not options from the file, so that the same command runs only once if started by hand.
     args: [
       `--interval=${(role === 'snapshot' ? everyMs : trimMs) / 1_000}s`,
       `--metrics-host=${metrics.host}`,
@@ -316,33 +357,42 @@ function snapshotProcesses(topology: Topology, host: Host): Process[] {
   }))
 }
 
-/** Returns the advertised address of a process. It is undefined without machines. */
+/** Returns the advertised `HOST:PORT` of a process, or undefined if the file has no machines. */
 export function addressOf(topology: Topology, host: Host, role: Member): string | undefined {
   if (host.address === undefined) return undefined
   if (role === 'control') return topology.control.address
+
   const { advertise, listen } = writtenOptions(topology, host, role)
   if (advertise !== undefined && splitAddress(advertise.text) !== undefined) return advertise.text
   return `${advertise?.text ?? host.address}:${splitAddress(listen?.text ?? '')?.port ?? USUAL_PORTS[role]}`
 }
 
+/** Returns the options that the file sets for a role on a machine. The machine's entry overrides the role's section. */
 function writtenOptions({ document }: Topology, { entry }: Host, role: Member): FileOptions {
   return { ...optionsIn(document, role), ...entry.sections[role]?.options }
 }
 
-/** Machines with loopback addresses are really one, so each gets a directory of its own. */
+/** Returns the directory in which each role of a machine gets a folder. */
 function dataPathOf({ document, hosts }: Topology, host: Host): string {
+  const own = host.entry.options['datadir']?.text
+  if (own !== undefined) return own
+
+  // Give each machine with a loopback address its own subdirectory, because all of them run on one host.
   const shared = document.options['datadir']?.text ?? DEFAULT_DATADIR
-  return (
-    host.entry.options['datadir']?.text ??
-    (hosts.length > 1 && isLoopback(host) ? join(shared, host.name ?? '') : shared)
-  )
+  return hosts.length > 1 && isLoopback(host) ? join(shared, host.name ?? '') : shared
 }
 
+/** Returns the address to listen on for a port that other machines use: all addresses, except on a loopback machine. */
 function publicHost(host: Host): string {
   if (host.address !== undefined && isLoopback(host)) return host.address
   return host.address?.startsWith('[') ? '[::]' : '0.0.0.0'
 }
 
+/** Returns the loopback address to listen on for a port that only this machine uses. */
 function privateHost(host: Host): string {
   return host.address !== undefined && isLoopback(host) ? host.address : '127.0.0.1'
+}
+
+function withoutBrackets(host: string): string {
+  return host.replaceAll(/[[\]]/g, '')
 }

@@ -4,6 +4,7 @@ import { type Keys, MACHINE_KEYS, ROLE_SECTIONS, SECTIONS, TOP_KEYS } from './la
 
 export const SCHEMA_FILE = 'drover.schema.json'
 
+/** The schema of a value that contains `${VARIABLE}`, which every key accepts. */
 const VARIABLE = { $ref: '#/definitions/variable' }
 const NUMBER = String.raw`\d+(\.\d+)?`
 const DURATION = `${NUMBER}(ms|s|m|h|d)`
@@ -29,17 +30,22 @@ export function renderSchema(): string {
       ...Object.fromEntries(Object.entries(SECTIONS).map(([name, keys]) => [name, mapping(keys)])),
     },
   }
-  // One line for each key keeps the file short and its diffs readable.
-  return `${JSON.stringify(schema, null, 2).replaceAll(/\{\n +"description": .*,\n +"anyOf": \[\n(?: .*\n)+?( +)\]\n +\}/g, (key) => key.replaceAll(/\n */g, ' '))}\n`
+
+  // Put the schema of each key on one line, which keeps the file short and its diffs readable.
+  const keySchema = /\{\n +"description": .*,\n +"anyOf": \[\n(?: .*\n)+?( +)\]\n +\}/g
+  const json = JSON.stringify(schema, null, 2)
+  return `${json.replaceAll(keySchema, (key) => key.replaceAll(/\n */g, ' '))}\n`
 }
 
+/** Returns the schema of a mapping with these keys and nested sections. One without required keys may be empty. */
 function mapping(keys: Keys, sections: object = {}): object {
   const entries = Object.entries(keys)
   const properties = entries.map(([key, spec]) => [
     key,
     { description: spec.help, anyOf: [...formsOf(spec), VARIABLE] },
   ])
-  const required = entries.flatMap(([key, spec]) => (spec.required ? key : []))
+  const required = entries.filter(([, spec]) => spec.required).map(([key]) => key)
+
   return {
     type: required.length > 0 ? 'object' : ['object', 'null'],
     properties: { ...Object.fromEntries(properties), ...sections },
@@ -48,9 +54,11 @@ function mapping(keys: Keys, sections: object = {}): object {
   }
 }
 
+/** Returns the schemas of the forms in which an option's value may be written. */
 function formsOf({ type, min, max, choices }: OptionSpec): object[] {
   const text = (pattern: string) => ({ type: 'string', pattern: `^(${pattern})$` })
   const integer = { type: 'integer', minimum: min ?? 0, maximum: max }
+
   switch (type) {
     case 'text':
       return [SCALAR]

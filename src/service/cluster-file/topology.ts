@@ -1,4 +1,7 @@
-/** What a cluster file says the cluster consists of: its machines and their roles, its feed and its control store. */
+/**
+ * Reads and checks the topology of a cluster file: its machines and their roles, its feed and its control
+ * store.
+ */
 import { isIP } from 'node:net'
 import { nearest } from '#service/options/nearest.ts'
 import type { Environment, FileOption, FileOptions } from '#service/options/parse.ts'
@@ -13,18 +16,21 @@ export interface Topology {
   readonly path: string
   readonly cluster: string
   readonly chain: string
-  /** Known only for a Kafka feed, whose topic contains it. */
+  /** The chain ID, which is part of a Kafka topic's name. Undefined for an embedded feed. */
   readonly chainId: string | undefined
   /** True if the file or a variable sets the cluster's secret. */
   readonly hasSecret: boolean
-  /** The machines. A file without any has one host without a name, which stands for every process. */
+  /**
+   * The machines. If the file lists none, this is a single placeholder with all roles, and without a name or
+   * an address.
+   */
   readonly hosts: readonly Host[]
   readonly feed:
     | { readonly kind: 'kafka'; readonly address: string }
     | { readonly kind: 'embedded'; readonly host: Host; readonly address: string | undefined }
   readonly control: {
     readonly kind: 'etcd' | 'built-in' | 'standalone'
-    /** The value of `--control`. Undefined if it follows from the machines. */
+    /** The value of `--control`. Undefined if it is derived from the addresses of the gateways. */
     readonly address: string | undefined
     /** The machine of a standalone store. */
     readonly host?: Host | undefined
@@ -32,16 +38,21 @@ export interface Topology {
   readonly document: Section
 }
 
+/** A machine of the file, or the placeholder of a file without machines. */
 export interface Host {
   readonly name: string | undefined
   /** An IP address or a host name. An IPv6 address is in brackets. */
   readonly address: string | undefined
   readonly roles: readonly Role[]
+  /** The machine's mapping in the file. */
   readonly entry: Section
 }
 
 const HOST_NAME = /^(?![\d.]+$)\w[\w.-]{0,252}$/
 const HOST_AND_PORT = /^(\[[\da-f:.]+\]|[\w.-]+):(\d{1,5})$/i
+/** The flags that determine the topology. In a file with machines, `listen` and `advertise` do too. */
+const STRUCTURAL_FLAGS =
+  /^(cluster|chain|datadir|address|roles|kafka|generation|embedded|etcd|members|standalone|trim|interval|retention-time)$/
 
 /** Reads the topology from a document whose keys and values are valid, and reports every mistake in it. */
 export function readTopology(
@@ -49,36 +60,41 @@ export function readTopology(
   { path, environment }: { readonly path: string; readonly environment: Environment },
   report: Report,
 ): Topology | undefined {
-  if (!hasValues(document, report)) return undefined
+  if (!checkStructuralVariables(document, report)) return undefined
   const { cluster, chain, secret, 'secret-file': secretFile } = document.options
   if (cluster === undefined || chain === undefined) return undefined
   if (!/^[\w-]{1,64}$/.test(cluster.text))
     report(cluster.source, 'cluster must consist of 1 to 64 letters, digits, dashes or underscores')
+
   const hosts = readHosts(document, report)
   const feed = readFeed(document, { hosts, cluster: cluster.text }, report)
-  const hasSecret = secret ?? secretFile ?? environment['DROVER_SECRET'] ?? environment['DROVER_SECRET_FILE']
+
+  const hasSecret = Boolean(
+    secret ?? secretFile ?? environment['DROVER_SECRET'] ?? environment['DROVER_SECRET_FILE'],
+  )
   if (secret && secretFile) report(secret.source, 'set either secret or secretFile')
   if (!hasSecret && !hosts.every(isLoopback))
     report(
       document.source,
       'processes on several machines need a shared secret: set secretFile, as drover init does',
     )
+
   const { tls } = document.sections
   if (tls !== undefined && Object.keys(tls.options).length < 3)
     report(tls.source, 'tls needs cert, key and ca')
-  return (
-    feed && {
-      path,
-      cluster: cluster.text,
-      chain: chain.text,
-      chainId: checkChain(chain, feed, report),
-      hasSecret: Boolean(hasSecret),
-      hosts,
-      feed,
-      control: readControl(document, { hosts, cluster: cluster.text }, report),
-      document,
-    }
-  )
+
+  if (feed === undefined) return undefined
+  return {
+    path,
+    cluster: cluster.text,
+    chain: chain.text,
+    chainId: checkChain(chain, feed, report),
+    hasSecret,
+    hosts,
+    feed,
+    control: readControl(document, { hosts, cluster: cluster.text }, report),
+    document,
+  }
 }
 
 /** Returns the options in a top-level section, which may be absent. */
@@ -86,7 +102,7 @@ export function optionsIn(document: Section, name: SectionName): FileOptions {
   return document.sections[name]?.options ?? {}
 }
 
-/** Returns what the replica of a host serves, or undefined if it has none. */
+/** Returns the `serve` option of a host's replica, or undefined if the host has no replica. */
 export function servedBy({ roles, entry }: Host, document: Section): string | undefined {
   const { serve } = { ...optionsIn(document, 'replica'), ...entry.sections['replica']?.options }
   return roles.includes('replica') ? serve?.text || 'all' : undefined
@@ -116,7 +132,10 @@ export function parseHost(text: string): string | undefined {
   return isIP(bare) === 4 || HOST_NAME.test(bare) ? bare : undefined
 }
 
-/** Describes the losses of one machine that stop the cluster although it has several, and limits that may not hold. */
+/**
+ * Returns warnings about a valid topology: the single points of failure in a cluster of several machines, a feed
+ * that is never trimmed, and rate limits that gateways cannot share.
+ */
 export function warningsOf({ hosts, feed, control, document }: Topology): string[] {
   const hasStore = control.address !== undefined || document.sections['machines'] !== undefined
   if (!hasStore && optionsIn(document, 'gateway')['keys'] !== undefined)
@@ -124,47 +143,70 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
       'Without a control store, each gateway allows an API key its whole rate. If you run several gateways, set control.etcd or control.members.',
     ]
   if (hosts.length < 2 || isOneHost(hosts)) return []
-  const [masters, allReplicas, gateways] = ROLES.map((role) =>
-    hosts.filter(({ roles }) => roles.includes(role)),
-  )
-  const replicas = allReplicas?.filter((host) => servedBy(host, document) !== 'none')
-  const only = (all: readonly Host[] = []) => (all.length === 1 ? all[0]?.name : undefined)
-  const node = sharedNodeOf(masters ?? [], document)
-  const hasSnapshots = document.sections['snapshots'] !== undefined
-  return [
-    feed.kind === 'embedded' &&
+
+  const withRole = (role: Role): Host[] => hosts.filter(({ roles }) => roles.includes(role))
+  const masters = withRole('master')
+  const replicas = withRole('replica').filter((host) => servedBy(host, document) !== 'none')
+  const gateways = withRole('gateway')
+  const warnings: string[] = []
+
+  if (feed.kind === 'embedded')
+    warnings.push(
       `The feed is on ${feed.host.name} alone. While that machine is down, replicas get no new blocks, and if its disk is lost, every replica must copy the state again. With Kafka, the cluster survives the loss of any one machine.`,
-    only(masters) &&
-      `The only master is on ${only(masters)}. While it is down, the cluster serves no new blocks and accepts no transactions.`,
-    node &&
+    )
+
+  if (masters.length === 1)
+    warnings.push(
+      `The only master is on ${masters[0]?.name}. While it is down, the cluster serves no new blocks and accepts no transactions.`,
+    )
+  const node = sharedNodeOf(masters, document)
+  if (node)
+    warnings.push(
       `All masters use the node at ${node}. While it is down, the cluster serves no new blocks and accepts no transactions. Give each master its own, with master.client in its machine's entry.`,
-    only(replicas) &&
-      `The only replica is on ${only(replicas)}. While it is down, the node serves all reads.`,
-    control.kind === 'built-in' && gateways?.length === 2 && twoGatewaysWarning(gateways, { feed, document }),
-    control.host &&
+    )
+
+  if (replicas.length === 1)
+    warnings.push(`The only replica is on ${replicas[0]?.name}. While it is down, the node serves all reads.`)
+
+  if (control.kind === 'built-in' && gateways.length === 2) {
+    const warning = twoGatewaysWarning(gateways, { feed, document })
+    if (warning !== undefined) warnings.push(warning)
+  }
+  if (control.host)
+    warnings.push(
       `The control store is on ${control.host.name} alone. Remove control.standalone, and use three gateways or etcd.`,
-    !hasSnapshots && 'Without snapshots, the feed is never trimmed, and grows with the chain.',
-  ].filter((warning) => typeof warning === 'string')
+    )
+
+  if (document.sections['snapshots'] === undefined)
+    warnings.push('Without snapshots, the feed is never trimmed, and grows with the chain.')
+  return warnings
 }
 
-/** The gateway whose address sorts first is the store's only voter. Without it, the other cannot follow the node. */
+/**
+ * Returns the warning for a built-in control store on two gateways, if one applies. The gateway whose address sorts
+ * first is the store's only voter. While its machine is down, the other gateway's head advances only if it has session
+ * consistency and the feed is still up, because it cannot follow the node without the store.
+ */
 function twoGatewaysWarning(
   gateways: readonly Host[],
   { feed, document }: Pick<Topology, 'feed' | 'document'>,
 ): string | undefined {
-  const [voter, other] = gateways.toSorted((a, b) => (`${a.address}:` < `${b.address}:` ? -1 : 1)) as [
-    Host,
-    Host,
-  ]
+  const sorted = gateways.toSorted((a, b) => (`${a.address}:` < `${b.address}:` ? -1 : 1))
+  const [voter, other] = sorted as [Host, Host]
+
   const { consistency } = { ...optionsIn(document, 'gateway'), ...other.entry.sections['gateway']?.options }
   if (consistency?.text !== 'session')
     return 'With two gateways, the built-in control store has one voter, and does not survive the loss of its machine. Add a third gateway, or see docs/production/two-machines.md.'
-  return feed.kind === 'embedded' && feed.host === voter
-    ? `${voter.name} has both the feed and the control store's only voter, so the head stops while it is down. Set feed.embedded to ${other.name}.`
-    : undefined
+
+  if (feed.kind === 'embedded' && feed.host === voter)
+    return `${voter.name} has both the feed and the control store's only voter, so the head stops while it is down. Set feed.embedded to ${other.name}.`
+  return undefined
 }
 
-/** Returns the host of the node if several masters have only that one. A socket or a loopback address differs by machine. */
+/**
+ * Returns the host of the node if there are several masters and all follow that one. An IPC socket or a loopback
+ * address does not count, because it refers to another node on each machine.
+ */
 function sharedNodeOf(masters: readonly Host[], document: Section): string | undefined {
   const hosts = masters.map(({ entry }) => {
     const client = entry.sections['master']?.options['client'] ?? optionsIn(document, 'master')['client']
@@ -174,8 +216,11 @@ function sharedNodeOf(masters: readonly Host[], document: Section): string | und
   return hosts.length > 1 && new Set(hosts).size === 1 ? hosts[0] : undefined
 }
 
-/** Other variables are needed only by the commands that use their option, but these decide what the cluster is. */
-function hasValues(document: Section, report: Report): boolean {
+/**
+ * Reports the unset variables in options that determine the topology, and returns true if there are none. Every
+ * command needs these, whereas any other variable is needed only by the commands that use its option.
+ */
+function checkStructuralVariables(document: Section, report: Report): boolean {
   const { machines, ...sections } = document.sections
   const entries = Object.values(machines?.sections ?? {})
   const all = [
@@ -184,18 +229,18 @@ function hasValues(document: Section, report: Report): boolean {
     ...entries,
     ...entries.flatMap((entry) => Object.values(entry.sections)),
   ]
-  const isStructural =
-    /^(cluster|chain|datadir|address|roles|kafka|generation|embedded|etcd|members|standalone|trim|interval|retention-time)$/
+
+  const isStructural = (flag: string): boolean =>
+    STRUCTURAL_FLAGS.test(flag) || (machines !== undefined && /^(listen|advertise)$/.test(flag))
   const missing = all.flatMap(({ options }) =>
-    Object.entries(options).filter(
-      ([flag, { unset }]) =>
-        unset !== undefined && (isStructural.test(flag) || (machines && /^(listen|advertise)$/.test(flag))),
-    ),
+    Object.entries(options).filter(([flag, { unset }]) => unset !== undefined && isStructural(flag)),
   )
+
   for (const [, { source, unset }] of missing) report(source, `the variable ${unset} is not set`)
   return missing.length === 0
 }
 
+/** Reads and checks the machines. For a file without any, it checks `join`, and returns the placeholder host. */
 function readHosts(document: Section, report: Report): Host[] {
   const { machines } = document.sections
   const { join } = document.options
@@ -212,18 +257,22 @@ function readHosts(document: Section, report: Report): Host[] {
       },
     ]
   }
+
   if (join !== undefined) report(join.source, 'join follows from machines: remove one of them')
   const hosts = Object.entries(machines.sections).map(([name, entry]) => readHost(name, entry, report))
+
   for (const host of hosts) {
-    const twin = hosts.find(({ address }) => address !== undefined && address === host.address)
-    if (twin !== undefined && twin !== host && !isOneHost(hosts))
-      report(host.entry.source, `${host.name} has the same address as ${twin.name}`)
+    const first = hosts.find(({ address }) => address !== undefined && address === host.address)
+    if (first !== undefined && first !== host && !isOneHost(hosts))
+      report(host.entry.source, `${host.name} has the same address as ${first.name}`)
     if (isLoopback(host) && !hosts.every((other) => other.address === undefined || isLoopback(other)))
       report(host.entry.source, `the other machines cannot reach ${host.name} at a loopback address`)
   }
+
   for (const role of ['master', 'replica', 'gateway'] as const)
     if (!hosts.some(({ roles }) => roles.includes(role)))
       report(machines.source, `no machine has the role ${role}`)
+
   const served = hosts.flatMap((host) => servedBy(host, document) ?? [])
   if (served.length > 0 && served.every((data) => data === 'none'))
     report(machines.source, 'every replica has serve: none; set it only for those that take snapshots')
@@ -237,23 +286,27 @@ function readHost(name: string, entry: Section, report: Report): Host {
       entry.options['address']?.source ?? entry.source,
       `machines.${name}.address must be an IP address or a host name that others can reach, without a port`,
     )
+
   const { text = '', source = entry.source } = entry.options['roles'] ?? {}
   const listed = text.split(',').filter(Boolean)
-  for (const role of listed.filter((one) => !ROLES.includes(one as Role))) {
-    const similar = nearest(role, ROLES)
-    const advice = Object.hasOwn({ feed: 0, control: 0, snapshots: 0 }, role)
-      ? `it follows from the top-level key "${role}"`
-      : similar
-        ? `did you mean "${similar}"?`
-        : `the roles are ${ROLES.join(', ')}`
-    report(source, `unknown role "${role}"; ${advice}`)
-  }
+  for (const role of listed.filter((one) => !ROLES.includes(one as Role)))
+    report(source, `unknown role "${role}"; ${adviseOnRole(role)}`)
   if (new Set(listed).size < listed.length) report(source, `${name} lists a role twice`)
+
   for (const [role, section] of Object.entries(entry.sections))
     if (!listed.includes(role)) report(section.source, `${name} has options for a ${role}, but not that role`)
   return { name, address, roles: ROLES.filter((role) => listed.includes(role)), entry }
 }
 
+/** Returns advice for an unknown entry in a machine's `roles`. */
+function adviseOnRole(role: string): string {
+  if (['feed', 'control', 'snapshots'].includes(role)) return `it follows from the top-level key "${role}"`
+
+  const similar = nearest(role, ROLES)
+  return similar ? `did you mean "${similar}"?` : `the roles are ${ROLES.join(', ')}`
+}
+
+/** Reads and checks the `feed` section. Returns undefined if it does not determine a feed. */
 function readFeed(
   document: Section,
   { hosts, cluster }: { readonly hosts: readonly Host[]; readonly cluster: string },
@@ -261,12 +314,16 @@ function readFeed(
 ): Topology['feed'] | undefined {
   const options = optionsIn(document, 'feed')
   const { kafka, embedded, generation } = options
-  for (const [flag, { source }] of Object.entries(options))
-    if (
-      !/^(accept-history-loss|generation)$/.test(flag) &&
-      flag.startsWith('kafka') !== (kafka !== undefined)
-    )
-      report(source, `feed.${keyOf(flag)} ${kafka ? 'cannot be combined with' : 'requires'} feed.kafka`)
+
+  // Reject the keys of the embedded feed together with Kafka, and the keys of Kafka without it.
+  const usesKafka = kafka !== undefined
+  for (const [flag, { source }] of Object.entries(options)) {
+    const appliesToBoth = flag === 'accept-history-loss' || flag === 'generation'
+    const isKafkaKey = flag.startsWith('kafka')
+    if (!appliesToBoth && isKafkaKey !== usesKafka)
+      report(source, `feed.${keyOf(flag)} ${usesKafka ? 'cannot be combined with' : 'requires'} feed.kafka`)
+  }
+
   if (kafka !== undefined) {
     checkAddresses(kafka, 'feed.kafka', report)
     return {
@@ -274,8 +331,11 @@ function readFeed(
       address: `kafka://${kafka.text}/${cluster}${generation ? `?generation=${generation.text}` : ''}`,
     }
   }
+
   const [first] = hosts
   if (first === undefined) return undefined
+
+  // Without `embedded`, only a cluster of one machine has a feed by default.
   if (embedded === undefined) {
     if (hosts.length === 1 && first.name !== undefined)
       return { kind: 'embedded', host: first, address: undefined }
@@ -286,10 +346,13 @@ function readFeed(
     )
     return undefined
   }
+
+  // In a file without machines, `embedded` is an address. Otherwise it is the name of a machine.
   if (first.name === undefined) {
     checkAddresses(embedded, 'feed.embedded', report)
     return { kind: 'embedded', host: first, address: embedded.text }
   }
+
   const host = hosts.find(({ name }) => name === embedded.text)
   if (host !== undefined) return { kind: 'embedded', host, address: undefined }
   report(
@@ -299,6 +362,7 @@ function readFeed(
   return undefined
 }
 
+/** Reads and checks the `control` section. */
 function readControl(
   document: Section,
   { hosts, cluster }: { readonly hosts: readonly Host[]; readonly cluster: string },
@@ -311,6 +375,7 @@ function readControl(
   for (const [flag, { source }] of Object.entries(options))
     if (/^etcd-(ca|cert|key)$/.test(flag) && !isTls)
       report(source, `control.${keyOf(flag)} requires https:// URLs in control.etcd`)
+
   if (members !== undefined) {
     if (etcd ?? document.sections['machines'])
       report(
@@ -319,6 +384,7 @@ function readControl(
       )
     checkAddresses(members, 'control.members', report)
   }
+
   if (standalone !== undefined) {
     const { host: address, port } = splitAddress(standalone.text) ?? {}
     const host = hosts.find((one) => one.address === address)
@@ -327,7 +393,9 @@ function readControl(
     if (etcd) report(standalone.source, 'control.standalone cannot be combined with control.etcd')
     return { kind: 'standalone', address: standalone.text, host }
   }
+
   if (etcd === undefined) return { kind: 'built-in', address: members?.text }
+
   const addresses = urls.map((url) =>
     url.replace(isTls ? /^https:\/\// : /^http:\/\//, '').replace(/\/$/, ''),
   )
@@ -336,6 +404,7 @@ function readControl(
   return { kind: 'etcd', address: `${isTls ? 'etcds' : 'etcd'}://${addresses.join()}/${cluster}` }
 }
 
+/** Checks that an option is a list of distinct `HOST:PORT` addresses. */
 function checkAddresses({ text, source }: FileOption, key: string, report: Report): void {
   const addresses = text.split(',')
   if (!addresses.every((address) => splitAddress(address)?.port))
@@ -343,6 +412,7 @@ function checkAddresses({ text, source }: FileOption, key: string, report: Repor
   else if (new Set(addresses).size < addresses.length) report(source, `${key} lists an address twice`)
 }
 
+/** Checks the `chain` key. Returns the chain ID for a Kafka feed, whose topic needs it, and otherwise undefined. */
 function checkChain(
   { text, source }: FileOption,
   feed: Topology['feed'],
@@ -350,7 +420,8 @@ function checkChain(
 ): string | undefined {
   const name = text.toLowerCase()
   const isFile = /[/\\]/.test(text)
-  if (!isFile && !PRESET_NAMES.includes(name) && !/^(\d{1,19}|0x[\da-f]{1,16})$/.test(name)) {
+  const isChainId = /^(\d{1,19}|0x[\da-f]{1,16})$/.test(name)
+  if (!isFile && !PRESET_NAMES.includes(name) && !isChainId) {
     const similar = nearest(name, PRESET_NAMES)
     report(
       source,
@@ -358,6 +429,7 @@ function checkChain(
     )
     return undefined
   }
+
   if (feed.kind !== 'kafka') return undefined
   try {
     return String(readChainId(text))

@@ -5,14 +5,23 @@ import { type Process, snapshotOptions } from '#service/cluster-file/processes.t
 import { methodListOptions } from '#gateway/forward/options.ts'
 import { liveMasterOptions } from '#master/options.ts'
 
-/** The files with credentials. A restart applies a change, and closes the connections that the old ones have opened. */
+/**
+ * Matches the flags of files with credentials. A change of their contents restarts the process, which also
+ * closes the connections that were opened with the old credentials.
+ */
 const CREDENTIAL_FILES = /^(.*(secret|token)-file|(tls|etcd|kafka)-(cert|key|ca)|engine-jwt)$/
-/** The seeds matter only at the start, and a gateway or a master follows the others by itself. */
+/**
+ * The flags whose change needs no restart. The gossip seeds matter only at the start, and a gateway or a
+ * master reloads the other options while it runs.
+ */
 const WITHOUT_RESTART = [
   'join',
   ...Object.values({ ...methodListOptions, ...liveMasterOptions }).map(({ flag }) => flag),
 ]
-/** The options that the file gives to a process although it does not use them. Only gateways use the control store. */
+/**
+ * The flags that the file gives to each role although the role does not use them. For example, only gateways
+ * use the control store.
+ */
 const UNUSED = {
   master: /^etcd-/,
   replica: /^etcd-/,
@@ -24,7 +33,10 @@ const UNUSED = {
   snapshot: /^(control|chain|etcd-.*|max-response-size|trim|retention-time)$/,
   retain: /^(control|chain|etcd-.*|max-response-size|trim|duty-cycle|trie|check-interval)$/,
 } satisfies Record<Process['role'], RegExp>
-/** The options that say where a run works, how fast, and what it deletes. */
+/**
+ * The flags whose change interrupts a job's current run. They determine where it works, how fast, and what it
+ * deletes.
+ */
 const INTERRUPTING = {
   snapshot: ['datadir', 'snapshots', 's3-endpoint', 'keep', 'duty-cycle'],
   retain: ['datadir', 'snapshots', 's3-endpoint', 'keep', 'retention-time', 'trim'],
@@ -32,17 +44,16 @@ const INTERRUPTING = {
 
 /** Returns a text that changes whenever the process needs a restart. */
 export function fingerprintOf({ role, machine, args, options }: Process): string {
-  const values = Object.entries(options).flatMap(([flag, { text }]) =>
-    WITHOUT_RESTART.includes(flag) || UNUSED[role].test(flag)
-      ? []
-      : `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? tryReadText(text) : ''}`,
-  )
+  const values = Object.entries(options)
+    .filter(([flag]) => !WITHOUT_RESTART.includes(flag) && !UNUSED[role].test(flag))
+    .map(([flag, { text }]) => `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? tryReadText(text) : ''}`)
   return JSON.stringify([role, machine, args, values.sort()])
 }
 
 /** Returns true if a job may finish its run, which can take a day, before `file` restarts it or moves it to another machine. */
 export function mayFinishRun({ role, machine, options }: Process, file: ClusterFile): boolean {
   if (role !== 'snapshot' && role !== 'retain') return false
+
   const host = file.hosts.find(({ name }) => name === machine)
   const next = snapshotOptions(file, host, role)
   return INTERRUPTING[role].every((flag) => next[flag]?.text === options[flag]?.text)

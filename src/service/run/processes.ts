@@ -36,28 +36,36 @@ interface Settings {
   readonly args: readonly string[]
   /** Returns the variables that a process does not inherit. */
   withheldVariables?(process: Process): readonly string[]
-  /** Returns what to do with the output and the exit of a process. */
+  /** Returns the handlers for the output and the exit of a process. */
   hooks(name: string): Pick<Parameters<typeof superviseChild>[2], 'onLine' | 'restart' | 'onExit'>
 }
 
+/** A supervised process. */
 export interface Running {
   readonly process: Process
+  /** The result of `fingerprintOf` when the process was started. */
   readonly fingerprint: string
   readonly child: Child
-  /** What a scheduled job has last reported. */
+  /** The state that a scheduled job has last reported. */
   job?: JobState
-  /** Set while a change waits for the job's run to end. Starts what replaces the job, if anything does. */
+  /**
+   * Set while a change waits for the job's current run to end. It starts the job's replacement, if there is
+   * one.
+   */
   startSuccessor?: (() => Running[]) | undefined
 }
 
 /** The running processes. Changes take effect one at a time. */
 export class Processes {
   readonly #settings: Settings
-  /** In the order in which they stop. */
+
+  /** The processes, in the order in which they stop. */
   #running: readonly Running[] = []
+  /** The last change in the queue of `#enqueue`. */
   #changing: Promise<unknown> = Promise.resolve()
   #isClosed = false
-  /** Read at each start of a child. */
+
+  /** The variable with the accepted text of the cluster file. A child gets its current value at each start. */
   readonly #variables: Record<string, string> = {}
   readonly #timer = setInterval(() => this.#watchJobs(), WATCH_JOBS_EVERY_MS).unref()
 
@@ -74,25 +82,36 @@ export class Processes {
    * started. A scheduled job finishes its run first, if the change allows that.
    */
   change(wanted: readonly Process[], file: ClusterFile): Promise<string[]> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       this.#variables[acceptedName(file.path)] = file.text
       const isCurrent = ({ fingerprint, child }: Running): boolean =>
         child.isRunning() && wanted.some((one) => fingerprintOf(one) === fingerprint)
+
+      // Postpone the change for each job that is in the middle of a run and may finish it.
       for (const running of this.#running) {
-        const waits = !isCurrent(running) && running.job?.isRunning && mayFinishRun(running.process, file)
+        running.startSuccessor = undefined
+        const isPostponed =
+          !isCurrent(running) && running.job?.isRunning && mayFinishRun(running.process, file)
+        if (!isPostponed) continue
+
         const successors = wanted.filter((one) => isSame(one, running.process))
-        running.startSuccessor = waits ? () => successors.map((one) => this.#start(one, file)) : undefined
-        if (waits)
-          this.#settings.log.info('the change applies after the current run', { job: running.child.name })
+        running.startSuccessor = () => successors.map((one) => this.#start(one, file))
+        this.#settings.log.info('the change applies after the current run', { job: running.child.name })
       }
-      const kept = this.#running.filter((running) => running.startSuccessor ?? isCurrent(running))
+
+      // Stop the other outdated processes, one after another.
+      const kept = this.#running.filter(
+        (running) => running.startSuccessor !== undefined || isCurrent(running),
+      )
       for (const running of this.#running) if (!kept.includes(running)) await stop(running, 'SIGTERM')
       if (this.#isClosed) return []
+
+      // Start the missing processes. A job that is no longer wanted stays in the list until its run ends.
       this.#running = [
         ...kept.filter(({ process }) => !wanted.some((one) => isSame(one, process))),
         ...wanted.map((one) => kept.find(({ process }) => isSame(one, process)) ?? this.#start(one, file)),
       ]
-      return this.#running.flatMap((running) => (kept.includes(running) ? [] : running.child.name))
+      return this.#running.filter((running) => !kept.includes(running)).map(({ child }) => child.name)
     })
   }
 
@@ -100,22 +119,33 @@ export class Processes {
   close(signal?: NodeJS.Signals): Promise<void> {
     this.#isClosed = true
     clearInterval(this.#timer)
-    return this.#inTurn(async () => {
-      for (const running of this.#running) await (signal ? stop(running, signal) : running.child.stop())
+
+    return this.#enqueue(async () => {
+      for (const running of this.#running) {
+        if (signal) await stop(running, signal)
+        else await running.child.stop()
+      }
     })
   }
 
-  /** Passes the state of each scheduled job on to its machine's replica. */
+  /**
+   * Sends the state of each scheduled job to the replica on its machine, which reports failing jobs to the
+   * cluster.
+   */
   #watchJobs(): void {
     for (const running of this.#running) {
       const { role, machine } = running.process
+
+      // Count a job as failed while its process is not running.
       if (isJob(role) && !running.child.isRunning())
         this.#setJobState(running, { isRunning: false, failingFromMs: 0 })
+
       if (role !== 'replica') continue
       const replica = new Channel<NoMethods, JobReporterMethods>(running.child.mailbox)
       for (const name of JOBS) {
         const { job } = this.#running.find(({ process }) => isSame(process, { role: name, machine })) ?? {}
-        replica.notify('recordJob', [name, job && job.failingFromMs <= Date.now() ? 'failed' : 'succeeded'])
+        const isFailing = job !== undefined && job.failingFromMs <= Date.now()
+        replica.notify('recordJob', [name, isFailing ? 'failed' : 'succeeded'])
       }
     }
   }
@@ -124,16 +154,20 @@ export class Processes {
   #setJobState(running: Running, state: JobState): void {
     running.job = state
     if (state.isRunning || running.startSuccessor === undefined) return
-    void this.#inTurn(async () => {
+
+    void this.#enqueue(async () => {
+      // Read the successor only now, because a change that was queued earlier may have replaced or removed it.
       const { startSuccessor } = running
       if (startSuccessor === undefined) return
+
       await stop(running, 'SIGTERM')
       if (!this.#isClosed)
         this.#running = this.#running.flatMap((one) => (one === running ? startSuccessor() : one))
     })
   }
 
-  #inTurn<T>(change: () => Promise<T>): Promise<T> {
+  /** Runs a change after all earlier ones have finished. */
+  #enqueue<T>(change: () => Promise<T>): Promise<T> {
     const result = this.#changing.then(change)
     this.#changing = result
     return result
@@ -152,6 +186,7 @@ export class Processes {
       machine,
       ...args,
     ]
+
     const isRead = (path: string): boolean => Object.values(process.options).some(({ text }) => text === path)
     const withheld = Object.fromEntries(withheldVariables?.(process).map((one) => [one, undefined]) ?? [])
     const child = superviseChild(name, [MAIN, ...argv], {
@@ -160,6 +195,7 @@ export class Processes {
       stopMs: stopMsOf(process),
       ...hooks(name),
     })
+
     const running = { process, fingerprint: fingerprintOf(process), child }
     if (isJob(process.role))
       new Channel<JobSupervisorMethods>(child.mailbox).serve({
@@ -177,20 +213,29 @@ function isSame(a: Process, b: Pick<Process, 'role' | 'machine'>): boolean {
   return a.role === b.role && a.machine === b.machine
 }
 
-/** Names a process by its role, or by its id where one supervisor may run the role several times. */
+/**
+ * Returns the name of a process in logs. That is its role or, if all machines share one host and the supervisor may
+ * therefore run a role several times, its id. A default id is not used where the role alone is unambiguous.
+ */
 function nameOf({ role, machine, options }: Process, { hosts }: ClusterFile): string {
+  if (!isOneHost(hosts)) return role
+
   const id = options['id']?.text ?? role
-  const isDefault =
-    id === `${machine}-${role}` && (hosts.length === 1 || role === 'feed' || role === 'dashboard')
-  return isOneHost(hosts) && !isDefault ? id : role
+  const isUnambiguous = hosts.length === 1 || role === 'feed' || role === 'dashboard'
+  return id === `${machine}-${role}` && isUnambiguous ? role : id
 }
 
+/** Stops a process with a signal. For SIGTERM, a replica is asked to drain instead. */
 function stop({ process: { role, options }, child }: Running, signal: NodeJS.Signals): Promise<void> {
   const dataPath = process.env[environmentName('datadir')] ?? options['datadir']?.text
   return child.stop((running: ChildProcess) => {
-    if (role !== 'replica' || signal !== 'SIGTERM' || dataPath === undefined) running.kill(signal)
-    // It cannot drain while it is still starting.
-    else requestDrain(dataPath).catch(() => running.kill(signal))
+    if (role !== 'replica' || signal !== 'SIGTERM' || dataPath === undefined) {
+      running.kill(signal)
+      return
+    }
+
+    // Fall back to the signal, because a replica that is still starting cannot drain.
+    requestDrain(dataPath).catch(() => running.kill(signal))
   })
 }
 
