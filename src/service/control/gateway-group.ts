@@ -21,7 +21,8 @@ import { parseGroupName, controlOptionError } from '#service/options/roles/contr
 import { DurableHead } from '#gateway/head/durable-head.ts'
 
 /**
- * Rejects the default address of a gateway whose control store is on other machines, as its group probably is.
+ * Requires `--listen` if the control store is on other machines. The other gateways of the group are then
+ * probably on other machines too, and could not reach the default address, which is on loopback.
  *
  * @throws Fault options/control
  */
@@ -34,9 +35,12 @@ export function checkGroupAddress({ control, listen }: ListenOptions & Partial<C
 }
 
 /**
- * Generates a gateway's default id. Its group recognises a restarted gateway by its id or its address. Without
- * `--listen` the address changes with each start, but the group is on one machine, where the HTTP address is unique.
- * With `--listen`, the id is random and kept on disk.
+ * Generates a gateway's default id, such that its group can recognise it after a restart, by its id or its
+ * address.
+ *
+ * Without `--listen`, the internal address changes with each start, so the id is derived from the HTTP
+ * address. That is unique, because such a group runs on one machine. With `--listen`, the id is random and
+ * kept on disk. A gateway without a group, or with port 0, gets a new id at each start.
  */
 export async function generateGatewayId(
   values: ListenOptions & Partial<ControlSettings> & { readonly host: string; readonly port: number },
@@ -44,8 +48,9 @@ export async function generateGatewayId(
   const { control, listen, host, port } = values
   if (control === undefined || listen?.endsWith(':0')) return generateId()
   if (listen === undefined) return generateId(port === 0 ? undefined : `${host}:${port}`)
+
   const dataPath = await directoryOf(`${hostname()}-${listen}`, values)
-  // `openOwnHardState` reports a directory that cannot be written.
+  // Fall back to a new id if the directory cannot be written. `openOwnHardState` logs that problem later.
   return resolveId('gateway', { id: undefined, dataPath }).catch(() => generateId())
 }
 
@@ -62,22 +67,28 @@ export async function openGroupConfig(
 ): Promise<GroupConfig | undefined> {
   const { log, scope, peers } = runtime
   if (values.control === undefined) return undefined
+
   const settings = {
     ...values,
     group: parseGroupName(values.group),
     listen: port,
     leaseDurationMs: LEASE_DURATION_MS,
   }
+
   const { openControl } = await import('./open.ts')
   const control = openControl(values as ControlSettings, log, peers)
   scope.defer(() => control.close())
+
   const directory = await directoryOf(`${values.group}-${values.id}`, values)
   return { settings, control, hardState: await openOwnHardState(directory, values.control, runtime) }
 }
 
 /**
- * Opens the files in which a gateway keeps its served head. A standalone gateway has no lasting id, so it is known by
- * its port, and keeps none if that changes with each start.
+ * Opens the files in which a gateway keeps its served head across restarts. A standalone gateway gets a new
+ * id at each start, so its directory is named after its HTTP address instead.
+ *
+ * @param worker the index of the worker process, or 0 without `--processes`
+ * @returns undefined if the directory cannot be written, or for a standalone gateway with `--port 0`
  */
 export async function openDurableHead(
   values: Partial<ControlSettings> &
@@ -87,6 +98,7 @@ export async function openDurableHead(
 ): Promise<DurableHead | undefined> {
   const { control, group, id, host, port } = values
   if (control === undefined && port === 0) return undefined
+
   const name = control === undefined ? `${host}-${port}-${worker}` : `${group}-${id}`
   const directory = await directoryOf(name, values)
   try {
@@ -101,11 +113,19 @@ export async function openDurableHead(
   }
 }
 
+/** Returns the directory for the state of the gateway with this name, inside `--control-cache-dir`. */
 async function directoryOf(name: string, values: Partial<ControlSettings>): Promise<string> {
-  return join((await import('./open.ts')).cacheDirectoryOf(values), 'gateways', encodeURIComponent(name))
+  const { cacheDirectoryOf } = await import('./open.ts')
+  return join(cacheDirectoryOf(values), 'gateways', encodeURIComponent(name))
 }
 
-/** Opens the hard state under a lock, which proves that the previous incarnation has ended. */
+/**
+ * Locks the directory, which proves that the gateway's previous process has ended, and opens the hard state
+ * in it.
+ *
+ * @param store the address of the control store
+ * @returns undefined if the directory is locked by another process, or cannot be used
+ */
 async function openOwnHardState(
   directory: string,
   store: string,
@@ -117,8 +137,10 @@ async function openOwnHardState(
       runtime.scope.defer(lockFile(join(directory, 'lock')))
     } catch (error) {
       if (error instanceof LockHeldError) throw error
-      // The disk may be full, and then `openHardState` must still erase the state that is about to become stale.
+      // Continue without the lock if its file cannot be created, for example on a full disk. `openHardState`
+      // must still erase the saved state, which this run is about to make stale.
     }
+
     return await openHardState(store, { ...runtime, disk })
   } catch (error) {
     if (!(error instanceof Fault || error instanceof LockHeldError)) throw error

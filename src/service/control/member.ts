@@ -16,7 +16,7 @@ import {
 import { startMemoryGuard } from '#base/io/memory-guard.ts'
 import { isLocal } from '#base/io/net/transport.ts'
 import type { OptionValues } from '#base/lib/options.ts'
-import { startControlMember } from '#cluster/control/server/control.ts'
+import { type RunningMember, startControlMember } from '#cluster/control/server/control.ts'
 import { controlMemberLimits } from '#cluster/control/server/limits.ts'
 import { createControlMetrics } from '#cluster/control/server/metrics.ts'
 import type { embeddedMemberOptions } from '#cluster/control/server/options.ts'
@@ -27,11 +27,17 @@ import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { ListenOptions } from '#cluster/net/options.ts'
 import { controlOptionError, loadControlToken } from '#service/options/roles/control.ts'
 import { DamageMonitor } from '#service/damage.ts'
-import { type BootstrapDeps, canRejoin, drawMemberId } from '#cluster/control/client/bootstrap.ts'
+import {
+  type BootstrapDeps,
+  type Candidate,
+  canRejoin,
+  drawMemberId,
+} from '#cluster/control/client/bootstrap.ts'
 import { ConnectionPool } from '#cluster/control/client/connections.ts'
 import type { Topology } from '#cluster/control/client/requests.ts'
 import { resetDataDir } from '#cluster/control/server/disk/data-dir.ts'
 
+/** The options of a member. `controlId` is set only for a member that has a process of its own. */
 export type MemberValues = Parameters<typeof createRuntime>[1] &
   ListenOptions &
   OptionValues<typeof embeddedMemberOptions> & {
@@ -39,16 +45,17 @@ export type MemberValues = Parameters<typeof createRuntime>[1] &
     readonly controlId?: number | undefined
   }
 
+/** Timeout of a request that queries or changes the membership. */
 const REQUEST_TIMEOUT_MS = 3_000
 
+/** The parts of a member's start that differ between an embedded member and a standalone one. */
 interface Startup {
   /** Returns a member's id and the members with which an empty directory starts. The directory is locked by then. */
   identify(deps: DiskDeps): Promise<Pick<MemberSettings, 'id' | 'initialMembers'>>
-  /** The address under which the store knows this member. */
-  readonly address: string
-  /** The addresses of the store's members. If they have a quorum, a member with damaged files starts over. */
-  readonly listed: readonly string[]
-  readonly peers: BootstrapDeps
+  /** The address under which the store knows this member, and the addresses of all members. */
+  readonly candidate: Candidate
+  /** Connections to the other members. If those have a quorum, a member with damaged files discards them and rejoins. */
+  readonly bootstrap: BootstrapDeps
   /** Called whenever the start is delayed by damaged files. */
   onDamage?(): void
 }
@@ -66,70 +73,79 @@ export function prepareMember(values: MemberValues): {
     startup: Startup,
   ): Promise<{ id: number; address: string; url: string | undefined }>
 } {
-  flushCompileCache() // this module was loaded lazily, after the command's own code
+  flushCompileCache() // this module was loaded lazily, so its compiled code is not in the cache yet
   const runtime = createRuntime('control', {
     ...values,
     httpConnectionsMax: controlMemberLimits.controlConnectionsMax.value,
   })
-  const { controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   const { scope, secret, log, meter } = runtime
+
+  const { controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   if (dataPath === undefined) throw controlOptionError('a control store member requires --control-datadir')
   const token = readControlToken(values, secret)
-  const start = async (listen: ProcessPort, { identify, peers, onDamage, ...candidate }: Startup) => {
+
+  const start = async (listen: ProcessPort, { identify, candidate, bootstrap, onDamage }: Startup) => {
     const disk = createDisk(dataPath, floorOf('controlStore'))
     scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
+
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
     const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
     const deps = { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate }
+
+    const open = async () =>
+      startControlMember({ ...defaultSettings, ...(await identify(deps)), listen, secret }, deps)
+
+    /** Discards the damaged files if the other members have all the data. Returns true if it has done so. */
+    const repair = async (): Promise<boolean> => {
+      onDamage?.()
+      const isStandalone = values.controlId !== undefined
+      const isSafe = await canRejoin({ ...candidate, isStandalone }, bootstrap)
+      if (!isSafe || scope.signal.aborted) return false
+
+      log.warn('discarding the damaged files, and rejoining the control store as a new member')
+      await resetDataDir({ id: drawMemberId(runtime.random), replaces: values.controlId }, deps)
+      return true
+    }
+
     const monitor = new DamageMonitor(dataPath, listen, runtime)
-    const running = await monitor.open(
-      async () => startControlMember({ ...defaultSettings, ...(await identify(deps)), listen, secret }, deps),
-      async () => {
-        onDamage?.()
-        const isStandalone = values.controlId !== undefined
-        if (!(await canRejoin({ ...candidate, isStandalone }, peers)) || scope.signal.aborted) return false
-        log.warn('discarding the damaged files, and rejoining the control store as a new member')
-        await resetDataDir({ id: drawMemberId(runtime.random), replaces: values.controlId }, deps)
-        return true
-      },
-    )
+    const running = await monitor.open(open, repair)
     scope.defer(() => running.close())
     scope.spawn('run the control store member', () => running.failed)
+
     const { driver, address } = running
     const { id } = driver.member.settings
     monitor.scrub({ verify: driver.member.dataDir.verify, repair: () => driver.persistence.repair() })
-    listen.reportParts.push(() => {
-      const { raft, store } = driver.member
-      if (scope.signal.aborted) return {}
-      const leader = raft.role.kind === 'leader' ? address : (driver.peers.addressOf(raft.leader) ?? null)
-      const members = raft.membership.voters.flatMap((voter) => store.addresses.get(voter) ?? [])
-      return { control: { leader, members }, peers: runtime.peers.list() }
-    })
+    listen.reportParts.push(() =>
+      scope.signal.aborted ? {} : { control: describeStore(running), peers: runtime.peers.list() },
+    )
+
+    // Serve the HTTP API if `--control-port` is set.
     const { gate, handle } = createControlHttp(driver, {
       token,
       onRequestBytes: createBufferSweeper(),
       metrics: createControlMetrics(driver.member, meter),
     })
-    const http =
-      port === undefined
-        ? undefined
-        : await runtime.listen(
-            {
-              kind: 'control-http',
-              host,
-              port,
-              gate,
-              bodyBytesMax: controlLimits.controlRequestBytesMax.value,
-            },
-            handle,
-          )
-    const url = http && urlOf(http)
+    let url: string | undefined
+    if (port !== undefined) {
+      const bodyBytesMax = controlLimits.controlRequestBytesMax.value
+      url = urlOf(await runtime.listen({ kind: 'control-http', host, port, gate, bodyBytesMax }, handle))
+    }
+
     log.info('control store member started', { id, address, url })
     if (driver.member.raft.log.lastIndex === 0)
       log.info('control store member is waiting to be added to a store', { id })
     return { id, address, url }
   }
+
   return { runtime, start }
+}
+
+/** Returns the addresses of the store's leader and voters as this member knows them, for the process's report. */
+function describeStore({ driver, address }: RunningMember) {
+  const { raft, store } = driver.member
+  const leader = raft.role.kind === 'leader' ? address : (driver.peers.addressOf(raft.leader) ?? null)
+  const members = raft.membership.voters.flatMap((voter) => store.addresses.get(voter) ?? [])
+  return { leader, members }
 }
 
 /** Creates the connections over which a member queries and changes the membership. They close with the runtime's scope. */
@@ -137,28 +153,30 @@ export function connectToMembers(name: string, port: ProcessPort, runtime: Runti
   const { log, clock, random, secret, transport, scope } = runtime
   const pool = new ConnectionPool(() => ({ role: 'operator', name, secret }), { transport, clock, random })
   scope.defer(() => pool.close())
-  // Behind a mapped port, a process may be unable to reach its own advertised address.
-  const ask: BootstrapDeps['ask'] = (address, request) =>
-    pool.request(
-      address === port.address ? port.localAddress : address,
-      request,
-      REQUEST_TIMEOUT_MS,
-    ) as Promise<Topology>
+
+  const ask: BootstrapDeps['ask'] = (address, request) => {
+    // Dial this process at its local address, because behind a port mapping the advertised one may be unreachable.
+    const target = address === port.address ? port.localAddress : address
+    return pool.request(target, request, REQUEST_TIMEOUT_MS) as Promise<Topology>
+  }
   return { clock, log, ask }
 }
 
+/**
+ * Reads the token of the HTTP API. It may be omitted only on loopback, in a cluster without a secret.
+ *
+ * @throws Fault options/control, options/secret
+ */
 function readControlToken(
   { controlTokenPath, controlHost, controlPort }: MemberValues,
   secret: string | undefined,
 ): string | undefined {
   const token = loadControlToken(controlTokenPath, secret)
-  if (
-    token === undefined &&
-    controlPort !== undefined &&
-    (secret !== undefined || !isLocal(`${controlHost}:${controlPort}`))
-  )
+  if (token !== undefined || controlPort === undefined) return token
+
+  if (secret !== undefined || !isLocal(`${controlHost}:${controlPort}`))
     throw controlOptionError(
       '--control-port would allow unauthenticated writes to the control store: add --control-token-file',
     )
-  return token
+  return undefined
 }

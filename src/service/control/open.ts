@@ -30,10 +30,15 @@ import { controlLimits } from '#cluster/control/client/limits.ts'
 import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 import { readCheckedFile, writeCheckedFile } from '#base/io/node/disk/small-file.ts'
 
+/** Timeout of the first attempt of a request. Retries get more time. */
 const ATTEMPT_MS = 500
-/** How long a starting process waits for the store if it has a cache. A gateway's group may be waiting for it. */
+/**
+ * How long a starting process waits for the store before it uses cached data. The wait is short, because the
+ * other gateways of a group may be waiting for this one.
+ */
 export const CACHED_WAIT_MS = 1_000
 
+/** The options that are needed to connect to the control store. */
 export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
   SecretSettings &
   TlsSettings & { readonly control: string; readonly controlTimeoutMs?: number }
@@ -56,9 +61,11 @@ export function openControl(
     attemptMs: ATTEMPT_MS,
   }
   const deps = { clock: createClock(), random: createRandom(), peers }
+
   const tls = readEtcdTls(settings, scheme)
   if (scheme !== undefined)
     return openEtcdControl({ ...options, namespace }, { ...deps, log, gateway: createEtcdGateway(tls) })
+
   installCommittedWasm() // the handshake needs its hash functions
   const call = {
     role: 'operator',
@@ -73,6 +80,7 @@ export function openControl(
     settings,
     log,
   )
+
   return openControlClient(
     { ...options, call },
     { ...deps, transport: transportFor(settings), cache: memberCache },
@@ -86,7 +94,11 @@ export function parseControl(text: string) {
   return { scheme, addresses: hosts.split(',').map(parseAddress), namespace }
 }
 
-/** Reads the certificates for etcd, if its scheme has TLS. @throws Fault options/control, options/tls */
+/**
+ * Reads the certificates for etcd. Returns undefined unless the scheme is `etcds`.
+ *
+ * @throws Fault options/control, options/tls
+ */
 export function readEtcdTls(
   {
     etcdCaPath,
@@ -95,12 +107,14 @@ export function readEtcdTls(
   }: Pick<ControlSettings, 'etcdCaPath' | 'etcdCertPath' | 'etcdKeyPath'>,
   scheme: string | undefined,
 ) {
+  // Either of these options enables the client certificate. `readPem` then reports the other if it is missing.
   const identity = etcdCertPath ?? etcdKeyPath
   if (scheme !== 'etcds') {
     if ((identity ?? etcdCaPath) !== undefined)
       throw controlOptionError('--etcd-ca, --etcd-cert and --etcd-key require --control etcds://…')
     return undefined
   }
+
   const pemOptions = {
     parse: (pem: string) => new X509Certificate(pem),
     together: '--etcd-cert and --etcd-key must be set together',
@@ -116,7 +130,8 @@ export function readEtcdTls(
  * Opens a file that caches data from the control store and is shared by the processes of one machine. A
  * missing or corrupt file reads as undefined. Writes are atomic, and a failed write is only logged.
  *
- * @param options.isStaleUnsafe makes a failed write delete the file
+ * @param options.isStaleUnsafe makes a failed write delete the file, for data that must not be used once
+ * outdated
  */
 export function openControlCache<T>(
   { name, shape, isStaleUnsafe }: { name: string; shape: Schema; isStaleUnsafe?: true },
@@ -124,24 +139,26 @@ export function openControlCache<T>(
   log: Logger,
 ) {
   const directory = cacheDirectoryOf(settings)
-  const path = join(
-    directory,
-    `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}`,
-  )
+  const storeHash = createHash('sha256').update(settings.control).digest('hex').slice(0, 16)
+  const path = join(directory, `control-${storeHash}-${name}`)
+
   return {
     read(): T | undefined {
       const json = v.safeParse(v.pipe(v.string(), v.parseJson()), readCheckedFile(path, log))
       return json.success && v.is(shape, json.output) ? (json.output as T) : undefined
     },
+
     write(content: T): void {
       const text = JSON.stringify(content)
       try {
         makeDirectory(directory)
-        // Every start writes, and a full disk must not cost a copy that is still right.
+        // Skip the write if nothing has changed, as at most starts. On a full disk it would fail, and could
+        // delete a copy that is still correct.
         if (readCheckedFile(path, log) !== text) writeCheckedFile(path, text)
         log.recordJob?.('control-cache', 'succeeded')
       } catch (error) {
-        if (isStaleUnsafe) ifPossible(() => unlinkSync(path)) // the warning covers a directory that is read-only
+        // In a read-only directory, the deletion fails too. The warning below then covers both failures.
+        if (isStaleUnsafe) ifPossible(() => unlinkSync(path))
         log.recordJob?.('control-cache', 'failed')
         log.warn('cannot write control store cache: set --control-cache-dir to a writable directory', {
           error: messageOf(error),

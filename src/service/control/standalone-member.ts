@@ -18,51 +18,65 @@ import { findReplacement } from '#cluster/control/server/disk/data-dir.ts'
 export async function runControlMember({ values }: Invocation<typeof controlCommandOptions>): Promise<void> {
   // A small heap costs a sixth of the CPU time under load, so use one only if memory is scarce.
   if (!hasAmpleMemory(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
+
   const id = values.controlId
   if (id === undefined)
     throw controlOptionError('a control store member requires --control-id and --control-datadir')
+
+  // This member's entry in `--control-initial-cluster` is the default of `--listen`, and of `--advertise` if
+  // `--listen` is a wildcard.
   const initialMembers = parseInitialCluster(values.controlInitialCluster ?? [])
-  const listed = initialMembers.find((member) => member.id === id)?.address
-  const listen = values.listen ?? listed ?? `127.0.0.1:${USUAL_PORTS.control}`
-  const addresses = { listen, advertise: values.advertise ?? (isWildcard(listen) ? listed : undefined) }
+  const initialAddress = initialMembers.find((member) => member.id === id)?.address
+  const listen = values.listen ?? initialAddress ?? `127.0.0.1:${USUAL_PORTS.control}`
+  const advertise = values.advertise ?? (isWildcard(listen) ? initialAddress : undefined)
+  const addressed = { ...values, listen, advertise }
+
   const { runtime, start } = prepareMember(values)
   const name = `control-${id}`
-  const join = prepareJoin({ ...values, ...addresses }, runtime)
-  const openPort = preparePort(
-    { kind: 'control', name, services: ['control'] },
-    { ...values, ...addresses },
-    runtime,
-  )
+  const join = prepareJoin(addressed, runtime)
+  const openPort = preparePort({ kind: 'control', name, services: ['control'] }, addressed, runtime)
+
   await runService(runtime, async () => {
     const port = await openPort()
     await serveReports(port, { name, role: 'control' }, runtime)
-    const known = values.advertise === undefined ? listed : undefined
-    const candidate = { address: known ?? port.address, listed: initialMembers.map(({ address }) => address) }
-    const peers = connectToMembers(name, port, runtime)
+
+    const candidate = {
+      address: values.advertise === undefined ? (initialAddress ?? port.address) : port.address,
+      listed: initialMembers.map(({ address }) => address),
+    }
+    const bootstrap = connectToMembers(name, port, runtime)
     const started = await start(port, {
-      ...candidate,
-      peers,
+      candidate,
+      bootstrap,
       identify: async (disk) => ({ id: (await findReplacement(id, disk)) ?? id, initialMembers }),
     })
+
+    // A member that has discarded damaged files runs under a new id, which must replace the old one in the store.
     if (started.id !== id)
       runtime.scope.spawn('replace the damaged member', (signal) =>
         maintainMembership(
           { ...candidate, id: started.id },
-          { ...peers, plan: planReplacement, onSettled() {} },
+          { ...bootstrap, plan: planReplacement, onSettled() {} },
           signal,
         ),
       )
+
     await join(port, { name, role: 'control', link: port.address })
     return started
   })
 }
 
+/** Parses the `ID=HOST:PORT` entries of `--control-initial-cluster`. @throws Fault options/control */
 function parseInitialCluster(entries: readonly string[]): MemberAddress[] {
   const initialMembers = entries.map(parseMember)
   const membersMax = controlLimits.controlMembersMax.value
   if (initialMembers.length > membersMax)
     throw controlOptionError(`--control-initial-cluster lists more than ${membersMax} members`)
-  if (new Set(initialMembers.flatMap(({ id, address }) => [id, address])).size < 2 * initialMembers.length)
+
+  const ids = new Set(initialMembers.map(({ id }) => id))
+  const addresses = new Set(initialMembers.map(({ address }) => address))
+  if (ids.size < initialMembers.length || addresses.size < initialMembers.length)
     throw controlOptionError('--control-initial-cluster contains a duplicate ID or address')
+
   return initialMembers
 }

@@ -6,24 +6,29 @@ import { type ExpectedMember, REPORTING_ROLES } from '#cluster/status/reports/me
 import { createReportRequester } from '#cluster/status/reports/service.ts'
 import { fetchReports } from './collect.ts'
 
-/** Lists the members that a cluster file describes. */
+/**
+ * Lists the members from which a status report is expected, according to the cluster file, if there is one.
+ */
 export function expectedMembers(cluster: ClusterContext | undefined): ExpectedMember[] {
-  return (cluster?.file.machines ?? []).flatMap((machine) =>
-    machine.processes.flatMap(({ role: given, address, options }) => {
+  const members: ExpectedMember[] = []
+  for (const machine of cluster?.file.machines ?? []) {
+    const isLocal = machine.address === cluster?.machine?.address
+
+    for (const { role: given, address, options } of machine.processes) {
       const role = REPORTING_ROLES.find((each) => each === given)
-      return role === undefined || address === undefined
-        ? []
-        : {
-            name: options['id']?.text ?? role,
-            role,
-            address,
-            isLocal: machine.address === cluster?.machine?.address,
-          }
-    }),
-  )
+      if (role === undefined || address === undefined) continue
+      members.push({ name: options['id']?.text ?? role, role, address, isLocal })
+    }
+  }
+  return members
 }
 
 /** Returns the dependencies of `followCluster`. */
 export function clusterDeps(gatewayUrl: string, runtime: Runtime): ClusterDeps {
-  return { ...runtime, request: createReportRequester(runtime), askGateway: () => fetchReports(gatewayUrl) }
+  return {
+    clock: runtime.clock,
+    log: runtime.log,
+    request: createReportRequester(runtime),
+    askGateway: () => fetchReports(gatewayUrl),
+  }
 }

@@ -16,7 +16,8 @@ import { noGateway } from './gateway-status.ts'
 const GATEWAY_TIMEOUT_MS = COLLECT_TIMEOUT_MS + 1_500
 
 /**
- * Asks the members at `seeds`, and all that they know. Without seeds, the gateway does so.
+ * Collects the reports of the members at `seeds`, and of every member that those know. Without seeds, it
+ * fetches the reports that the gateway collects.
  *
  * @throws Fault status/no-gateway, status/no-member, status/no-dns
  */
@@ -25,6 +26,7 @@ export async function obtainReports(
   settings: SecretSettings & TlsSettings,
 ): Promise<ClusterReports> {
   if (seeds.length === 0) return fetchReports(gatewayUrl)
+
   const clock = createClock()
   const deps = {
     clock,
@@ -32,15 +34,16 @@ export async function obtainReports(
     transport: transportFor(settings),
     secret: resolveSecret(settings),
   }
+
   const collected = await collectReports({ seeds }, { clock, request: createReportRequester(deps) })
   if (collected.reports.length > 0) return collected
   throw await explainSilence(seeds, collected)
 }
 
-/** Returns the error for a collection without any report. */
+/** Returns the error to report when no member has responded, with advice on the likeliest cause. */
 export async function explainSilence(
   seeds: readonly string[],
-  { unheard }: ClusterReports,
+  { unheard: unreachable }: ClusterReports,
   resolve = resolveHost,
 ): Promise<Fault> {
   const hosts = [...new Set(seeds.map(hostOf))]
@@ -50,15 +53,19 @@ export async function explainSilence(
       'status/no-dns',
       `DNS does not resolve ${listNames(hosts)}, so the cluster's state is unknown. Check the DNS server and those names, or name a gateway's IP address with --gateway`,
     )
-  const [first] = unheard
-  const isSilent = unheard.every(({ failures }) => /no response|no route/.test(failures[0]?.error ?? ''))
+
+  // If nothing came back at all, the secret and the certificates cannot be the cause.
+  const isSilent = unreachable.every(({ failures }) => /no response|no route/.test(failures[0]?.error ?? ''))
   const suspects = isSilent ? 'network and firewall' : 'network, secret and certificates'
-  const advice = unheard.every(({ isRefused }) => isRefused)
+  const advice = unreachable.every(({ isRefused }) => isRefused)
     ? 'Check that the cluster is running'
     : `The cluster's state is unknown. Check this machine's ${suspects} first, and then that the cluster is running`
+
+  const [first] = unreachable
+  const where = seeds.length > 1 ? ` at any of ${seeds.length} addresses` : ''
   return new Fault(
     'status/no-member',
-    `no member responded${seeds.length > 1 ? ` at any of ${seeds.length} addresses` : ''}; ${first?.address}: ${first?.failures[0]?.error}. ${advice}`,
+    `no member responded${where}; ${first?.address}: ${first?.failures[0]?.error}. ${advice}`,
   )
 }
 

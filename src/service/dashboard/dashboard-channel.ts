@@ -6,11 +6,14 @@ import type { DevCapabilities } from '#cluster/status/contract.ts'
 import type { DevControl, DevCommand } from '#cluster/status/page/dev-commands.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 
+/** The methods that the dashboard serves. */
 interface DashboardMethods {
   announce(capabilities: DevCapabilities): void
 }
+
+/** The methods that `drover dev` serves. */
 interface DevMethods {
-  /** A dashboard has started, and needs the capabilities. */
+  /** Requests the capabilities. A dashboard calls it when it starts. */
   subscribe(): void
   execute(command: DevCommand): Promise<void>
 }
@@ -23,9 +26,15 @@ interface DevMethods {
 export function connectDevControl(mailbox: ChannelMailbox): () => DevControl | undefined {
   const dev = new Channel<DashboardMethods, DevMethods>(mailbox)
   const execute: DevControl['execute'] = (command) => dev.request('execute', command)
+
   let control: DevControl | undefined
-  dev.serve({ announce: (capabilities) => void (control = { capabilities, execute }) })
+  dev.serve({
+    announce(capabilities) {
+      control = { capabilities, execute }
+    },
+  })
   dev.notify('subscribe', undefined)
+
   return () => control
 }
 
@@ -40,13 +49,16 @@ export function serveDevCommands(
 ): void {
   const dashboard = new Channel<DevMethods, DashboardMethods>(mailbox)
   const announce = (): void => dashboard.notify('announce', capabilities())
+
   let previous = Promise.resolve()
   dashboard.serve({
     subscribe: announce,
     execute(command) {
       const run = () => execute(command).finally(announce)
-      return (previous = previous.then(run, run))
+      previous = previous.then(run, run)
+      return previous
     },
   })
+
   announce()
 }

@@ -23,15 +23,21 @@ export async function runDashboard({
 }: Invocation<typeof dashboardCommandOptions>): Promise<void> {
   const values = { ...given, listen: given.listen ?? '127.0.0.1:0' }
   const { token, certificate } = loadAccess(values)
+
   const runtime = createRuntime('dashboard', values)
   const settings = { seeds: values.join, expected: expectedMembers(context) }
   const join = prepareJoin(values, runtime)
   const openPort = preparePort({ kind: 'gossip', name: 'the dashboard', services: [] }, values, runtime)
+
+  // Only a dashboard that `drover dev` has started has an IPC channel, and with it the controls that inject
+  // faults.
   const dev = process.send === undefined ? () => undefined : connectDevControl(createProcessMailbox(process))
+
   await runService(runtime, async () => {
     const internal = await openPort()
     await serveReports(internal, { name: 'dashboard', role: 'dashboard', cluster: context }, runtime)
     await join(internal, { name: 'dashboard', role: 'dashboard' })
+
     const deps = {
       ...clusterDeps(values.gatewayUrl, runtime),
       files: readWebFiles(values.gatewayUrl),
@@ -39,6 +45,7 @@ export async function runDashboard({
       token,
     }
     const handler = startDashboard(settings, deps, runtime.scope)
+
     const { host, port } = await runtime.listen(
       {
         kind: 'dashboard',
@@ -50,6 +57,7 @@ export async function runDashboard({
       },
       handler,
     )
+
     const url = urlOf({ host, port }, certificate === undefined ? 'http' : 'https')
     runtime.log.info('dashboard server started', { url })
     return { url }

@@ -4,7 +4,7 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#service/runtime/ports/http-request.ts'
 import type { ChainFacts } from '#gateway/status/chain-facts.ts'
 
-const TIMEOUT_MS = 5_000
+const STATUS_TIMEOUT_MS = 5_000
 const CHAIN_TIMEOUT_MS = 2_000
 
 /**
@@ -14,7 +14,8 @@ const CHAIN_TIMEOUT_MS = 2_000
  */
 export async function fetchStatus(url: string): Promise<GatewayStatus> {
   try {
-    return jsonOf(await httpRequest(new URL('/status', url), { timeoutMs: TIMEOUT_MS })) as GatewayStatus
+    const response = await httpRequest(new URL('/status', url), { timeoutMs: STATUS_TIMEOUT_MS })
+    return jsonOf(response) as GatewayStatus
   } catch (cause) {
     throw noGateway(url, cause)
   }
@@ -31,11 +32,14 @@ export function noGateway(url: string, cause: unknown): Fault {
 }
 
 /**
- * Fetches the chain's scheduled forks and, given a block's hash, its timestamp. Returns undefined if that fails, in which
- * case the status shows why, or if the gateway is of release 0.3.0.
+ * Fetches the chain's scheduled forks and, given a block's hash, that block's timestamp.
+ *
+ * @returns undefined if the request fails. The gateway's status then shows the cause, unless the gateway runs
+ * release 0.3.0, which lacks this page.
  */
 export function fetchChainFacts(url: string, blockHash?: string): Promise<ChainFacts | undefined> {
-  const page = new URL(`/status/chain${blockHash === undefined ? '' : `?block=${blockHash}`}`, url)
+  const query = blockHash === undefined ? '' : `?block=${blockHash}`
+  const page = new URL(`/status/chain${query}`, url)
   return httpRequest(page, { timeoutMs: CHAIN_TIMEOUT_MS })
     .then((response) => jsonOf(response) as ChainFacts)
     .catch(() => undefined)

@@ -20,22 +20,21 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
 /**
  * Reads the static files and the dashboard's guide, and returns them keyed by URL path.
  *
- * @param gatewayUrl the page links to its metrics
+ * @param gatewayUrl the gateway to whose metrics the page links
  */
 export function readWebFiles(gatewayUrl: string): ReadonlyMap<string, PageFile> {
-  const files = readdirSync(WEB_DIRECTORY).flatMap((name): (readonly [string, PageFile])[] => {
+  const files = new Map<string, PageFile>()
+  for (const name of readdirSync(WEB_DIRECTORY)) {
     const type = CONTENT_TYPES[extname(name)]
-    return type === undefined
-      ? []
-      : [[`/${name}`, { type, body: readFileSync(new URL(name, WEB_DIRECTORY)) }]]
-  })
-  // The origin has no credentials.
+    if (type !== undefined) files.set(`/${name}`, { type, body: readFileSync(new URL(name, WEB_DIRECTORY)) })
+  }
+
+  // Put only the origin of the gateway's URL into the page, because the rest may contain credentials.
   const page = readFileSync(new URL('index.html', WEB_DIRECTORY), 'utf8')
     .replace('{{release}}', ownRelease())
     .replace('{{gateway}}', () => new URL(gatewayUrl).origin.replaceAll('"', '%22'))
-  return new Map([
-    ...files,
-    ['/', { type: 'text/html; charset=utf-8', body: utf8(page) }],
-    ['/guide', { type: 'text/plain; charset=utf-8', body: readFileSync(GUIDE) }],
-  ])
+
+  files.set('/', { type: 'text/html; charset=utf-8', body: utf8(page) })
+  files.set('/guide', { type: 'text/plain; charset=utf-8', body: readFileSync(GUIDE) })
+  return files
 }

@@ -28,36 +28,48 @@ export async function runFeedHost({ values, cluster }: Invocation<typeof feedCom
   const { log, clock, random, transport, meter, secret, scope } = runtime
   const join = prepareJoin(values, runtime)
   const openPort = preparePort({ kind: 'feed', name: 'the feed host', services: ['feed'] }, values, runtime)
+
+  // Start with small segments if the log can be trimmed, because trimming drops only whole segments.
   const trimSecret = resolveTrimSecret(values, secret)
   const canBeTrimmed = hasRetention(values) || trimSecret !== undefined
   const sizes = {
     segmentBytesMin: canBeTrimmed ? SEGMENT_BYTES_MIN : undefined,
     segmentBytesMax: SEGMENT_BYTES_MAX,
   }
+
   await runService(runtime, async () => {
     const disk = createDisk(values.dataPath, floorOf('feed', values))
     scope.defer(lockDirectory(values.dataPath, { code: 'feed/locked', what: 'feed' }))
+
     const port = await openPort()
     await serveReports(port, { name: 'feed', role: 'feed', cluster, disk: values }, runtime)
+
     const monitor = new DamageMonitor(values.dataPath, port, runtime)
     const segments = await monitor.open(() => openSegmentedLog(sizes, { disk, random, checksum, clock, log }))
     scope.defer(() => segments.close())
     scope.spawn('write the log', (signal) => segments.untilBroken(signal))
     monitor.scrub(segments)
+
     const host = await startFeedHost(
       { listen: port, secret, trimSecret, cluster: generationName(values.generation) },
       { log: segments, transport, clock, random, logger: log, meter },
     )
     scope.defer(() => host.close())
-    // A full garbage collection delays an append by 14 ms; a young-generation collection by only 0.5 ms.
+
+    // Make full garbage collections rare, and collect the appended buffers in the young generation instead. A full
+    // collection delays an append by 14 ms, and a young-generation collection by only 0.5 ms.
     reduceGcFrequency(createProcessMemory({ maxBytes: undefined }))
     scope.defer(segments.onAppend(createBufferSweeper()))
+
+    const retention = { retainBytes: values.retainBytes, retainAgeMs: values.retainAgeMs, ...sizes }
     scope.spawn('retention', (signal) =>
-      runRetention({ ...values, ...sizes }, { log: segments, clock, logger: log, meter }, signal),
+      runRetention(retention, { log: segments, clock, logger: log, meter }, signal),
     )
+
     await join(port, { name: 'feed', role: 'feed host', link: host.address })
     const { first, next } = segments.bounds()
     log.info('feed host started', { address: host.address, first, next })
+
     if (values.metricsPort === undefined) return { address: host.address }
     const metricsListener = await runtime.listen(
       { kind: 'metrics', host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },

@@ -30,7 +30,10 @@ export type MasterPosition =
       readonly needsFrom: number
       /** IDs of the masters that it has seen on the feed within about a day. */
       readonly seen: readonly string[]
-      /** Of each master that it has seen: `serving`, or why not. */
+      /**
+       * The state of each master that it has seen, by ID: `serving`, or the reason why that master does not
+       * serve.
+       */
       readonly states: Readonly<Record<string, string>>
       /** The source of the state on which it executes blocks. */
       readonly source: MaintenanceStatus['source']
@@ -40,7 +43,9 @@ export type MasterPosition =
   | { readonly kind: 'unavailable'; readonly url: string; readonly reason: string }
 
 const TIMEOUT_MS = 5_000
-/** The metric's value without a checkpoint. A checkpoint at the first record is treated the same way. */
+/** Finds the position of a master's checkpoint in its metrics. */
+const CHECKPOINT_METRIC = /^drover_master_checkpoint_position (\d+)$/m
+/** The value of that metric if the master has no checkpoint. A checkpoint at the first record is treated the same way. */
 const NO_CHECKPOINT = 0
 
 /**
@@ -61,13 +66,16 @@ async function fetchMasterPosition(url: string, secret: string | undefined): Pro
     if (response.status !== 200) throw new Error(`HTTP ${response.status}`)
     return response
   }
+
   try {
     const { master, ready, source, masters, conditions } = jsonOf(
       await get('/maintenance'),
     ) as MaintenanceStatus
     if (!ready) throw new Error('still catching up with the feed')
+
     const [, position] = CHECKPOINT_METRIC.exec((await get('/metrics')).text) ?? []
     if (position === undefined) throw new Error('its metrics do not include a checkpoint position')
+
     const seen = masters.map((one) => one.master)
     const needsFrom = Number(position) === NO_CHECKPOINT ? 0 : Number(position) + 1
     const states = Object.fromEntries(masters.map((one) => [one.master, one.reason ?? 'serving']))
@@ -76,7 +84,6 @@ async function fetchMasterPosition(url: string, secret: string | undefined): Pro
     return { kind: 'unavailable', url, reason: messageOf(error) } // unreachable, unauthorized, or not a master
   }
 }
-const CHECKPOINT_METRIC = /^drover_master_checkpoint_position (\d+)$/m
 
 /**
  * Returns the IDs of masters that other masters have seen on the feed, but that did not report a position.

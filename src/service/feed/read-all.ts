@@ -17,17 +17,21 @@ export async function readAll(
   start?: number,
 ): Promise<{ first: number; next: number }> {
   const { first, next } = await log.bounds()
+  const from = start ?? first
   const progress = startProgress(process.stderr)
   const startedMs = performance.now()
-  const from = start ?? first
+
   let at = from
   for await (const records of readRange(log, from, next)) {
     await onRecords(records)
     at += records.length
     progress.show(() => {
+      const done = at - from
+      const total = next - from
       const elapsedMs = performance.now() - startedMs
-      return `${progressBar(at - from, next - from)}  ${at} ${label}  ${timeLeft(at - from, next - from, elapsedMs)} left`
+      return `${progressBar(done, total)}  ${at} ${label}  ${timeLeft(done, total, elapsedMs)} left`
     })
   }
+
   return { first: from, next }
 }

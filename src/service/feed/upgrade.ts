@@ -20,11 +20,13 @@ export async function readClusterAndSchema(log: RecordLog): Promise<Pick<FeedRec
       'feed/upgrade',
       'cannot upgrade an empty feed: its first master will use the newest schema',
     )
+
   const recordAt = async (position: number): Promise<FeedRecord> => {
     const [record] = await log.read(position, { maxBytes: 1 })
     assert(record !== undefined, 'the feed must contain every record within its bounds')
     return decodeRecord(record.bytes)
   }
+
   const { cluster } = await recordAt(first)
   const { schema } = await recordAt(next - 1)
   return { cluster, schema }
@@ -42,15 +44,19 @@ export function findUpgradeBlocker(
 ): string | undefined {
   if (statuses.length === 0)
     return 'cannot check which schemas the replicas and masters support: list all gateways with --gateway, or add --force'
+
   const foreign = statuses.find((status) => status.cluster !== cluster)
   if (foreign !== undefined)
     return `a gateway serves cluster ${foreign.cluster ?? '(not known yet)'}, but the feed belongs to ${cluster}: check --gateway`
+
   const members = statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters])
   const unreachable = members.find(({ recordVersion }) => recordVersion === null)
   if (unreachable !== undefined)
     return `${unreachable.id} is unreachable, so its version is unknown: start it, remove it from the gateway's members, or add --force`
+
   const outdated = members.find(({ recordVersion }) => (recordVersion ?? 0) < schema)
   if (outdated !== undefined)
     return `${outdated.id} supports schemas up to ${outdated.recordVersion}, but the new schema is ${schema}: upgrade it first`
+
   return undefined
 }

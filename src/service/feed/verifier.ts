@@ -13,30 +13,33 @@ import { decodeRecord } from '#cluster/feed/codec/record.ts'
 export function createVerifier() {
   const machine = createFeedMachine()
   const compress = createZstd()
+  /** The parts received so far of each producer's current frame. */
   const parts = new Map<string, Uint8Array[]>()
   let frames = 0
+
   const step = (position: number, record: FeedRecord): void => {
     const { body, producer } = record
+
     for (const effect of machine.step(position, record)) {
-      if (effect.kind === 'partsDropped') parts.delete(effect.producer)
-      else if (effect.kind === 'partKept' && body.kind === 'framePart')
-        parts.set(producer, [...(effect.index === 0 ? [] : (parts.get(producer) ?? [])), body.bytes])
-      else if (effect.kind === 'alarm')
+      if (effect.kind === 'partsDropped') {
+        parts.delete(effect.producer)
+      } else if (effect.kind === 'partKept' && body.kind === 'framePart') {
+        const earlier = effect.index === 0 ? [] : (parts.get(producer) ?? [])
+        parts.set(producer, [...earlier, body.bytes])
+      } else if (effect.kind === 'alarm') {
         process.stderr.write(`record ${position}: ${JSON.stringify(effect.alarm)}\n`)
-      else if (effect.kind === 'frameComplete') {
-        const verdict = checkFrame(
-          concatBytes(...(parts.get(producer) ?? [])),
-          effect.frame,
-          'strict',
-          compress,
-        )
-        if (verdict.kind === 'bad')
-          throw new Error(`frame ${describeBlock(effect.frame.block)}: ${verdict.reason}`)
+      } else if (effect.kind === 'frameComplete') {
+        const bytes = concatBytes(...(parts.get(producer) ?? []))
+        const result = checkFrame(bytes, effect.frame, 'strict', compress)
+        if (result.kind === 'bad')
+          throw new Error(`frame ${describeBlock(effect.frame.block)}: ${result.reason}`)
         frames++
       }
     }
   }
+
   return {
+    /** Checks the next records of the feed. @throws Fault feed/damaged */
     verify(records: readonly LogRecord[]): void {
       for (const { position, bytes } of records) {
         try {
@@ -51,7 +54,11 @@ export function createVerifier() {
         }
       }
     },
+
+    /** Returns the number of frames that have passed the check. */
     frames: () => frames,
+
+    /** Describes the head that fork choice has reached. */
     head(): string {
       const heads = machine.heads()
       return heads === undefined ? 'none' : describeBlock(heads.head)

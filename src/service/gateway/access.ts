@@ -1,4 +1,7 @@
-/** Follows what the public port takes from outside the process: API keys and the certificate. Opens the audit log. */
+/**
+ * Sets up access control for a gateway's public port: loads and watches the API keys and the HTTPS
+ * certificate, and opens the audit log.
+ */
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { loadCertificate } from '#service/runtime/credentials/tls.ts'
 import type { ApiKeys } from '#cluster/control/client/api-keys.ts'
@@ -18,20 +21,24 @@ import { followKeys } from './key-sources.ts'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import { watchFiles } from '#service/watch-files.ts'
 
+/** The inputs of access control. A worker process implements this through its primary, instead of `openAccess`. */
 export interface Access {
   /** Undefined without `--keys`. */
   readonly accounts: Accounts | undefined
+  /** Set only in a worker process, which shares the limits of API keys with the other workers. */
   readonly sharedLimits?: SharedLimits
-  /** Undefined without `--audit-log`. */
+  /** Appends a line to the audit log. Undefined without `--audit-log`. */
   readonly appendAudit: ((line: string) => void) | undefined
+  /** Returns the usage of each API key, by name. */
   usage(): Promise<Record<string, Usage>>
   /** Calls `onLoad` with the HTTPS certificate, if there is one, immediately and after each change. */
   watchCertificate(onLoad: (certificate: ServerCertificate) => void): void
 }
 
 /**
- * Resolves once the API keys are loaded.
+ * Opens the audit log and starts following the API keys. Resolves once the keys are loaded.
  *
+ * @param onKeys called with all keys, at the start and after each change
  * @throws Fault options/*, disk/failed
  */
 export async function openAccess(
@@ -43,17 +50,21 @@ export async function openAccess(
   const costs = parseCosts(values.costs, values.forwardMethods)
   const append = await openAuditLog(values, metrics, runtime)
   const audit = append && createAudit({ level: values.audit, costs }, { clock: runtime.clock, append })
+
   const accounts = keys === undefined ? undefined : new Accounts()
   if (accounts !== undefined) declareUsageMetrics(runtime.meter, () => accounts.usage())
+
   const setKeys = (table: ApiKeys): void => {
-    accounts?.set(table).forEach((change) => audit?.keyChanged(change))
+    for (const change of accounts?.set(table) ?? []) audit?.keyChanged(change)
     onKeys?.(table)
   }
   if (keys !== undefined) await followKeys({ ...values, keys }, setKeys, runtime)
+
   if (keys !== undefined && adminPort === undefined)
     runtime.log.warn(
       '/metrics and /status are unavailable: with --keys they are served only on --admin-port, which is not set',
     )
+
   return {
     accounts,
     appendAudit: append,
@@ -66,12 +77,14 @@ export async function openAccess(
   }
 }
 
+/** Returns a function that appends a line to the audit log, or undefined without `--audit-log`. */
 async function openAuditLog(
   { auditPath, auditBytesMax, freeDiskBytesMin }: GatewayValues,
   metrics: GatewayMetrics,
   { log, scope }: Runtime,
 ): Promise<Access['appendAudit']> {
   if (auditPath === undefined) return undefined
+
   const problemLog = createProblemLog(log, {
     job: 'audit-log',
     message: 'cannot write to the audit log; dropping lines',
@@ -87,6 +100,7 @@ async function openAuditLog(
       problemLog.report({ error: messageOf(cause) })
     },
   })
+
   scope.defer(file.flushed)
   return file.append
 }

@@ -5,7 +5,8 @@
  * 2. The listeners close. Each connection ends after its last response, and each WebSocket with code 1001.
  * 3. After `--drain-timeout`, the requests that still wait are answered with an error.
  *
- * Only SIGTERM comes from something that manages traffic. After Ctrl-C there is no delay and a short timeout.
+ * The delay applies only after SIGTERM, which an orchestrator or a service manager sends. After Ctrl-C, no
+ * load balancer is expected to react, so there is no delay and the timeout is short.
  */
 import type { Runtime } from '#service/runtime/runtime.ts'
 import type { EdgeOptions } from '#service/options/roles/gateway.ts'
@@ -13,6 +14,7 @@ import type { Serving } from './serving.ts'
 
 /** Time for a request that is already in transit on an idle connection. */
 const IDLE_GRACE_MS = 500
+/** Caps `--drain-timeout` if the reason for the shutdown is not SIGTERM. */
 const INTERRUPT_TIMEOUT_MS = 500
 /** Time for callers to read the last responses. */
 const FLUSH_MS = 1_500
@@ -24,18 +26,27 @@ export async function drainGateway(
   { serving, clock, log }: Pick<Runtime, 'clock' | 'log'> & { readonly serving: Serving },
 ): Promise<void> {
   const isManaged = reason === 'SIGTERM'
-  // A gateway that has never had a head has never been ready.
+  // Skip the delay if the gateway has no head yet. It has never been ready, so no load balancer sends it
+  // requests.
   const delayMs = isManaged && serving.status()?.head ? drainDelayMs : 0
   const timeoutMs = isManaged ? drainTimeoutMs : Math.min(drainTimeoutMs, INTERRUPT_TIMEOUT_MS)
+
   serving.failReadiness()
   if (delayMs > 0) {
     log.info('draining: /ready fails, and requests are still served', { delayMs })
     await clock.sleep(delayMs)
   }
+
   await closeListeners(serving, { timeoutMs, hasTraffic: delayMs > 0 }, clock)
 }
 
-/** Performs steps 2 and 3. */
+/**
+ * Closes the listeners, and answers the requests that still wait after `timeoutMs` with an error (steps 2 and
+ * 3 above).
+ *
+ * @param hasTraffic true if callers may still be sending requests, so that idle connections get a grace
+ * period
+ */
 export async function closeListeners(
   serving: Pick<Serving, 'listeners' | 'answerWaiting'>,
   { timeoutMs, hasTraffic }: { readonly timeoutMs: number; readonly hasTraffic: boolean },

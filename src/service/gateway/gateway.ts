@@ -30,7 +30,11 @@ import {
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 import type { Invocation } from '#service/cluster-file/machine.ts'
 
-/** Runs a gateway until the process is stopped. */
+/**
+ * Runs a gateway until the process is stopped.
+ *
+ * @param opened the internal port, if an embedded member of the control store has opened it already
+ */
 export async function runGateway(
   { values: given, origins, cluster }: Invocation<typeof commandOptions>,
   opened?: ProcessPort,
@@ -41,25 +45,33 @@ export async function runGateway(
     maxLag: readMaxLag(given.maxLagText),
     listSource: cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins },
   }
+
+  // Validate the options before anything starts. Each of these calls throws for an invalid one.
   checkForwardLists(values)
   checkMethodLists(values)
   checkProcesses(values)
   parseCorsOrigins(values)
   checkRpcPrefix(values)
+
   const runtime = createRuntime(values.id, values)
   const { log, clock } = runtime
   checkGroupAddress(values)
+
   const addressed = { ...values, listen: opened?.address ?? values.listen ?? '127.0.0.1:0' }
   const join = prepareJoin(addressed, runtime)
   const openPort = opened
     ? async () => opened
     : preparePort({ kind: 'group', name: values.id, services: ['head-switch'] }, addressed, runtime)
-  // A seed has no --join, but it has an address that the others can join.
+
+  // Discover replicas and masters through gossip if `--join` is set, or if this gateway is a seed. A seed has no
+  // `--replicas`, but a known address through which the other members join.
   const isSeed = values.replicas.length === 0 && (opened ?? values.listen) !== undefined
   const discovers = values.join.length > 0 || isSeed
+
   let started: Serving | undefined
   const start = async (): Promise<Readonly<Record<string, unknown>>> => {
     const port = await openPort()
+
     const describe = () => ({
       ...describeGateway(started?.status(), values),
       consumers: started?.nodeConsumers(),
@@ -69,26 +81,35 @@ export async function runGateway(
       { name: values.id, role: 'gateway', describe, cluster },
       runtime,
     )
+
     const member = await join(port, { name: values.id, role: 'gateway' }, () => {
       const status = started?.status()
       return { head: status?.head?.number, load: status?.requestsPerSecond }
     })
     if ((values as { control?: string }).control === undefined) warnOfOtherGateways(member, values.id, log)
+
+    // Build the directory of replicas and masters from the options and from gossip.
     const discovered = discovers ? followDirectory(member, () => started?.status()) : undefined
     const directory = openDirectory(values, discovered)
     const members = { directory, usesGossip: discovers }
+
     const serve = values.processes === 1 ? serveAlone : startPrimary
-    const serving = (started = await serve(values, { members, port, collectReports }, runtime))
+    const serving = await serve(values, { members, port, collectReports }, runtime)
+    started = serving
+
     exportSaturation('gateway', { gateway: values.processes }, runtime)
     publishTrends(member, () => serving.takeUsageSamples(), runtime)
+
     log.info('JSON-RPC server started', serving.urls)
     return { ...serving.urls, address: port.address }
   }
+
   await runService(runtime, start, {
     drain: async (reason) => started && drainGateway(reason, values, { serving: started, clock, log }),
   })
 }
 
+/** Serves requests in this process, without workers. */
 async function serveAlone(
   values: GatewayValues,
   { members, port, collectReports }: ClusterAccess,
@@ -96,21 +117,35 @@ async function serveAlone(
 ): Promise<Serving> {
   const sharing = await openGroupConfig(values, port, runtime)
   const durableHead = await openDurableHead(values, 0, runtime)
-  const gateway = await startGatewayIn(runtime, values, { ...members, sharing, durableHead })
-  return { ...gateway, ...(await openPorts(values, gateway, { ...runtime, collectReports })) }
+  const { directory, usesGossip } = members
+  const gateway = await startGatewayIn(runtime, values, { directory, usesGossip, sharing, durableHead })
+  const { urls, listeners } = await openPorts(values, gateway, { ...runtime, collectReports })
+
+  return {
+    urls,
+    listeners,
+    status: () => gateway.status(),
+    nodeConsumers: () => gateway.nodeConsumers(),
+    takeUsageSamples: () => gateway.takeUsageSamples(),
+    failReadiness: () => gateway.failReadiness(),
+    answerWaiting: () => gateway.answerWaiting(),
+  }
 }
 
-/** Returns the gateway's part of its report. It names the others of its group, which gossip may not know. */
+/**
+ * Returns the gateway's part of the process's report. It lists the voters of the gateway's group as members,
+ * because gossip may not know them.
+ */
 function describeGateway(
   status: GatewayStatus | undefined,
   { control }: GatewayValues & { readonly control?: string },
 ): ReturnType<ReportPart> {
-  const others = control === undefined ? [] : (status?.group?.voterAddresses ?? [])
+  const voters = control === undefined ? [] : (status?.group?.voterAddresses ?? [])
   return {
     gateway: status,
     conditions: status?.conditions ?? [],
-    members: others.map(({ id, address }) => ({
-      name: id.slice(0, id.lastIndexOf('/')),
+    members: voters.map(({ id, address }) => ({
+      name: id.slice(0, id.lastIndexOf('/')), // a voter's id is NAME/INCARNATION
       role: 'gateway',
       address: splitThread(address).address,
       hasLeft: false,
@@ -118,9 +153,11 @@ function describeGateway(
   }
 }
 
-/** @throws Fault options/invalid */
+/** Parses `--max-lag`, or returns undefined if it is not set. @throws Fault options/invalid */
 function readMaxLag(text: string | undefined): MaxLag | undefined {
-  const maxLag = text === undefined ? undefined : parseMaxLag(text)
-  if (text === undefined || maxLag !== undefined) return maxLag
+  if (text === undefined) return undefined
+
+  const maxLag = parseMaxLag(text)
+  if (maxLag !== undefined) return maxLag
   throw new Fault('options/invalid', `--max-lag must be ${MAX_LAG_FORMS}, not "${text}"`)
 }

@@ -11,6 +11,7 @@ import { Fault, messageOf } from '#base/lib/fault.ts'
 import { readKeys, keysOptionError } from '#service/options/key-file.ts'
 import { watchFiles } from '#service/watch-files.ts'
 
+/** An entry of the cache: a key's name, and the key with its digest and limits. */
 const entryShape = v.pipe(
   v.tuple([v.string(), v.unknown()]),
   v.check(([name, key]) => validateApiKey(name, key) === undefined),
@@ -31,21 +32,25 @@ export async function followKeys(
 ): Promise<void> {
   if (values.keys !== 'control') return followFile(values, onKeys, runtime)
   if (values.control === undefined) throw keysOptionError('--keys control requires --control')
+
   const { CACHED_WAIT_MS, openControl } = await import('#service/control/open.ts')
   const settings = values as ControlSettings
   const cache = await openKeyCache(settings, runtime)
   const control = openControl(settings, runtime.log)
   runtime.scope.defer(() => control.close())
+
   const firstUpdate = Promise.withResolvers<void>()
   const onUpdate = (keys: ApiKeys): void => {
     onKeys(keys)
     cache.write([...keys])
     firstUpdate.resolve()
   }
+
   const cached = cache.read()
   if (cached !== undefined) onKeys(new Map(cached))
-  // The cache may contain a key that has since been revoked, so wait briefly for the store.
+  // Wait briefly for the store even if there is a cache, because a cached key may have been revoked since.
   const timer = cached && runtime.clock.after(CACHED_WAIT_MS, firstUpdate.resolve)
+
   runtime.scope.spawn('watch the API keys', (signal) =>
     watchApiKeys(onUpdate, { ...runtime, control }, signal),
   )
@@ -53,23 +58,29 @@ export async function followKeys(
   timer?.cancel()
 }
 
+/** Follows a file of API keys. If it is invalid at the start, falls back to the cached keys, if there are any. */
 async function followFile(
   values: KeySettings,
   onKeys: (keys: ApiKeys) => void,
   runtime: Runtime,
 ): Promise<void> {
+  // The file's path takes the place of a store's address in the name of the cache. Only an explicit
+  // `--control-cache-dir` enables this cache.
   const settings = { ...values, control: resolve(values.keys) } as ControlSettings
   const cache = values.controlCachePath === undefined ? undefined : await openKeyCache(settings, runtime)
+
   const load = (): void => {
     const keys = readKeys(values.keys)
     onKeys(keys)
     cache?.write([...keys])
   }
+
   try {
     watchFiles({ paths: [values.keys], job: 'api-keys' }, load, runtime)
   } catch (error) {
     const cached = error instanceof Fault ? cache?.read() : undefined
     if (cached === undefined) throw error
+
     runtime.log.error('the file of API keys is rejected; using its last accepted version', {
       error: messageOf(error),
     })

@@ -20,12 +20,13 @@ import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import { gatewayIdOf } from '#service/options/roles/gateway-workers.ts'
 import type { ClusterAccess } from './serving.ts'
 
+/** Matches the path of the page with facts about the chain, and captures its optional block hash. */
 const CHAIN_PAGE = /^\/status\/chain(?:\?block=(0x[\da-f]{64}))?$/
 
 /**
  * Starts listening on the public port, and on the admin port if one is set.
  *
- * @param runtime has `access` in a worker, which gets it from its primary
+ * @param runtime also has `access` in a worker process, where keys and certificates come from the primary
  * @returns the listeners, and their URLs as `http` and `admin`
  * @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed
  */
@@ -36,9 +37,11 @@ export async function openPorts(
 ): Promise<{ urls: Record<string, string>; listeners: readonly HttpListener[] }> {
   const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
   const access = runtime.access ?? (await openAccess(values, gateway, runtime))
-  const guard = createGuard(values, access, { ...runtime, gateway })
+  const guard = createGuard(values, { access, gateway }, runtime)
   const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
+
+  /** Returns the JSON-RPC handler, extended with `/status/cluster` and `/status/chain`. */
   const withStatusPages =
     (collectReports: ClusterAccess['collectReports']): typeof rpc =>
     (request) => {
@@ -51,9 +54,11 @@ export async function openPorts(
         .describeChain(chainPage[1], request.signal)
         .then((facts) => json(200, JSON.stringify(facts)))
     }
+
   const handlePublic = withStatusPages(() => runtime.collectReports().then(withoutConsumers))
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 
+  // Open the public port. It picks up a renewed certificate while it runs.
   let listener: HttpListener | undefined
   let certificate: ServerCertificate | undefined
   access.watchCertificate((loaded) => {
@@ -67,6 +72,8 @@ export async function openPorts(
   )
   const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
+
+  // Open the admin port. It bypasses the guard, and also serves the usage of API keys.
   const handle = withStatusPages(runtime.collectReports)
   const handleAdmin: typeof rpc = (request) =>
     request.target === '/keys'
@@ -79,24 +86,28 @@ export async function openPorts(
   return { urls: { http, admin: urlOf(admin) }, listeners: [listener, admin] }
 }
 
+/** Creates the guard of the public port, which enforces API keys, origins and rate limits. */
 function createGuard(
   values: GatewayValues,
-  access: Access,
-  deps: Runtime & { readonly gateway: Gateway },
+  { access, gateway }: { readonly access: Access; readonly gateway: Gateway },
+  { clock, random }: Runtime,
 ): Guard {
   const { keys, adminPort, trustedProxies, rpcPrefix, audit: level } = values
-  const costs = parseCosts(values.costs, values.forwardMethods)
   const { accounts, sharedLimits, appendAudit: append } = access
-  const audit = append && createAudit({ level, costs }, { clock: deps.clock, append })
-  const pages = (keys ?? adminPort) === undefined ? 'all' : 'public'
-  const { metrics, shareLimits } = deps.gateway
-  // Without a control store, the group has only this gateway's workers, whose limits the primary enforces.
+  const costs = parseCosts(values.costs, values.forwardMethods)
+  const audit = append && createAudit({ level, costs }, { clock, append })
+
+  // Share the limits of API keys with other gateways only if there is a control store. Without one, the group
+  // consists of this gateway's workers, whose limits the primary enforces.
   const isShared = accounts !== undefined && (values as Partial<ControlSettings>).control !== undefined
-  const groupLimits = isShared ? new GroupLimits(gatewayIdOf(values), deps.clock) : undefined
-  if (groupLimits !== undefined) shareLimits(groupLimits)
+  const groupLimits = isShared ? new GroupLimits(gatewayIdOf(values), clock) : undefined
+  if (groupLimits !== undefined) gateway.shareLimits(groupLimits)
+
+  // With API keys or an admin port, the public port does not serve `/metrics` and `/status`.
+  const pages = keys === undefined && adminPort === undefined ? 'all' : 'public'
   const socketOrigins = socketOriginsOf(values.corsOrigins, hostname())
   return new Guard(
     { costs, trustedProxies, pages, rpcPrefix, origins: parseCorsOrigins(values), socketOrigins },
-    { ...deps, metrics, accounts, sharedLimits, groupLimits, audit },
+    { clock, random, metrics: gateway.metrics, accounts, sharedLimits, groupLimits, audit },
   )
 }

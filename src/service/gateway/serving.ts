@@ -28,6 +28,7 @@ import { checksum } from '#base/io/node/checksum/crc32c.ts'
  */
 const COMPRESSION_NICE = 10
 
+/** The directory of replicas and masters, and whether gossip fills it. */
 export type MemberSources = Required<Pick<GatewayDeps, 'directory' | 'usesGossip'>>
 
 /** How a gateway's main process is connected to the cluster. */
@@ -46,7 +47,12 @@ export interface Serving extends Pick<Gateway, 'failReadiness' | 'answerWaiting'
   takeUsageSamples(): UsageCounts | Promise<UsageCounts>
 }
 
-/** Starts a gateway that stops with the runtime. It opens no port. */
+/**
+ * Starts a gateway that stops with the runtime. It opens no port.
+ *
+ * @param deps.meter replaces the runtime's meter in a worker process, where `/metrics` must cover all
+ * processes
+ */
 export async function startGatewayIn(
   runtime: Runtime,
   values: GatewayValues,
@@ -56,20 +62,49 @@ export async function startGatewayIn(
 ): Promise<Gateway> {
   const { log, clock, meter, random, transport, peers, secret, scope } = runtime
   const outside = openExternalEndpoints(values, scope)
+
   const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
   reduceGcFrequency(memory)
   await lowerPriority(POOL, COMPRESSION_NICE)
   const tracer = await tracerFor(values, 'drover-gateway', runtime)
-  // The gateway closes after the listener, so that it can finish the requests in flight.
+
+  // Register the gateway's scope before the listeners exist, so that it closes after them and can finish the requests
+  // in flight.
   const gatewayScope = openScope('gateway')
   scope.spawn('run the gateway', () => gatewayScope.failed)
   scope.defer(() => gatewayScope.close())
+
   const guard = startMemoryGuard({ memory, clock, log, meter }, scope)
-  const lists = { role: 'gateway', table: methodListOptions, given: values } as const
-  const methodLists = values.listSource
-    ? await (await import('#service/live-options.ts')).followOptions(lists, values.listSource, runtime)
-    : () => values
+
+  // With a cluster file, the lists of methods follow the changes of that file.
+  let methodLists: GatewayDeps['methodLists'] = () => values
+  if (values.listSource) {
+    const { followOptions } = await import('#service/live-options.ts')
+    const lists = { role: 'gateway', table: methodListOptions, given: values } as const
+    methodLists = await followOptions(lists, values.listSource, runtime)
+  }
+
   const requestsQueuedMax = shareOf(gatewayLimits.requestsQueuedMax.value, values.processes)
-  const io = { transport, peers, clock, random, log, meter, outside, memory: guard, tracer, checksum }
-  return startGateway({ ...values, secret, requestsQueuedMax }, { ...io, methodLists, ...deps }, gatewayScope)
+  return startGateway(
+    { ...values, secret, requestsQueuedMax },
+    {
+      transport,
+      peers,
+      clock,
+      random,
+      log,
+      meter: deps.meter ?? meter,
+      outside,
+      memory: guard,
+      tracer,
+      checksum,
+      methodLists,
+      directory: deps.directory,
+      usesGossip: deps.usesGossip,
+      sharing: deps.sharing,
+      durableHead: deps.durableHead,
+      worker: deps.worker,
+    },
+    gatewayScope,
+  )
 }

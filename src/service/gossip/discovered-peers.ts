@@ -15,7 +15,9 @@ const CHANNEL = 'discovered peers'
 export function createPeerBroadcaster(scope: Scope): (peers: DiscoveredPeers) => void {
   const channel = new BroadcastChannel(CHANNEL)
   scope.defer(() => channel.close())
-  return (peers) => (scope.signal.aborted ? undefined : channel.postMessage(peers))
+  return (peers) => {
+    if (!scope.signal.aborted) channel.postMessage(peers)
+  }
 }
 
 /**
@@ -29,9 +31,12 @@ export function subscribeToPeers(
   scope: Scope,
 ): (() => DiscoveredPeers) | undefined {
   if (initial === undefined) return undefined
+
   let peers = initial
   const channel = new BroadcastChannel(CHANNEL)
-  channel.onmessage = ({ data }) => (peers = data as DiscoveredPeers)
+  channel.onmessage = ({ data }) => {
+    peers = data as DiscoveredPeers
+  }
   scope.defer(() => channel.close())
   return () => peers
 }

@@ -24,18 +24,25 @@ export function followDirectory(member: Member, status: () => GatewayStatus | un
   const { membership } = member
   let members: Members = { replica: [], master: [] }
   const directory = createDirectory(members)
+
   member.watch(() => {
     const found = directoryOf(membership)
-    const known = new Set(membership.members().map(({ record }) => record.link))
+    const current = new Set(membership.members().map(({ record }) => record.link))
+    // The table also has the records that a newer member with the same name has superseded.
     const remembered = new Set([...membership.table.rows.values()].map(({ record }) => record.link))
-    // A member that has been superseded stays only while its link is up: it may be a second process with the
-    // same name.
+
+    // Keep an address that gossip no longer lists while the gateway's link to it is up. A superseded member, for
+    // example, may be a second live process with the same name. Only a forgotten member also gets a grace period.
     const shouldKeep = (link: string): boolean =>
-      !known.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
+      !current.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
     const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(shouldKeep)]
+
     const next = { replica: listed('replica'), master: listed('master') }
-    if (JSON.stringify(next) !== JSON.stringify(members)) directory.set((members = next))
+    if (JSON.stringify(next) === JSON.stringify(members)) return
+    members = next
+    directory.set(next)
   })
+
   return directory
 }
 
@@ -52,6 +59,7 @@ export function warnOfOtherGateways(
       .members()
       .find(({ record, health }) => record.role === 'gateway' && record.name !== id && health === 'alive')
     if (other === undefined) return
+
     hasWarned = true
     log.warn(
       'gateways without a control store do not share their head, and each allows an API key its whole rate',
@@ -62,10 +70,12 @@ export function warnOfOtherGateways(
       },
     )
   }
+
   member.watch(check)
   check()
 }
 
+/** Returns true if the gateway's link to this address is up, or has been down for less than `secondsMax`. */
 function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: number): boolean {
   const isRecent = (seconds: number | null): boolean => seconds !== null && seconds < secondsMax
   const { replicas = [], masters = [] } = status ?? {}
@@ -82,7 +92,9 @@ export function publishTrends(
   { clock, scope }: Runtime,
 ): void {
   scope.spawn('publish usage trends', async (signal) => {
-    for (; ; await clock.sleep(TREND_EVERY_MS, signal))
+    for (;;) {
       member.membership.setFact('trend', trendOf(await takeSamples()))
+      await clock.sleep(TREND_EVERY_MS, signal)
+    }
   })
 }

@@ -31,8 +31,9 @@ import type { FaultCode } from '#base/lib/fault-codes.ts'
 
 /** How long a new master waits for gossip before it concludes that no replica has the state. */
 const DISCOVERY_TIMEOUT_MS = 10_000
+/** The longest wait for the other members' records before the feed's address is announced. */
 const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
-/** How long a master that has not read its feed stays out of gossip. */
+/** How long a master waits for the cluster ID from its feed before it joins gossip without a link. */
 const UNLISTED_MS_MAX = 3_000
 const POLL_INTERVAL_MS = 50
 
@@ -44,41 +45,51 @@ export function createMasterMember(
   join: Join,
   { clock, log, scope }: Runtime,
 ) {
-  // When a whole cluster restarts, a master may encounter a gap before any replica is up. It must then wait,
-  // because every replica would lose its synced state if the feed skipped the gap. So this list is cached
-  // across restarts, and is replaced only when another replica with the full state is found.
+  // The link addresses of the replicas with the full state. The list is cached across restarts, and is
+  // replaced only when another such replica is found. After a restart of the whole cluster, a master may
+  // encounter a gap before any replica is up. It must then wait for them, because each would lose its synced
+  // state if the feed skipped the gap.
   let serverLinks = join.cache.previous.stateServers ?? []
   const expectsMembers = options.join.length > 0 || join.cache.previous.peers !== undefined
   let joinedMs = clock.nowMs()
+  /** The gossip member, once it has joined the feed's cluster. */
   let joined: Member | undefined
-  const discover = () =>
-    joined === undefined
-      ? { servers: [], full: [], snapshots: [] }
-      : { ...bestStateServers(joined.membership), snapshots: snapshotServers(joined.membership) }
+
+  /** Returns the link addresses of the members that serve state, the full state, and snapshots. */
+  const discover = () => {
+    if (joined === undefined) return { servers: [], full: [], snapshots: [] }
+    const { servers, full } = bestStateServers(joined.membership)
+    return { servers, full, snapshots: snapshotServers(joined.membership) }
+  }
+
   const updateServers = ({ membership }: Member): void => {
-    const found = linksOf(
-      stateServers(membership).filter(({ record }) => record.state === 'full'),
-      membership,
-    )
+    const complete = stateServers(membership).filter(({ record }) => record.state === 'full')
+    const found = linksOf(complete, membership)
     if (found.length === 0) return
+
     serverLinks = found
     join.cache.update({ stateServers: found.toSorted() })
   }
+
   /**
-   * Returns a getter for the feed address to announce. `--feed` may work only from here, like the name of a container,
-   * so the address that the feed host itself advertises is preferred. That one is checked only if the feed host is a
-   * member.
+   * Returns a getter for the feed address to announce. The address in `--feed` may work only from this
+   * machine, as a container's name does, so the one that the feed host advertises is preferred. That applies
+   * only while the feed host is a gossip member, because otherwise nothing has verified its advertised
+   * address.
    */
   const findFeedAddress = async (feed: string, member: Member): Promise<() => string> => {
     const { membership, links } = member
     const given = isWildcard(feed) ? withHost(feed, hostOf(membership.self)) : absolute(feed)
     const advertised = feed.includes('://') ? undefined : await links.connect(feed).catch(ignoreFault)
     if (advertised === undefined || advertised === given || isLocal(advertised)) return () => given
-    // A replica keeps the first address that it finds.
+
+    // Wait for the other members' records before announcing anything, because a replica keeps the first feed address
+    // that it finds.
     while (expectsMembers && !member.isSynced() && clock.nowMs() - joinedMs < MEMBERSHIP_SYNC_TIMEOUT_MS)
       await clock.sleep(POLL_INTERVAL_MS, scope.signal)
     return () => (membership.table.rows.has(advertised) ? advertised : given)
   }
+
   return {
     /**
      * Returns the link addresses of the replicas with the full state, waiting for discovery if none is known
@@ -89,13 +100,16 @@ export function createMasterMember(
         await clock.sleep(POLL_INTERVAL_MS, scope.signal)
       return serverLinks
     },
-    /** True if it was told to join other members, or has known some before. */
+
+    /** True if this master has `--join`, or knew other members in an earlier run. */
     expectsMembers,
+
     /** Returns whether a live member serves the whole state or a snapshot. */
     hasStateSource(): boolean {
       const { full, snapshots } = discover()
       return full.length + snapshots.length > 0
     },
+
     /**
      * Returns a function that lists the members from which the local store may be filled, as a replica with the same
      * options would. It holds a slot on one of them while `progress` returns a number and `storeScope` is open.
@@ -109,23 +123,30 @@ export function createMasterMember(
     ): () => DiscoveredPeers {
       const { stateFrom, snapshots, masters } = store
       const findsState = stateFrom.length === 0 && syncsFromReplicas(store)
-      const findsSnapshots = snapshots.length > 0 || (findsState && !syncsFromNode(store))
+      const usesOnlyReplicas = findsState && !syncsFromNode(store)
+      const findsSnapshots = snapshots.length > 0 || usesOnlyReplicas
+
       let slot: readonly string[] = []
-      if (findsState && !syncsFromNode(store))
+      const setServers = (links: readonly string[]): void => {
+        slot = links
+      }
+      if (usesOnlyReplicas)
         storeScope.spawn('hold a state server slot', async (signal) => {
           while (joined === undefined) await clock.sleep(POLL_INTERVAL_MS, signal)
-          await holdStateSlot({ progress, setServers: (links) => (slot = links) }, joined.taskDeps, signal)
+          await holdStateSlot({ progress, setServers }, joined.taskDeps, signal)
         })
+
       return () => {
-        const { snapshots: found, ...state } = discover()
+        const { servers, full, snapshots: snapshotLinks } = discover()
         return {
           masters,
-          state: findsState ? { ...state, slot } : undefined,
-          joinFrom: state.servers,
-          snapshots: findsSnapshots ? found : undefined,
+          state: findsState ? { servers, full, slot } : undefined,
+          joinFrom: servers,
+          snapshots: findsSnapshots ? snapshotLinks : undefined,
         }
       }
     },
+
     /**
      * Announces this master once the cluster ID has been read from the feed, so that another cluster never uses it.
      * If that takes long, it first joins without a link, so that the cluster's status shows what it waits for.
@@ -135,15 +156,13 @@ export function createMasterMember(
       let generation: number | undefined
       const healthReport = () => ({ head: statusSource.now()?.clientNumber, generation })
 
-      let waiting: Promise<Member> | undefined
+      // Wait for the cluster ID, and join as a starting member if that takes long.
+      let earlyJoin: Promise<Member> | undefined
       const timer = clock.after(UNLISTED_MS_MAX, () => {
         if (!expectsMembers) return
-        waiting = join(
-          port,
-          { name, role: 'master', cluster: options.cluster, isStarting: true },
-          healthReport,
-        )
-        waiting.catch(() => {}) // it is awaited below
+        const starting = { name, role: 'master', cluster: options.cluster, isStarting: true } as const
+        earlyJoin = join(port, starting, healthReport)
+        earlyJoin.catch(() => {}) // it is awaited below
       })
       const identity = await orAborted(statusSource.joined, signal).finally(() => timer.cancel())
       if (identity === undefined) return
@@ -153,7 +172,8 @@ export function createMasterMember(
       const record = { name, role: 'master', cluster, link: port.address, isDevNode }
       generation = identity.generation
       joinedMs = clock.nowMs()
-      const member = await (waiting ?? join(port, record, healthReport))
+
+      const member = await (earlyJoin ?? join(port, record, healthReport))
       if (!member.membership.claimCluster(cluster)) {
         const fields = {
           code: 'handshake/cluster' satisfies FaultCode,
@@ -166,13 +186,18 @@ export function createMasterMember(
       member.announce({ ...record, isStarting: undefined })
       member.watch(() => updateServers(member))
       joined = member
-      // Offering a genesis file reads all of it, so a master that has joined nobody waits until someone joins it.
+
+      // A master that expects no members delays the rest until one joins, because offering the genesis reads the
+      // whole file.
       if (genesisPath !== undefined && !expectsMembers) {
         const found = Promise.withResolvers<void>()
-        member.watch(() => member.membership.others('alive').length > 0 && found.resolve())
+        member.watch(() => {
+          if (member.membership.others('alive').length > 0) found.resolve()
+        })
         await orAborted(found.promise, signal)
         signal.throwIfAborted()
       }
+
       // Announce the genesis first: a feed announced without one is assumed to be attached to a running node.
       if (genesisPath !== undefined) member.offerGenesis(genesisTextReader(genesisPath))
       const feedAddress = await findFeedAddress(feed, member)

@@ -18,6 +18,7 @@ const addresses = boundedArray(addressSchema, MEMBERS_MAX)
 const shape = v.object({
   /** The cluster ID. Without it, a restarted process would join the first cluster that contacts it. */
   cluster: v.optional(text(255)),
+  /** The addresses of a few members that were alive. */
   peers: v.optional(addresses),
   /** Masters only: link addresses of the replicas with the full state. */
   stateServers: v.optional(addresses),
@@ -53,18 +54,23 @@ export function openMemberCache(
   { log, scope }: Pick<Runtime, 'log' | 'scope'>,
 ): MemberCache {
   if (directory === undefined) return { previous: {}, update() {} }
+
   const path = join(directory, FILE)
   const warn = (error: unknown): void =>
     log.warn('cannot read or write gossip cache file', { path, error: messageOf(error) })
+
   let contents: CachedGossip = {}
   try {
     contents = parseGossip(shape, JSON.parse(readCheckedFile(path, log) ?? '{}'))
   } catch (error) {
     warn(error)
   }
+
+  // Writes run one at a time, and at most one is queued, because it saves whatever the contents are by then.
   let written = Promise.resolve()
   let isQueued = false
   let hasFailed = false
+
   const write = async (): Promise<void> => {
     isQueued = false
     try {
@@ -78,11 +84,13 @@ export function openMemberCache(
     }
   }
   scope.defer(() => written)
+
   return {
     previous: contents,
     update(change) {
       const next = { ...contents, ...change }
       if (!hasFailed && JSON.stringify(next) === JSON.stringify(contents)) return
+
       contents = next
       if (!isQueued) written = written.then(write)
       isQueued = true

@@ -29,7 +29,10 @@ export const memberOptions = {
   },
 } as const satisfies OptionTable
 
-/** Applies `--set`, and returns what gossip knows. @throws Fault options/*, net/*, member/* */
+/**
+ * Applies `--set`, and returns one member's view of the gossip network. @throws Fault options/*, net/*,
+ * member/*
+ */
 export async function inspectMembers(
   values: OptionValues<typeof memberOptions> & SecretSettings & TlsSettings,
 ): Promise<GossipReport> {
@@ -45,6 +48,7 @@ export async function inspectMembers(
   )
 }
 
+/** Parses the `NAME=VALUE` of `--set`. The value must not contain control characters. @throws Fault options/invalid */
 function parseSetting(text: string): { readonly name: string; readonly value: string } {
   const [, name, value = ''] = /^([\w-]{1,32})=(\P{Cc}{0,1024})$/u.exec(text) ?? []
   if (name !== undefined) return { name, value }

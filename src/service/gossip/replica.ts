@@ -36,7 +36,7 @@ import { fetchGenesis, genesisHashOf } from '#cluster/gossip/tasks/genesis.ts'
 import { StateElection } from '#cluster/gossip/tasks/state-election.ts'
 import { holdStateSlot } from '#cluster/gossip/tasks/state-slot.ts'
 import { type BaseOptions, GOSSIP_LOCATION } from '#cluster/snapshot/options.ts'
-import { createSharedStatus, hasWrongBase } from '#store/progress/shared-status.ts'
+import { createSharedStatus, hasWrongBase, type SharedStatus } from '#store/progress/shared-status.ts'
 import type { HealthReport } from '#cluster/gossip/codec/facts.ts'
 import { createPeerBroadcaster } from './discovered-peers.ts'
 import type { Join } from './join.ts'
@@ -45,12 +45,13 @@ import { offerSnapshots } from './snapshots.ts'
 
 const POLL_INTERVAL_MS = 50
 /**
- * After this time the wait is logged, and a replica with `--feed` or a cached feed address starts without an
- * announcement from a master.
+ * How long a replica waits for a master's announcement before it logs the wait. A replica with `--feed` or a
+ * cached feed address may then start without an announcement.
  */
 const DISCOVERY_TIMEOUT_MS = 10_000
 /** Longest wait for the member records to be synced. */
 const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
+/** The file in the data directory that holds a genesis fetched from another member. */
 const GENESIS_FILE = 'fetched-genesis.json'
 
 type ConfiguredOptions = ReplicaOptions & StateSyncOptions & BackfillOptions & BaseOptions & GossipOptions
@@ -60,10 +61,28 @@ export interface JoinedReplica {
   /** The replica's options, with discovered values in place of unset ones. */
   readonly options: DiscoverableOptions & Pick<ConfiguredOptions, 'stateMode'>
   readonly isOnDemand: boolean
-  /** Undefined without `--join`. */
+  /** Returns the peers that gossip has discovered so far. Undefined without `--join`. */
   readonly found: (() => DiscoveredPeers) | undefined
-  /** Keeps reporting the replicas to ask for missing keys. There are none once this one is complete. */
+  /**
+   * Calls `listener` regularly with the replicas from which missing keys can be fetched. The list is empty
+   * once this replica has the full state.
+   */
   watchStatePeers(listener: (addresses: readonly string[]) => void): void
+}
+
+/** What a replica decides once, at its start, about what it discovers through gossip. */
+interface DiscoveryPlan {
+  readonly options: JoinedReplica['options']
+  /** True if `--join` is set. */
+  readonly discovers: boolean
+  readonly isOnDemand: boolean
+  /** True if the replica may download the state from a node. */
+  readonly usesNode: boolean
+  /** True if gossip chooses the replicas from which the state is synced. */
+  readonly findsState: boolean
+  readonly findsSnapshots: boolean
+  /** The time after which the replica no longer waits for the other members' records. */
+  readonly untilMs: number
 }
 
 /**
@@ -93,110 +112,225 @@ export async function joinAsReplica(
     },
     createHealthReporter(runtime),
   )
-  const { membership } = member
   const discovers = configured.join.length > 0
   const untilMs = runtime.clock.nowMs() + MEMBERSHIP_SYNC_TIMEOUT_MS
+
   const filled = await fillOptions(configured, { member, cache: join.cache }, runtime)
-  // The master of a dev node is never discovered as a source of state, and a feed from genesis needs none.
-  const hasNamedSource = configured.stateSyncEnodes.length > 0 || configured.rethDataPath !== undefined
-  const hasSource = !discovers || filled.masters.length > 0 || hasNamedSource
-  if (syncsFromNode(configured) && !hasSource)
-    runtime.log.info('state sync is off: no master has a node that it could use')
-  const withoutNode = syncsFromReplicas(configured) ? 'from-replicas' : 'on-demand'
-  const options = { ...filled, stateMode: hasSource ? configured.stateMode : withoutNode }
-  const usesNode = syncsFromNode(options)
-  const election = new StateElection()
+  const options = { ...filled, stateMode: chooseStateMode(configured, filled.masters, runtime) }
+
+  // Announce again whether the replica is on-demand, because a discovered genesis may have changed that.
   const isOnDemand = isOnDemandReplica({ ...configured, ...filled })
-  member.announce({ isOnDemand: isOnDemand || undefined }) // a discovered genesis may have changed that
+  member.announce({ isOnDemand: isOnDemand || undefined })
   if (discovers && isOnDemand) await waitForMembers({ member, untilMs }, runtime)
+
   const findsSnapshots =
     discovers &&
     !isOnDemand &&
     (await shouldDiscoverSnapshots({ ...configured, ...options }, { member, untilMs }, runtime))
-  // Offering the file reads all of it, and a member that needs it has a master to ask.
-  if (discovers && options.genesisPath !== undefined)
-    member.offerGenesis(genesisTextReader(options.genesisPath))
   const findsState =
     discovers &&
     configured.serve !== 'index' &&
     configured.stateFrom.length === 0 &&
     syncsFromReplicas(configured) &&
     options.genesisPath === undefined
-  let slot: readonly string[] = []
-  const found = (): DiscoveredPeers => {
-    const masters = configured.masters.length > 0 ? [] : mastersOf(member)
+
+  // Offer the genesis only with `--join`, because offering it reads the whole file, and other members can also fetch it
+  // from a master.
+  if (discovers && options.genesisPath !== undefined)
+    member.offerGenesis(genesisTextReader(options.genesisPath))
+
+  const usesNode = syncsFromNode(options)
+  const plan = { options, discovers, isOnDemand, usesNode, findsState, findsSnapshots, untilMs }
+  const sharedStatus = createSharedStatus(statusBuffer)
+  const gossip = new ReplicaGossip({ configured, plan }, { member, sharedStatus }, runtime)
+  gossip.start()
+
+  return {
+    options,
+    isOnDemand,
+    found: discovers ? () => gossip.discoveredPeers() : undefined,
+    watchStatePeers: (listener) => member.watch(() => listener(gossip.statePeers())),
+  }
+}
+
+/** Keeps a running replica's member record current, and derives its peers from the membership. */
+class ReplicaGossip {
+  readonly #configured: ConfiguredOptions
+  readonly #plan: DiscoveryPlan
+  readonly #member: Member
+  readonly #sharedStatus: SharedStatus
+  readonly #runtime: Runtime
+
+  /** Decides whether this replica downloads the state from a node, or leaves that to another replica. */
+  readonly #election = new StateElection()
+  /** The link address of the state server on which this replica holds a slot, or an empty list. */
+  #slot: readonly string[] = []
+  /** The fraction of the state that state sync has copied. */
+  #syncedRatio = 0
+
+  constructor(
+    { configured, plan }: { readonly configured: ConfiguredOptions; readonly plan: DiscoveryPlan },
+    { member, sharedStatus }: { readonly member: Member; readonly sharedStatus: SharedStatus },
+    runtime: Runtime,
+  ) {
+    this.#configured = configured
+    this.#plan = plan
+    this.#member = member
+    this.#sharedStatus = sharedStatus
+    this.#runtime = runtime
+  }
+
+  /** Starts the announcements and the background tasks. They run until the runtime's scope closes. */
+  start(): void {
+    const member = this.#member
+    const sharedStatus = this.#sharedStatus
+    const configured = this.#configured
+    const { discovers, isOnDemand, usesNode, findsState } = this.#plan
+    const broadcast = createPeerBroadcaster(this.#runtime.scope)
+    const syncsState =
+      !isOnDemand && (findsState || usesNode || configured.stateFrom.length > 0 || hasImported(configured))
+
+    member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
+    if (discovers) member.watch(() => broadcast(this.discoveredPeers()))
+    if (syncsState) member.watch(() => this.#announceSyncProgress())
+    if (findsState) this.#holdStateSlot()
+
+    const snapshots = { repository: openLocalChunks(configured), isComplete: () => this.#hasWholeSnapshot() }
+    offerSnapshots(snapshots, member, this.#runtime)
+    member.watch(() => member.announce({ isComplete: this.#isComplete() || undefined }))
+
+    // Report that the full state is awaited only while it has a source, so that a rollout does not wait in vain.
+    if (syncsState)
+      member.watch(() => sharedStatus.setAwaitsState(!this.#isComplete() && this.#canGetState()))
+  }
+
+  /** Returns the peers that the replica's threads should use now. */
+  discoveredPeers(): DiscoveredPeers {
+    const { membership } = this.#member
+    const { options, isOnDemand, findsState, findsSnapshots } = this.#plan
+
+    const masters = this.#configured.masters.length > 0 ? [] : mastersOf(this.#member)
     const state = findsState
-      ? { ...bestStateServers(membership), slot, isFollowing: election.isFollowing }
+      ? { ...bestStateServers(membership), slot: this.#slot, isFollowing: this.#election.isFollowing }
       : undefined
+
     return {
       masters: masters.length > 0 ? masters : options.masters,
       state,
       joinFrom: isOnDemand ? completeReplicas(membership) : bestStateServers(membership).servers,
       snapshots: findsSnapshots ? snapshotServers(membership) : undefined,
-      replicas: member.isSynced() || runtime.clock.nowMs() >= untilMs ? otherReplicas(membership) : undefined,
+      replicas: this.#awaitsMembers() ? undefined : otherReplicas(membership),
     }
   }
-  const broadcast = createPeerBroadcaster(runtime.scope)
-  const sharedStatus = createSharedStatus(statusBuffer)
-  const syncProgress = (): number =>
-    runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
-  const hasSyncer =
-    !isOnDemand && (findsState || usesNode || configured.stateFrom.length > 0 || hasImported(configured))
-  let syncedRatio = 0
-  const neededProgress = (): number | undefined =>
-    sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined
-  member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
-  if (discovers) member.watch(() => broadcast(found()))
-  if (hasSyncer)
-    member.watch(() => {
-      syncedRatio = syncProgress()
-      const rethPermille = sharedStatus.rethProgress()?.permille
-      if (findsState && usesNode)
-        election.update(membership, { progress: neededProgress(), rethPermille }, runtime.clock.nowMs())
-      const state = syncedRatio === 1 ? 'full' : usesNode && !election.isFollowing ? 'syncing' : undefined
-      member.announce({
-        state: sharedStatus.conditions().includes('trie/mismatch') ? undefined : state,
-        rethPermille: state === 'syncing' ? rethPermille : undefined,
-      })
-    })
-  const syncClient = {
-    progress: () => (usesNode && !election.isFollowing ? undefined : neededProgress()),
-    setServers: (links: readonly string[]) => (slot = links),
+
+  /** Returns the replicas from which missing keys can be fetched, or none if this replica has the full state. */
+  statePeers(): readonly string[] {
+    if (this.#syncedRatio === 1 || this.#hasWholeSnapshot()) return []
+
+    const discovered = this.#plan.discovers ? completeReplicas(this.#member.membership) : []
+    return [...this.#configured.stateFrom, ...discovered]
   }
-  if (findsState)
-    runtime.scope.spawn('hold a state server slot', (signal) =>
-      holdStateSlot(syncClient, member.taskDeps, signal),
+
+  /** Reads the progress of state sync, updates the election, and announces what state this replica can serve. */
+  #announceSyncProgress(): void {
+    const { clock, meter } = this.#runtime
+    this.#syncedRatio = meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
+    const rethPermille = this.#sharedStatus.rethProgress()?.permille
+
+    if (this.#plan.findsState && this.#plan.usesNode) {
+      const own = { progress: this.#pendingProgress(), rethPermille }
+      this.#election.update(this.#member.membership, own, clock.nowMs())
+    }
+
+    let state: 'full' | 'syncing' | undefined
+    if (this.#syncedRatio === 1) state = 'full'
+    else if (this.#downloadsFromNode()) state = 'syncing'
+
+    // Do not offer a state that is known to differ from its state root.
+    this.#member.announce({
+      state: this.#sharedStatus.conditions().includes('trie/mismatch') ? undefined : state,
+      rethPermille: state === 'syncing' ? rethPermille : undefined,
+    })
+  }
+
+  /** Holds a slot on a state server whenever this replica needs state, and does not download it from a node. */
+  #holdStateSlot(): void {
+    const syncClient = {
+      progress: () => (this.#downloadsFromNode() ? undefined : this.#pendingProgress()),
+      setServers: (links: readonly string[]) => {
+        this.#slot = links
+      },
+    }
+    this.#runtime.scope.spawn('hold a state server slot', (signal) =>
+      holdStateSlot(syncClient, this.#member.taskDeps, signal),
     )
-  const isWhole = (): boolean =>
-    sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000 && !hasWrongBase(sharedStatus)
-  offerSnapshots({ repository: openLocalChunks(configured), isComplete: isWhole }, member, runtime)
-  const hasGenesisState = (): boolean =>
-    options.genesisPath !== undefined && !isOnDemand && !sharedStatus.baseProgress()
-  const isComplete = (): boolean =>
-    sharedStatus.isReady() &&
-    configured.serve !== 'index' &&
-    !hasWrongBase(sharedStatus) &&
-    (syncedRatio === 1 || isWhole() || hasGenesisState())
-  member.watch(() => member.announce({ isComplete: isComplete() || undefined }))
-  const isJoining = (): boolean => discovers && !member.isSynced() && runtime.clock.nowMs() < untilMs
-  // Without any source of state, a rollout must not wait for it.
-  const canGetState = (): boolean => syncedRatio > 0 || isJoining() || completeReplicas(membership).length > 0
-  if (hasSyncer) member.watch(() => sharedStatus.setAwaitsState(!isComplete() && canGetState()))
-  const statePeers = (): readonly string[] =>
-    syncedRatio === 1 || isWhole()
-      ? []
-      : [...configured.stateFrom, ...(discovers ? completeReplicas(membership) : [])]
-  return {
-    options,
-    isOnDemand,
-    found: discovers ? found : undefined,
-    watchStatePeers: (listener) => member.watch(() => listener(statePeers())),
+  }
+
+  #downloadsFromNode(): boolean {
+    return this.#plan.usesNode && !this.#election.isFollowing
+  }
+
+  /** Returns the synced fraction of the state, or undefined if the replica is not ready, has it all, or uses a snapshot. */
+  #pendingProgress(): number | undefined {
+    const status = this.#sharedStatus
+    const needsState = status.isReady() && this.#syncedRatio < 1 && !status.baseProgress()
+    return needsState ? this.#syncedRatio : undefined
+  }
+
+  /** Returns true if the replica is based on a snapshot, has all of it locally, and knows of no wrong value in it. */
+  #hasWholeSnapshot(): boolean {
+    const status = this.#sharedStatus
+    return status.isReady() && status.baseProgress()?.permille === 1_000 && !hasWrongBase(status)
+  }
+
+  /** Returns true if the replica has the full state: from state sync, a snapshot, or a feed that starts at genesis. */
+  #isComplete(): boolean {
+    const status = this.#sharedStatus
+    if (!status.isReady() || this.#configured.serve === 'index' || hasWrongBase(status)) return false
+    if (this.#syncedRatio === 1 || this.#hasWholeSnapshot()) return true
+
+    const { options, isOnDemand } = this.#plan
+    return options.genesisPath !== undefined && !isOnDemand && !status.baseProgress()
+  }
+
+  /** Returns true if state sync has begun, or if a complete replica is known or may still be discovered. */
+  #canGetState(): boolean {
+    if (this.#syncedRatio > 0) return true
+    if (this.#plan.discovers && this.#awaitsMembers()) return true
+    return completeReplicas(this.#member.membership).length > 0
+  }
+
+  /** Returns true until the other members' records have arrived, or the wait for them has timed out. */
+  #awaitsMembers(): boolean {
+    return !this.#member.isSynced() && this.#runtime.clock.nowMs() < this.#plan.untilMs
   }
 }
 
 /**
- * Decides whether to discover snapshots through gossip, which is also the fallback for `--snapshots`. Without that
- * option, a replica does not if another one selects the source of its state, or if it would not use a whole snapshot.
+ * Returns the `--state` mode to use: the configured one, or one that needs no node if the replica knows no way to reach
+ * a node.
+ *
+ * @param masters the configured or discovered masters. There are none if they all follow dev nodes, or if discovery was
+ *   skipped for a feed that starts at genesis.
+ */
+function chooseStateMode(
+  configured: ConfiguredOptions,
+  masters: readonly string[],
+  { log }: Runtime,
+): ConfiguredOptions['stateMode'] {
+  const hasNamedSource = configured.stateSyncEnodes.length > 0 || configured.rethDataPath !== undefined
+  if (configured.join.length === 0 || masters.length > 0 || hasNamedSource) return configured.stateMode
+
+  if (syncsFromNode(configured)) log.info('state sync is off: no master has a node that it could use')
+  return syncsFromReplicas(configured) ? 'from-replicas' : 'on-demand'
+}
+
+/**
+ * Decides whether to discover snapshots through gossip.
+ *
+ * A replica with `--snapshots` does so if that option lists `gossip`, or, unless it has a genesis, as a fallback for the
+ * listed locations. Any other replica does so unless an option selects the source of its state, or it has no use for a
+ * snapshot because it keeps all state history or only an index.
  */
 async function shouldDiscoverSnapshots(
   configured: ConfiguredOptions,
@@ -207,12 +341,17 @@ async function shouldDiscoverSnapshots(
   const isRequested =
     snapshots.includes(GOSSIP_LOCATION) || (snapshots.length > 0 && configured.genesisPath === undefined)
   const isUnspecified = snapshots.length + stateFrom.length === 0 && stateMode === 'from-replicas'
-  if (!isRequested && (!isUnspecified || horizon.kind === 'all' || configured.serve === 'index')) return false
+  const canUseSnapshot = horizon.kind !== 'all' && configured.serve !== 'index'
+  if (!isRequested && !(isUnspecified && canUseSnapshot)) return false
+
   await waitForMembers({ member, untilMs }, runtime)
-  // With a genesis, a snapshot is useful only at startup and costs a thread, so one must be available now.
-  return isRequested || configured.genesisPath === undefined || snapshotServers(member.membership).length > 0
+  if (isRequested || configured.genesisPath === undefined) return true
+
+  // With a genesis, a snapshot only shortens the first start and costs a thread, so use one only if it is offered now.
+  return snapshotServers(member.membership).length > 0
 }
 
+/** Waits until the other members' records have arrived, or until `untilMs`. */
 async function waitForMembers(
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
   { clock, scope }: Runtime,
@@ -220,50 +359,75 @@ async function waitForMembers(
   while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS, scope.signal)
 }
 
+/**
+ * Returns the options with discovered values in place of unset ones. Waits for a master's announcement, unless the
+ * configured options suffice.
+ */
 async function fillOptions(
   configured: ConfiguredOptions,
   { member, cache }: { readonly member: Member; readonly cache: MemberCache },
   runtime: Runtime,
 ): Promise<DiscoverableOptions> {
   const { feed, genesisPath, masters } = configured
-  const isEnough =
-    configured.join.length === 0 || (feed !== undefined && (genesisPath !== undefined || masters.length > 0))
-  // A replica that starts without a master never fetches missing state.
-  const needsMaster = wantsBackfill(configured) || configured.stateMode !== 'from-replicas'
+  const asConfigured = { feed, chain: configured.chain, genesisPath, masters }
+  const hasStateSource = genesisPath !== undefined || masters.length > 0
+  if (configured.join.length === 0 || (feed !== undefined && hasStateSource)) return asConfigured
+
   const untilMs = runtime.clock.nowMs() + DISCOVERY_TIMEOUT_MS
-  const poll = (): CachedGossip['chain'] | 'unknown' => {
-    const rejection = member.rejection()
-    if (rejection !== undefined) throw rejection
-    const announced = discoverChain(member.membership, cache.previous.chain?.feed)
-    if (announced !== undefined && (feed ?? announced.feed) !== undefined)
-      return { ...announced, masters: mastersOf(member) }
-    if (runtime.clock.nowMs() < untilMs || (feed ?? cache.previous.chain?.feed) === undefined)
-      return undefined
-    if (needsMaster && cache.previous.chain === undefined) return undefined
-    runtime.log.warn(
-      'no master found through gossip; using the configured and cached options until the next restart',
-    )
-    return cache.previous.chain ?? 'unknown'
-  }
-  const chain = isEnough
-    ? 'unknown'
-    : await waitFor(
-        'a master that announces a feed reachable from this machine (or pass --feed and --masters)',
-        runtime,
-        poll,
-      )
-  if (chain === 'unknown') return { feed, chain: configured.chain, genesisPath, masters }
+  const chain = await waitFor(
+    'a master that announces a feed reachable from this machine (or pass --feed and --masters)',
+    runtime,
+    () => pollChain(configured, { member, cached: cache.previous.chain, untilMs }, runtime),
+  )
+  if (chain === 'unknown') return asConfigured
   cache.update({ chain })
+
+  const { dataPath } = configured
   const filled = {
     feed: feed ?? chain.feed,
     chain: configured.chain ?? String(chain.chainId),
     genesisPath:
       genesisPath ??
-      (chain.genesis && (await downloadGenesis({ ...configured, hash: chain.genesis }, member, runtime))),
+      (chain.genesis && (await downloadGenesis({ dataPath, hash: chain.genesis }, member, runtime))),
     masters: masters.length > 0 ? masters : chain.masters,
   }
   runtime.log.info('discovered options through gossip', filled)
   return filled
+}
+
+/**
+ * Returns the chain configuration that the masters announce, or after `untilMs` the one that an earlier run cached.
+ *
+ * @returns undefined to keep waiting, or `unknown` to start with the configured options alone
+ * @throws Fault handshake/* if all contacts reject this replica
+ */
+function pollChain(
+  configured: ConfiguredOptions,
+  {
+    member,
+    cached,
+    untilMs,
+  }: { readonly member: Member; readonly cached: CachedGossip['chain']; readonly untilMs: number },
+  { clock, log }: Runtime,
+): CachedGossip['chain'] | 'unknown' {
+  const rejection = member.rejection()
+  if (rejection !== undefined) throw rejection
+
+  const { feed } = configured
+  const announced = discoverChain(member.membership, cached?.feed)
+  if (announced !== undefined && (feed ?? announced.feed) !== undefined)
+    return { ...announced, masters: mastersOf(member) }
+
+  // Wait until the timeout, and beyond it if no feed address is known.
+  if (clock.nowMs() < untilMs || (feed ?? cached?.feed) === undefined) return undefined
+
+  // Also keep waiting if the replica needs a master and has none cached. If it started without one, it would never
+  // fetch the blocks or the state that it lacks.
+  const needsMaster = wantsBackfill(configured) || configured.stateMode !== 'from-replicas'
+  if (needsMaster && cached === undefined) return undefined
+
+  log.warn('no master found through gossip; using the configured and cached options until the next restart')
+  return cached ?? 'unknown'
 }
 
 /**
@@ -277,6 +441,7 @@ export async function downloadGenesis(
 ): Promise<string> {
   const path = joinPath(dataPath, GENESIS_FILE)
   if (existsSync(path) && genesisHashOf(readFileSync(path, 'utf8')) === hash) return path
+
   const text = await waitFor('a member that serves the genesis (or pass --genesis)', runtime, () =>
     fetchGenesis(discoverChain(member.membership)?.genesis ?? hash, member.taskDeps),
   )
@@ -294,6 +459,7 @@ function mastersOf({ membership }: Member): string[] {
   return linksOf(alive.length > 0 ? alive : masters, membership)
 }
 
+/** Polls until `poll` returns a value, and logs `what` it is waiting for once that takes long. */
 async function waitFor<T>(
   what: string,
   { clock, log, scope }: Runtime,
@@ -303,17 +469,24 @@ async function waitFor<T>(
     message: 'waiting for gossip discovery',
     resolved: 'gossip discovery completed',
   })
-  for (const sinceMs = clock.nowMs(); ; await clock.sleep(POLL_INTERVAL_MS, scope.signal)) {
+
+  const sinceMs = clock.nowMs()
+  for (;;) {
     const value = await poll()
     if (value !== undefined) {
       problemLog.resolved()
       return value
     }
+
     if (clock.nowMs() - sinceMs > DISCOVERY_TIMEOUT_MS) problemLog.report({ for: what })
+    await clock.sleep(POLL_INTERVAL_MS, scope.signal)
   }
 }
 
-/** Derives the health report from the worker threads' metrics, which are up to a second old. */
+/**
+ * Returns a function that derives the health report from the worker threads' metrics, which are up to a
+ * second old. The load is in calls per second.
+ */
 function createHealthReporter({ clock, meter }: Runtime): () => HealthReport {
   let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
   return () => {
@@ -321,6 +494,7 @@ function createHealthReporter({ clock, meter }: Runtime): () => HealthReport {
     const calls = meter.threadTotal('drover_replica_calls_total') ?? 0
     const seconds = (atMs - last.atMs) / 1_000
     if (seconds >= 1) last = { atMs, calls, load: Math.round((calls - last.calls) / seconds) }
+
     return {
       head: meter.threadTotal('drover_replica_head_block'),
       generation: meter.threadTotal('drover_replica_generation'),

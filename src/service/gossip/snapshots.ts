@@ -19,18 +19,25 @@ export function offerSnapshots(
   { clock, scope }: Pick<Runtime, 'clock' | 'scope'>,
 ): void {
   scope.spawn('offer snapshots', async (signal) => {
-    // A manifest can be megabytes in size, so read the manifests only when the listing changes.
-    for (let offered: string | undefined = ''; ; await waitForTick(clock, POLL_INTERVAL_MS, signal)) {
-      const listed = isComplete() ? await collectFault([], repository.first.list('manifests')) : undefined
-      const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
-      if (names === offered) continue
-      const { found = [], faults = [] } = listed === undefined ? {} : await repository.list()
+    // A manifest can be megabytes in size, so read the manifests only when their listing differs from this one.
+    let offeredListing: string | undefined = ''
+
+    for (; ; await waitForTick(clock, POLL_INTERVAL_MS, signal)) {
+      const files = isComplete() ? await collectFault([], repository.first.list('manifests')) : undefined
+      const listing = (files ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
+      if (listing === offeredListing) continue
+
+      // The repository lists its snapshots newest first.
+      const { found = [], faults = [] } = files === undefined ? {} : await repository.list()
       const newest = new Map<number, SnapshotOffer>()
       for (const { generation, block } of found)
         if (!newest.has(generation)) newest.set(generation, { generation, block: block.number })
+
       signal.throwIfAborted()
       member.announce({ snapshots: newest.size > 0 ? [...newest.values()].slice(0, OFFERS_MAX) : undefined })
-      offered = faults.some(({ code }) => code === 'snapshot/storage') ? undefined : names
+
+      // After a storage error, read the manifests again at the next poll.
+      offeredListing = faults.some(({ code }) => code === 'snapshot/storage') ? undefined : listing
     }
   })
 }

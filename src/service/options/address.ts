@@ -32,29 +32,41 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
 export function normalizeAddress(kind: AddressKind, text: string, invalid: (forms: string) => Error): string {
   const accepted = URL_KINDS[kind]
   if (accepted === undefined) return text
+
   const url = toUrl(text, accepted.schemes)
   if (url === undefined) throw invalid(accepted.forms)
   return url
 }
 
+/** Converts an address to a URL with one of `schemes`. Returns undefined if it has none of the accepted forms. */
 function toUrl(text: string, schemes: readonly string[]): string | undefined {
   const takesIpc = schemes.includes('ipc')
   const ipcPath = /^(?:ipc|unix):(?:\/\/)?(.*)$/i.exec(text)?.[1]
   if (ipcPath !== undefined) return takesIpc ? toIpc(ipcPath) : undefined
+
   const [, host, port, path = ''] = HOST_AND_PORT.exec(text) ?? []
   const scheme = SCHEME.exec(text)?.[1]?.toLowerCase()
-  // A path is never redacted, so USER:PASSWORD@HOST must not pass for one.
-  if (port === undefined && scheme === undefined)
-    return takesIpc && !/^[^/]*:[^/]*@/.test(text) ? toIpc(text) : undefined
+
+  // Any other text is the path of an IPC socket. Reject USER:PASSWORD@HOST, because paths are logged without redaction.
+  if (port === undefined && scheme === undefined) {
+    const hasCredentials = /^[^/]*:[^/]*@/.test(text)
+    return takesIpc && !hasCredentials ? toIpc(text) : undefined
+  }
   if (scheme !== undefined && !schemes.includes(scheme)) return undefined
+
+  const [plainScheme, secureScheme] = schemes
+  const defaultScheme = port === '443' ? secureScheme : plainScheme
   const url =
     scheme === undefined
-      ? `${schemes[port === '443' ? 1 : 0]}://${host || '127.0.0.1'}:${port}${path}`
+      ? `${defaultScheme}://${host || '127.0.0.1'}:${port}${path}`
       : scheme + text.slice(scheme.length)
   return URL.canParse(url) ? url : undefined
 }
 
-/** A shell does not expand the tilde in `ipc:~/…` or `--client=~/…`, and neither does the cluster file. */
+/**
+ * Converts a path to `ipc:PATH`, or returns undefined if it is empty. It expands a leading tilde, because a
+ * shell does not do so in `ipc:~/…` or `--client=~/…`, and neither does the cluster file.
+ */
 function toIpc(path: string): string | undefined {
   return path === '' ? undefined : `ipc:${path.replace(/^~(?=\/|$)/, () => homedir())}`
 }

@@ -15,7 +15,9 @@ import { redactUrl } from '#base/lib/url-format.ts'
 import { PORT_OF } from '#cluster/net/handshake-machine.ts'
 import type { ParsedOptions } from './parse.ts'
 
+/** What an address option is expected to point at. */
 interface Expectation {
+  /** The kinds of Drover port that are correct. */
   readonly accepts: readonly PortKind[]
   /** Ports that can work but are probably a mistake. They cause a warning. */
   readonly tolerates?: readonly PortKind[]
@@ -28,7 +30,7 @@ interface Expectation {
 }
 
 const JSON_RPC_PORTS = ['gateway', 'gateway-admin', 'replica'] as const
-const CLIENT: Expectation = {
+const NODE: Expectation = {
   accepts: [],
   tolerates: JSON_RPC_PORTS,
   text: "not a node: use a node's IPC socket or JSON-RPC port",
@@ -43,13 +45,14 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
     ...drover('gossip', 'feed', 'link', 'control', 'group'),
     text: 'not an internal port: use the address that the other process sets with --listen',
   },
-  // A gateway may embed a member.
+  // A gateway's internal port (`group`) is correct too, because a gateway may embed a member of the control
+  // store.
   control: drover('control', 'group'),
   'control-members': drover('control', 'group'),
   master: drover('master'),
   gateway: drover('gateway', 'gateway-admin'),
   'gateway-rpc': drover('gateway', 'gateway-admin', 'replica'),
-  client: CLIENT,
+  client: NODE,
   'json-rpc': {
     accepts: JSON_RPC_PORTS,
     text: 'not a JSON-RPC endpoint: use the URL of a node or provider',
@@ -62,6 +65,7 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
   },
 }
 
+/** Returns the expectation for an option that must point at a Drover port of this kind, or of one of the others. */
 function drover(kind: PortKind, ...others: readonly PortKind[]): Expectation {
   return {
     accepts: [kind, ...others],
@@ -85,17 +89,22 @@ export async function checkAddresses(
 ): Promise<void> {
   const checks = Object.entries(table).map(async ([name, { flag, address: kind }]) => {
     if (kind === undefined) return []
+
     const addresses = addressesIn(values[name] as string | readonly string[] | undefined, kind)
     const results = await Promise.all(addresses.map((address) => findMismatch(address, EXPECTATIONS[kind])))
     const isFatal = origins[name] !== 'default' && results.every((result) => result?.canWork === false)
-    return results.flatMap((result) => (result ? [{ isFatal, message: `--${flag} ${result.message}` }] : []))
+    return results
+      .filter((result) => result !== undefined)
+      .map(({ message }) => ({ isFatal, message: `--${flag} ${message}` }))
   })
+
   const mismatches = (await Promise.all(checks)).flat()
   const fatal = mismatches.find(({ isFatal }) => isFatal)
   if (fatal !== undefined) throw new Fault('options/wrong-port', fatal.message)
   for (const { message } of mismatches) log.warn('address points at the wrong port', { error: message })
 }
 
+/** Extracts the addresses to probe from the value of an option. */
 function addressesIn(value: string | readonly string[] | undefined, kind: AddressKind): readonly string[] {
   const items = [value ?? []].flat()
   switch (kind) {
@@ -106,27 +115,33 @@ function addressesIn(value: string | readonly string[] | undefined, kind: Addres
     case 'control-members':
       return items.map((item) => item.slice(item.indexOf('=') + 1))
     case 'snapshots':
-      // Other locations stay in the list as empty addresses, because they are alternatives to a wrong peer.
+      // Keep each location that is not a peer as an empty address, which passes the check. A wrong peer is
+      // then only logged, because the option has an alternative.
       return items.map((item) => (item.startsWith('peer:') ? item.slice('peer:'.length) : ''))
     default:
       return items
   }
 }
 
+/** Probes an address, and describes what is wrong with it. Returns undefined if it is correct or cannot be identified. */
 async function findMismatch(
   address: string,
   { accepts, tolerates = [], text, isExternal, isHandshake }: Expectation,
 ): Promise<{ readonly message: string; readonly canWork: boolean } | undefined> {
   if (isExternal && /^(https|wss):/.test(address)) return undefined
+
   const target = endpointOf(address)
   const port = target && (await identifyPort(target, { tryTls: !isExternal && !('path' in target) }))
   if (port === undefined) return undefined
-  // A proxy that detects protocols may respond to the probe itself, and still pass a handshake through.
-  if (port.kind === undefined)
-    return isHandshake
-      ? { message: `${redactUrl(address)} is an HTTP server, ${text}`, canWork: true }
-      : undefined
+
+  // The port is an HTTP server other than Drover's. Where a handshake is expected, only warn, because a proxy that
+  // detects protocols may respond to the probe itself, and still pass a handshake through.
+  if (port.kind === undefined) {
+    if (!isHandshake) return undefined
+    return { message: `${redactUrl(address)} is an HTTP server, ${text}`, canWork: true }
+  }
   if (accepts.includes(port.kind)) return undefined
+
   const hint = accepts.includes('link') && port.linkPort !== undefined ? ` (port ${port.linkPort})` : ''
   return {
     message: `${redactUrl(address)} is ${PORTS[port.kind].name}, ${text}${hint}`,
@@ -134,7 +149,10 @@ async function findMismatch(
   }
 }
 
-/** Returns undefined for Kafka, and for a malformed address, which the code that uses it reports. */
+/**
+ * Returns the host and port, or the socket path, of an address. Returns undefined for Kafka, and for a
+ * malformed address, which the code that uses the address reports later.
+ */
 function endpointOf(address: string): NetConnectOpts | undefined {
   if (address.includes('://')) {
     const url = URL.parse(address)
@@ -142,6 +160,7 @@ function endpointOf(address: string): NetConnectOpts | undefined {
     const defaultPort = /^(https|wss):$/.test(url.protocol) ? 443 : 80
     return { host: url.hostname.replaceAll(/[[\]]/g, ''), port: Number(url.port || defaultPort) }
   }
+
   try {
     return parseSocketAddress(address.replace(/^ipc:/, 'unix:'))
   } catch (error) {

@@ -3,6 +3,7 @@ import { Command, CommanderError, Option } from 'commander'
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionSpec, OptionTable } from '#base/lib/options.ts'
 
+/** The placeholder that the help shows for the value of each type of option, unless the option has its own. */
 const PLACEHOLDERS: Record<OptionSpec['type'], string> = {
   text: 'text',
   integer: 'n',
@@ -49,37 +50,45 @@ export function parseCommandLine(table: OptionTable, args: readonly string[]): C
   const specs: OptionSpec[] = [...Object.values(table), configOption, machineOption]
   const parser = createParser('drover').option('--help-all')
   const attributes = specs.map((spec) => [spec.flag, addOption(parser, spec)] as const)
+
   return withFaults(() => {
     const { operands, unknown } = parser.parseOptions([...args])
-    // Commander would quote `--flag=value` in full, and the value may be a secret.
-    const [name] = unknown[0]?.split('=') ?? []
-    if (name === undefined) {
-      const flags = attributes.map(([flag, attribute]) => [
-        flag,
-        parser.getOptionValue(attribute)?.toString(),
-      ])
-      return { flags: Object.fromEntries(flags), operands }
-    }
-    if (specs.some(({ flag }) => name === `--${flag}`))
-      throw new Fault('options/invalid', `${name} takes no value: use ${name} or --no-${name.slice(2)}`)
-    if (/^--control-(id|initial-cluster)$/.test(name) && specs.some(({ flag }) => flag === 'control-datadir'))
-      throw new Fault(
-        'options/unknown',
-        `${name} is only for drover control serve: an embedded member needs only --control-datadir, and the gateways' addresses in --control`,
-      )
-    parser.parse([name], { from: 'user' }) // throws, and suggests a similar flag
-    throw new Fault('options/unknown', `unknown option '${name}'`)
+
+    // Report only the name of an unknown flag. Commander would quote all of `--flag=value`, which may hold a secret.
+    const [unknownFlag] = unknown[0]?.split('=') ?? []
+    if (unknownFlag !== undefined) rejectUnknownFlag(unknownFlag, specs, parser)
+
+    const flags = attributes.map(([flag, attribute]) => [flag, parser.getOptionValue(attribute)?.toString()])
+    return { flags: Object.fromEntries(flags), operands }
   })
 }
 
-/** Returns false for the commands that write the cluster file. */
+/** Throws the most helpful error for a flag that commander has not accepted. */
+function rejectUnknownFlag(name: string, specs: readonly OptionSpec[], parser: Command): never {
+  // Commander treats a switch with a value, as in `--trie=true`, as unknown.
+  if (specs.some(({ flag }) => name === `--${flag}`))
+    throw new Fault('options/invalid', `${name} takes no value: use ${name} or --no-${name.slice(2)}`)
+
+  const canEmbedMember = specs.some(({ flag }) => flag === 'control-datadir')
+  if (canEmbedMember && /^--control-(id|initial-cluster)$/.test(name))
+    throw new Fault(
+      'options/unknown',
+      `${name} is only for drover control serve: an embedded member needs only --control-datadir, and the gateways' addresses in --control`,
+    )
+
+  parser.parse([name], { from: 'user' }) // throws, and suggests a similar flag
+  throw new Fault('options/unknown', `unknown option '${name}'`)
+}
+
+/** Returns true if a command reads the cluster file, as all do except those that write it. */
 export function readsClusterFile(command: string): boolean {
   return !['init', 'dev'].includes(command)
 }
 
 /**
- * Returns true for the commands that read /etc/drover/drover.yaml unless `--config` names another file, which are those
- * that operate the cluster. One that starts a role must not join that cluster unasked.
+ * Returns true if a command reads /etc/drover/drover.yaml when `--config` is not set. The commands that
+ * operate the cluster do. A command that starts a role does not, so that it never joins that cluster by
+ * accident.
  */
 export function readsDefaultFile(command: string): boolean {
   const startsMember = ['master', 'replica', 'gateway', 'dashboard', 'feed serve', 'control serve'].includes(
@@ -88,17 +97,21 @@ export function readsDefaultFile(command: string): boolean {
   return readsClusterFile(command) && !startsMember && !['config show', 'completion'].includes(command)
 }
 
-/** Returns the name under which commander stores the option's value. */
+/** Adds an option to the parser, and returns the name under which commander stores its value. */
 function addOption(parser: Command, spec: OptionSpec): string {
   const option = new Option(flagUsage(spec))
   parser.addOption(option)
-  if (spec.type === 'switch') parser.addOption(new Option(`--no-${spec.flag}`).hideHelp())
-  else
+
+  if (spec.type === 'switch') {
+    parser.addOption(new Option(`--no-${spec.flag}`).hideHelp())
+  } else {
     option.argParser((value, previous: string | undefined) => {
       if (previous === undefined) return value
       if (spec.type === 'list') return `${previous},${value}`
       throw new Fault('options/invalid', `--${spec.flag} is specified twice`)
     })
+  }
+
   return option.attributeName()
 }
 
@@ -113,6 +126,9 @@ export function withFaults<T>(parse: () => T): T {
     return parse()
   } catch (error) {
     if (!(error instanceof CommanderError)) throw error
+
+    // Commander's message is "error: PROBLEM", optionally followed by a line such as "(Did you mean
+    // --port?)".
     const [problem, suggestion] = error.message.replace(/^error: /, '').split('\n')
     const hint = suggestion?.replace(/^\(D(.*)\)$/, 'd$1') ?? 'see --help'
     if (error.code.startsWith('commander.unknown')) throw new Fault('options/unknown', `${problem}; ${hint}`)

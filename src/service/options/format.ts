@@ -14,17 +14,18 @@ export function formatValue(spec: OptionSpec, value: unknown): string {
   return formatText(spec, String(value))
 }
 
-/** Returns a text that `parseHorizon` accepts. */
+/** Formats a horizon as a text that `parseHorizon` accepts. */
 function formatHorizon(horizon: Horizon): string {
   if (horizon.kind === 'all') return 'all'
-  const size = horizon.bytes === undefined ? [] : [formatSize(horizon.bytes)]
-  if (horizon.kind === 'bytes') return size.join()
-  return [
-    horizon.kind === 'blocks' ? horizon.blocks : formatQuantity(1_000 * horizon.seconds, 'ms'),
-    ...size,
-  ].join()
+
+  const limits: string[] = []
+  if (horizon.kind === 'blocks') limits.push(String(horizon.blocks))
+  else if (horizon.kind === 'time') limits.push(formatQuantity(1_000 * horizon.seconds, 'ms'))
+  if (horizon.bytes !== undefined) limits.push(formatSize(horizon.bytes))
+  return limits.join()
 }
 
+/** Formats a size without spaces or commas, so that it can be part of an option's value. */
 function formatSize(bytes: number): string {
   return bytes % 1e9 === 0 ? `${bytes / 1e9}GB` : formatQuantity(bytes, 'bytes').replaceAll(/[ ,]/g, '')
 }
@@ -47,12 +48,17 @@ const MILLISECONDS = [
 /** Formats a quantity exactly, in the largest unit that leaves no fraction. */
 export function formatQuantity(value: number, unit: LimitUnit): string {
   if (unit !== 'bytes' && unit !== 'ms') return `${value.toLocaleString('en')} ${unit}`
-  const found = (unit === 'bytes' ? BYTES : MILLISECONDS).find(
-    ([size]) => value >= size && value % size === 0,
-  )
-  return found === undefined
-    ? `${value.toLocaleString('en').replaceAll(',', unit === 'ms' ? '' : ',')}${unit === 'ms' ? 'ms' : ' B'}`
-    : `${value / found[0]}${unit === 'ms' ? '' : ' '}${found[1]}`
+  return unit === 'bytes' ? formatBytes(value) : formatMilliseconds(value)
+}
+
+function formatBytes(bytes: number): string {
+  for (const [size, name] of BYTES) if (bytes >= size && bytes % size === 0) return `${bytes / size} ${name}`
+  return `${bytes.toLocaleString('en')} B`
+}
+
+function formatMilliseconds(ms: number): string {
+  for (const [size, name] of MILLISECONDS) if (ms >= size && ms % size === 0) return `${ms / size}${name}`
+  return `${ms.toLocaleString('en').replaceAll(',', '')}ms`
 }
 
 /** Aligns rows into lines of text. Each column is as wide as its widest cell, plus two spaces. */
@@ -60,6 +66,7 @@ export function formatColumns(rows: readonly (readonly string[])[]): string[] {
   const widths: number[] = []
   for (const row of rows)
     for (const [at, cell] of row.entries()) widths[at] = Math.max(widths[at] ?? 0, cell.length)
+
   return rows.map((row) =>
     row
       .map((cell, at) => cell.padEnd((widths[at] ?? 0) + 2))

@@ -14,6 +14,7 @@ import { methodsMatching } from '#gateway/rate-limit/costs.ts'
 import { matches } from '#ethereum/rpc/methods/effects.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
+
 /** Reads a file of API keys. @throws Fault options/keys */
 export function readKeys(path: string): ApiKeys {
   let rows: unknown
@@ -25,23 +26,29 @@ export function readKeys(path: string): ApiKeys {
       `${path} ${error instanceof SyntaxError ? 'is not JSON' : `cannot be read: ${messageOf(error)}`}`,
     )
   }
+
   if (!isObject(rows))
     throw keysOptionError(`${path} must contain a JSON object that maps names to keys, such as ${EXAMPLE}`)
+
   const keys = new Map(Object.entries(rows).map(([name, row]) => [name, parseKey(name, row)]))
   if (new Set([...keys.values()].map(({ digest }) => digest)).size < keys.size)
     throw keysOptionError(`${path} contains the same key under two names`)
   return keys
 }
 
+/** Validates one entry of the file, and replaces a key in plain text with its digest. @throws Fault options/keys */
 function parseKey(name: string, row: unknown): ApiKey {
   if (!isObject(row)) throw keysOptionError(`each API key must be an object: ${EXAMPLE}`)
+
   const { key: text, ...policy } = row
   const isPlain = name !== ANONYMOUS && policy['digest'] === undefined
   if (isPlain && !(typeof text === 'string' && API_KEY_PATTERN.test(text)))
     throw keysOptionError(
       `API key ${name} requires a "key" field of 16 to 128 letters, digits, dashes or underscores`,
     )
+
   const key = isPlain ? { ...policy, digest: hashApiKey(text as string) } : row
+
   const problem = validateApiKey(name, key)
   if (problem !== undefined) throw keysOptionError(problem)
   checkMethods(key)
@@ -57,6 +64,7 @@ function parseKey(name: string, row: unknown): ApiKey {
 export function checkMethods(key: ApiKey): void {
   checkForwardLists(key)
   const { allow = [], deny = [], forwardMethods = [] } = key
+
   const unknown = [...allow, ...deny].find(
     (pattern) =>
       methodsMatching(pattern).length === 0 && !forwardMethods.some((name) => matches(pattern, name)),

@@ -1,33 +1,41 @@
 /** Suggestions for mistyped environment variables, config keys and settings. Commander has its own for flags and commands. */
 
-/** Returns the known name with the smallest edit distance (optimal string alignment), or undefined if none is close. */
+/** Returns the known name with the smallest edit distance from `word`, or undefined if none is close. */
 export function nearest(word: string, known: readonly string[]): string | undefined {
   let best: string | undefined
+  // Allow two edits, or one for every three characters of a longer word.
   let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1
+
   for (const candidate of known) {
-    const d = distance(word, candidate)
-    if (d < bestDistance) {
+    const distance = editDistance(word, candidate)
+    if (distance < bestDistance) {
       best = candidate
-      bestDistance = d
+      bestDistance = distance
     }
   }
   return best
 }
 
-function distance(a: string, b: string): number {
+/**
+ * Counts the insertions, deletions, substitutions and swaps of adjacent characters that turn `a` into `b` (the optimal
+ * string alignment distance).
+ */
+function editDistance(a: string, b: string): number {
+  // `rows[i][j]` is the distance between the first `i` characters of `a` and the first `j` characters of `b`.
   const rows: number[][] = [Array.from({ length: b.length + 1 }, (_, j) => j)]
+  const at = (i: number, j: number): number => (rows[i] as number[])[j] as number
+
   for (let i = 1; i <= a.length; i++) {
     const row = [i]
-    for (let j = 1; j <= b.length; j++) {
-      const cost = a[i - 1] === b[j - 1] ? 0 : 1
-      const above = rows[i - 1] as number[]
-      let d = Math.min((above[j] as number) + 1, (row[j - 1] as number) + 1, (above[j - 1] as number) + cost)
-      if (i > 1 && j > 1 && a[i - 1] === b[j - 2] && a[i - 2] === b[j - 1]) {
-        d = Math.min(d, ((rows[i - 2] as number[])[j - 2] as number) + 1)
-      }
-      row.push(d)
-    }
     rows.push(row)
+
+    for (let j = 1; j <= b.length; j++) {
+      const substitutionCost = a[i - 1] === b[j - 1] ? 0 : 1
+      const distance = Math.min(at(i - 1, j) + 1, at(i, j - 1) + 1, at(i - 1, j - 1) + substitutionCost)
+      const isSwap = i > 1 && j > 1 && a[i - 1] === b[j - 2] && a[i - 2] === b[j - 1]
+      row.push(isSwap ? Math.min(distance, at(i - 2, j - 2) + 1) : distance)
+    }
   }
-  return (rows[a.length] as number[])[b.length] as number
+
+  return at(a.length, b.length)
 }

@@ -16,9 +16,12 @@ export type Environment = Readonly<Record<string, string | undefined>>
 /** The value that the cluster file gives an option. */
 export interface FileOption {
   readonly text: string
-  /** `FILE:LINE`, or `derived from FILE`. */
+  /** Where the value comes from, for messages: `FILE:LINE`, or `derived from FILE`. */
   readonly source: string
-  /** A variable that the value needs and that is not set. It is an error only if the value is used. */
+  /**
+   * The name of an environment variable that the value refers to, and that is not set. This is an error only
+   * if the value is used.
+   */
   readonly unset?: string
 }
 
@@ -49,12 +52,15 @@ export function environmentName(flag: string): string {
 /** Resolves and validates every option. @throws Fault options/unknown, options/invalid, options/missing */
 export function parseOptions<T extends OptionTable>(table: T, sources: OptionSources): ParsedOptions<T> {
   const parsed = resolveOptions(table, sources)
+
   for (const [name, spec] of Object.entries(table)) {
     if (!spec.required || parsed.values[name] !== undefined) continue
+
     const inFile = sources.file === undefined ? '' : ', or in the cluster file'
     const hint = `${flagUsage(spec)} or ${environmentName(spec.flag)}${inFile}`
     throw new Fault('options/missing', `--${spec.flag} is required: set it with ${hint}`)
   }
+
   return parsed
 }
 
@@ -67,31 +73,37 @@ export function resolveOptions<T extends OptionTable>(table: T, sources: OptionS
   const { flags, operands } = parseCommandLine(table, sources.args)
   const values: Record<string, unknown> = {}
   const origins: Record<string, Origin> = {}
+
   for (const [name, spec] of Object.entries(table)) {
     const { text, origin } = lookUp(spec, flags[spec.flag], sources)
     origins[name] = origin
+
     const subject = { name: `--${spec.flag} (from ${origin})`, quotesText: true }
-    values[name] =
-      text === undefined ? (spec.type === 'switch' ? false : undefined) : parseValue(spec, text, subject)
+    if (text !== undefined) values[name] = parseValue(spec, text, subject)
+    else values[name] = spec.type === 'switch' ? false : undefined
   }
+
   return { values: values as OptionValues<T>, origins: origins as ParsedOptions<T>['origins'], operands }
 }
 
+/** Returns an option's text from the source with the highest precedence. @throws Fault options/config-file */
 function lookUp(
   spec: OptionSpec,
   flag: string | undefined,
   sources: OptionSources,
 ): { text: string | undefined; origin: Origin } {
   if (flag !== undefined) return { text: flag, origin: 'flag' }
+
   const variable = sources.environment[environmentName(spec.flag)]
   if (variable !== undefined) return { text: variable, origin: 'environment' }
+
   const entry = sources.file?.[spec.flag]
   if (entry?.unset !== undefined)
     throw new Fault('options/config-file', `${entry.source}: the variable ${entry.unset} is not set`)
   if (entry !== undefined) return { text: entry.text, origin: 'cluster file' }
-  return spec.default === undefined
-    ? { text: undefined, origin: 'absent' }
-    : { text: spec.default, origin: 'default' }
+
+  if (spec.default !== undefined) return { text: spec.default, origin: 'default' }
+  return { text: undefined, origin: 'absent' }
 }
 
 /**
@@ -108,41 +120,44 @@ export function parseValue(
 ): unknown {
   const invalid = (expected: string): Fault =>
     new Fault('options/invalid', `${name} must be ${expected}${quotesText ? `, not "${text}"` : ''}`)
-  // Without the space before the unit, so that the bound is itself a valid value.
-  const bound = (value: number): string =>
+
+  // Drop the space before the unit, so that the bound in a message is itself a valid value.
+  const formatBound = (value: number): string =>
     spec.type === 'horizon' ? String(value) : formatValue(spec, value).replace(' ', '')
-  const bounded = (value: number | undefined, expected: string): number => {
+  const checkRange = (value: number | undefined, expected: string): number => {
     if (value === undefined || !Number.isSafeInteger(value)) throw invalid(expected)
-    if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${bound(spec.min)}`)
-    if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${bound(spec.max)}`)
+    if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${formatBound(spec.min)}`)
+    if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${formatBound(spec.max)}`)
     return value
   }
+
   const invalidUrl = (forms: string): Fault => {
     if (spec.secret !== 'url') return invalid(forms)
     // The text is not shown, because it may hold an API key.
     const advice = `use ${forms}, and percent-encode a password`
     return new Fault('options/invalid', `${name} is not a valid URL: ${advice}`)
   }
-  const checked = (item: string): string =>
+  const normalize = (item: string): string =>
     spec.address === undefined ? item : normalizeAddress(spec.address, item, invalidUrl)
+
   switch (spec.type) {
     case 'text':
       if (text === '') throw invalid('a non-empty string')
-      // As in --listen, an IPv6 address may be in brackets.
-      return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : checked(text)
+      // Strip the brackets from a host, so that an IPv6 address can be written as in `--listen`.
+      return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : normalize(text)
     case 'integer':
-      return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
+      return checkRange(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
     case 'duration':
-      return bounded(parseDuration(text), 'a duration such as 250ms, 2s or 5m')
+      return checkRange(parseDuration(text), 'a duration such as 250ms, 2s or 5m')
     case 'bytes':
-      return bounded(parseBytes(text), 'a size such as 900KB, 64MB or 1GB')
+      return checkRange(parseBytes(text), 'a size such as 900KB, 64MB or 1GB')
     case 'horizon': {
       const horizon = parseHorizon(text)
       if (horizon === undefined)
         throw invalid(
           'a number of blocks, a duration such as 12h, a size such as 20GB, a pair such as 10000,20GB, or all',
         )
-      if (horizon.kind === 'blocks') bounded(horizon.blocks, 'a number of blocks')
+      if (horizon.kind === 'blocks') checkRange(horizon.blocks, 'a number of blocks')
       return horizon
     }
     case 'choice':
@@ -154,7 +169,7 @@ export function parseValue(
       if (!spec.choices?.includes(text)) throw invalid(`one of ${spec.choices?.join(', ')}`)
       return text
     case 'list':
-      return text === '' ? [] : text.split(',').map((item) => checked(item.trim()))
+      return text === '' ? [] : text.split(',').map((item) => normalize(item.trim()))
     case 'switch':
       if (text !== 'true' && text !== 'false') throw invalid('true or false')
       return text === 'true'

@@ -1,4 +1,7 @@
-/** What a process says about itself in the handshake of its `status` service, for `drover doctor` to compare. */
+/**
+ * The description of itself that a process sends in the handshake of its `status` service: its release, its
+ * clock and its cluster file. `drover doctor` compares these across the cluster.
+ */
 import { hash } from 'node:crypto'
 import * as v from 'valibot'
 import { tryReadText } from '#base/io/node/memory/cgroup.ts'
@@ -9,7 +12,10 @@ import { ownBuild } from './release.ts'
 const aboutShape = v.object({
   release: v.pipe(v.string(), v.regex(/^[\w.+-]{1,64}$/)),
   wallMs: v.number(),
-  /** Of the cluster file as it is now, because a reload leaves running the processes that it does not concern. */
+  /**
+   * The digest of the cluster file as it is on disk now. The version that the process started with could
+   * mislead, because a reload restarts only the processes that a change affects.
+   */
   fileDigest: v.optional(v.string()),
 })
 
@@ -17,11 +23,12 @@ export type About = v.InferOutput<typeof aboutShape>
 
 /** Returns the function that encodes this process's description. `path` is that of its cluster file. */
 export function describeSelf(path: string | undefined): () => Uint8Array {
-  const release = ownBuild() // now, because an upgrade replaces the package under a running process
-  return () =>
-    utf8(
-      JSON.stringify({ release, wallMs: Date.now(), fileDigest: path && digestOfFile(path) } satisfies About),
-    )
+  // Read the release only once, because an upgrade replaces the package while the process runs.
+  const release = ownBuild()
+  return () => {
+    const about: About = { release, wallMs: Date.now(), fileDigest: path && digestOfFile(path) }
+    return utf8(JSON.stringify(about))
+  }
 }
 
 /** Parses another process's description. Returns undefined if it is malformed. */

@@ -32,6 +32,7 @@ export function resolveClientId({
 }) {
   if (clientId !== undefined) return clientId
   if (clientUrl.startsWith('ipc:')) return `${hostname()}:${resolve(clientUrl.slice('ipc:'.length))}`
+
   const { hostname: host, port } = new URL(clientUrl)
   const isLocal = host === 'localhost' || host === '[::1]' || host.startsWith('127.')
   return `${isLocal ? hostname() : host}:${port}`

@@ -23,18 +23,24 @@ export function readExpectedChain(options: {
 }): ExpectedChain | undefined {
   const { chain: name, genesisPath } = options
   if (name === undefined) return undefined
+
   const named = namedChain(name)
   if (named !== undefined) return named
+
   if (genesisPath !== undefined)
     throw new Fault(
       'options/invalid',
       "--chain FILE and --genesis both set the chain's rules: use --chain to start at a recent block, or --genesis to execute from block 0",
     )
+
   return parseFile(name, (file) => {
-    const { config, header } = isGenesisFile(file)
-      ? parseGenesis(file)
-      : { config: parseConfigText(file.toString()), header: undefined }
-    return { name, chainId: config.chainId, config, ...(header && { genesis: header }) }
+    if (!isGenesisFile(file)) {
+      const config = parseConfigText(file.toString())
+      return { name, chainId: config.chainId, config }
+    }
+
+    const { config, header } = parseGenesis(file)
+    return { name, chainId: config.chainId, config, genesis: header }
   })
 }
 
@@ -48,6 +54,7 @@ function namedChain(name: string): ExpectedChain | undefined {
   const genesis = presetGenesisHash(name.toLowerCase())
   if (genesis !== undefined)
     return { name, chainId: parseChainConfig(presetConfig(name.toLowerCase())).chainId, genesis }
+
   if (/^(\d{1,78}|0x[\da-f]{1,64})$/i.test(name)) return { name, chainId: BigInt(name) }
   if (existsSync(name)) return undefined
   throw new Fault(

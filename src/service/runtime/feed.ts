@@ -30,7 +30,10 @@ import {
 } from './credentials/secret.ts'
 import { tlsOptions, transportFor } from './credentials/tls.ts'
 
-/** Ends the address of a feed, unless that is of generation 1. */
+/**
+ * Matches the suffix with which the address of an embedded feed names its generation. Generation 1 needs
+ * none.
+ */
 const GENERATION = /\?generation=(\d+)$/
 
 /** Options of every command that opens a feed, in addition to `--feed`. */
@@ -113,12 +116,14 @@ export function feedOpener(
     const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom(), peers }
     return () => openRemoteRecordLog(address.replace(GENERATION, ''), call, deps)
   }
+
   const kafka = parseKafkaAddress(address)
   const topic = topicOf(kafka, chainId)
   const security = securityOf(settings)
   const resolver = createResolver()
   return async () => {
-    // The client library takes most of a second to load, in each thread.
+    // Import the Kafka library only when it is needed, because it takes most of a second to load, in each
+    // thread.
     const { openKafkaRecordLog } = await import('#cluster/feed/kafka/record-log.ts')
     return openKafkaRecordLog({
       brokers: kafka.brokers,
@@ -142,6 +147,7 @@ export function requireTrimSecret(
   values: TrimSecretSettings & { readonly feed: string },
 ): string | undefined {
   if (isKafkaAddress(values.feed)) return undefined
+
   const secret = resolveTrimSecret(values)
   if (secret === undefined)
     throw new Fault(
@@ -194,7 +200,10 @@ export function resolveGeneration({ feed }: { readonly feed: string }): number {
   return isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : Number(GENERATION.exec(feed)?.[1] ?? 1)
 }
 
-/** Names an embedded feed in the handshake, because its generations follow each other at one address. */
+/**
+ * Returns the name by which both sides identify an embedded feed in the handshake. It contains the
+ * generation, because successive generations are served at the same address.
+ */
 export function generationName(generation: number): string {
   return `generation ${generation}`
 }
@@ -209,10 +218,11 @@ export function securityOf(settings: FeedSettings): KafkaSecurity {
   const path = settings.kafkaAuthoritiesPath
   if (path !== undefined && !settings.kafkaTls)
     throw feedOptionFault('--kafka-ca requires TLS: add --kafka-tls')
-  return {
-    tlsAuthorities: settings.kafkaTls ? (path === undefined ? '' : readAuthorities(path)) : undefined,
-    sasl: saslOf(settings),
-  }
+
+  // An empty string selects TLS with the system's CA certificates.
+  let tlsAuthorities: string | undefined
+  if (settings.kafkaTls) tlsAuthorities = path === undefined ? '' : readAuthorities(path)
+  return { tlsAuthorities, sasl: saslOf(settings) }
 }
 
 function saslOf({ kafkaSasl, kafkaUser, kafkaPassword }: FeedSettings): KafkaSasl | undefined {
@@ -220,17 +230,19 @@ function saslOf({ kafkaSasl, kafkaUser, kafkaPassword }: FeedSettings): KafkaSas
     if (kafkaUser === undefined && kafkaPassword === undefined) return undefined
     throw feedOptionFault('--kafka-user and --kafka-password require a SASL mechanism: add --kafka-sasl')
   }
+
   if (kafkaUser === undefined || kafkaPassword === undefined)
     throw feedOptionFault(`--kafka-sasl ${kafkaSasl} requires --kafka-user and --kafka-password`)
   const mechanism = kafkaSasl.toUpperCase() as KafkaSasl['mechanism']
   return { mechanism, username: kafkaUser, password: kafkaPassword }
 }
 
+/** Reads the PEM file of `--kafka-ca`. @throws Fault options/feed */
 function readAuthorities(path: string): string {
   try {
     return loadCredentials((read) => {
       const pem = read(path)
-      void new X509Certificate(pem)
+      void new X509Certificate(pem) // throws if the file has no valid certificate
       return pem
     })
   } catch (error) {

@@ -12,9 +12,15 @@ import { PRESET_NAMES, presetConfig } from '#ethereum/chain/fork/presets.ts'
 import { collectGarbage } from '#base/io/node/memory/memory.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 
+/** How long the text of a genesis file stays in memory after its last use. */
 const TEXT_CACHE_MS = 5_000
-/** Parsing a larger file leaves hundreds of megabytes of garbage, which an idle thread would keep for hours. */
+/**
+ * The file size above which a garbage collection is scheduled. Parsing such a file leaves hundreds of
+ * megabytes of garbage, which an idle thread would keep for hours.
+ */
 const COLLECT_ABOVE_BYTES = 8 << 20
+/** The highest byte that counts as blank: a space. */
+const SPACE = 0x20
 
 /** What a thread knows of `--genesis`. Both fields are set, or neither. */
 export interface GenesisSettings {
@@ -63,10 +69,14 @@ export function genesisSource({ genesisPath, genesisConfig }: GenesisSettings): 
  */
 export function genesisTextReader(path: string): () => string {
   let text: string | undefined
-  const expiry = setTimeout(() => (text = undefined), TEXT_CACHE_MS).unref()
+  const expiry = setTimeout(() => {
+    text = undefined
+  }, TEXT_CACHE_MS).unref()
+
   return () => {
     expiry.refresh()
-    return (text ??= readFile(path).toString())
+    text ??= readFile(path).toString()
+    return text
   }
 }
 
@@ -85,9 +95,12 @@ export function parseFile<T>(path: string, parse: (file: Buffer) => T): T {
   }
 }
 
+/** Reads a genesis or config file, and rejects one that is missing, too large or empty. @throws Fault options/genesis */
 function readFile(path: string): Buffer {
   const refuse = (message: string, cause?: unknown) =>
     new Fault('options/genesis', message, { path }, { cause })
+
+  // Explain the mistake of passing a chain's name instead of a file.
   if (PRESET_NAMES.includes(path) && !existsSync(path)) {
     const fromGenesis = isEthereumConfig(presetConfig(path))
       ? `. To execute from block 0, create the file with geth --${path} dumpgenesis > ${path}.json`
@@ -104,12 +117,14 @@ function readFile(path: string): Buffer {
   } catch (cause) {
     throw refuse(`cannot read genesis file ${path}: ${messageOf(cause)}`, cause)
   }
+
   if (file === undefined)
     throw refuse(
       `genesis file ${path} is larger than ${bytesMax >> 20} MiB: omit --genesis to attach to the running node, and give --chain only the file's config if that is needed`,
     )
-  if (file.every((byte) => byte <= 0x20))
+  if (file.every((byte) => byte <= SPACE))
     throw refuse(`genesis file ${path} is empty: use the chain's genesis.json in geth's format`)
+
   if (file.length > COLLECT_ABOVE_BYTES) setTimeout(collectGarbage, 2 * TEXT_CACHE_MS).unref()
   return file
 }

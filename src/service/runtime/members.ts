@@ -20,10 +20,14 @@ export function openDirectory(
       'a gateway needs at least one replica: discover them with --join, or list their link addresses in --replicas',
     )
   for (const address of [...replicas, ...masters]) checkLinkAddress(address, '--replicas and --masters')
+
   const members = { replica: [...new Set(replicas)], master: [...new Set(masters)] }
   const fixed = createDirectory(members)
   return {
-    watch: (role, changed) => (members[role].length > 0 ? fixed : (found ?? fixed)).watch(role, changed),
+    watch(role, changed) {
+      const source = members[role].length > 0 ? fixed : (found ?? fixed)
+      return source.watch(role, changed)
+    },
   }
 }
 
@@ -39,6 +43,7 @@ export function checkLinkAddress(address: string, from: string): void {
       'options/members',
       `${from}: ${address} is a URL; use the internal address (--listen) of the replica or master, as host:port or unix:PATH`,
     )
+
   try {
     parseSocketAddress(address)
   } catch (cause) {

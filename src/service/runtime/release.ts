@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { tryReadText } from '#base/io/node/memory/cgroup.ts'
 
-/** The name of that file. It is empty if the commit was unknown. */
+/** The name of the file in which a bundle has its commit. The file is empty if the commit was unknown. */
 export const COMMIT_FILE = 'commit'
 const COMMIT_DIGITS = 9
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
@@ -21,7 +21,8 @@ export function ownRelease(): string {
  * Returns the version with the commit as SemVer build metadata, such as `0.2.0+2c01dcf47` or `0.2.0+2c01dcf47.dirty`,
  * or the version alone if the commit is unknown.
  *
- * @param commitOf finds the commit of sources. `describeCommit` also detects changes, but starts a process.
+ * @param commitOf finds the commit when Drover runs from sources. Pass `describeCommit` to detect uncommitted
+ * changes too, at the cost of running git.
  */
 export function ownBuild(commitOf = readCommit): string {
   const commit = readText(import.meta.dirname, COMMIT_FILE) ?? commitOf(ROOT)
@@ -32,18 +33,25 @@ export function ownBuild(commitOf = readCommit): string {
 export function describeCommit(root: string): string | undefined {
   const commit = readCommit(root)
   if (commit === undefined) return undefined
+
   const status = ['--no-optional-locks', 'status', '--porcelain', '--untracked-files=no']
-  const { spawnSync } = process.getBuiltinModule('node:child_process') // threads need not load it
+  const { spawnSync } = process.getBuiltinModule('node:child_process') // loaded here, because threads never need it
   return spawnSync('git', status, { cwd: root, encoding: 'utf8' }).stdout ? `${commit}.dirty` : commit
 }
 
-/** Resolves HEAD from the files that gitrepository-layout(5) describes. In a worktree, `.git` names their directory. */
+/** Returns the short hash of HEAD, from the files that gitrepository-layout(5) describes, or undefined outside a clone. */
 function readCommit(root: string): string | undefined {
-  const own = resolve(root, readText(root, '.git')?.replace('gitdir: ', '') ?? '.git')
-  const common = resolve(own, readText(own, 'commondir') ?? '.')
-  const head = readText(own, 'HEAD')?.replace('ref: ', '') ?? ''
-  const packed = (readText(common, 'packed-refs') ?? '').split('\n').find((line) => line.endsWith(` ${head}`))
-  return /^[\da-f]{40}/.exec(readText(common, head) ?? packed ?? head)?.[0].slice(0, COMMIT_DIGITS)
+  // In a worktree, `.git` is a file that names the git directory, and the refs are in a common directory.
+  const gitDirectory = resolve(root, readText(root, '.git')?.replace('gitdir: ', '') ?? '.git')
+  const commonDirectory = resolve(gitDirectory, readText(gitDirectory, 'commondir') ?? '.')
+
+  // HEAD holds either a hash or the name of a ref, which has its own file or a line in `packed-refs`.
+  const head = readText(gitDirectory, 'HEAD')?.replace('ref: ', '') ?? ''
+  const packedRefs = (readText(commonDirectory, 'packed-refs') ?? '').split('\n')
+  const packed = packedRefs.find((line) => line.endsWith(` ${head}`))
+  const text = readText(commonDirectory, head) ?? packed ?? head
+
+  return /^[\da-f]{40}/.exec(text)?.[0].slice(0, COMMIT_DIGITS)
 }
 
 function readText(directory: string, name: string): string | undefined {

@@ -36,6 +36,7 @@ export interface Runtime {
   readonly clock: Clock
   readonly random: Random
   readonly transport: Transport
+  /** The state of this process's connections to other members. */
   readonly peers: PeerTable
   readonly meter: ProcessMeter
   /** The cluster secret, if one is configured. */
@@ -58,16 +59,19 @@ export function createRuntime(
 ): Runtime {
   const log = loggerFor(name, settings)
   installCommittedWasm()
+
   const scope = openScope(name)
   const server = httpServerFor(settings)
   const clock = createClock()
   const meter = createProcessMeter({ clock, log, scope })
   scope.spawn('measure this process', (signal) => measureProcess(settings.dataPath, { clock, meter }, signal))
+
   const addon = loadAddon()
   if (addon !== undefined) {
     scope.spawn('return freed memory', (signal) => returnFreedMemory({ allocator: addon, clock }, signal))
     reserveDescriptors(addon)
   }
+
   return {
     log,
     clock,

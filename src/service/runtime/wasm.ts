@@ -21,8 +21,10 @@ import type { DescriptorDuplicator } from '#base/io/node/net/thread-channel.ts'
 import type { DescriptorTable } from '#base/io/node/process/descriptors.ts'
 import { loadNative, warnOfFallback } from '#base/io/node/process/native-modules.ts'
 
+/** The path of the `crates` directory, relative to this file. */
 const CRATES = '../../../crates'
 
+/** Everything that the native addon provides. */
 type Addon = NativeCode &
   EvmAddon &
   StateAddon &
@@ -49,12 +51,13 @@ export function installCommittedWasm(): void {
  */
 export function loadAddon(): Addon | undefined {
   const addon = loadNative<Addon>('evm')
-  return (loaded ??= addon && {
+  loaded ??= addon && {
     ...addon,
     state: addon,
     json: addon,
     newEvm: (imports) => new NativeInstance(addon, imports),
-  })
+  }
+  return loaded
 }
 
 interface Secp256k1 {
@@ -74,12 +77,16 @@ interface Secp256k1 {
 export function loadSecp256k1(): NativeCode | undefined {
   const library = loadNative<Secp256k1>('secp256k1')
   if (library === undefined) return undefined
+
   return {
     precompile(_spec, address, gas, input, out) {
+      // Returning 0 leaves the call to the WebAssembly module.
       if (address !== ECRECOVER.address || gas < ECRECOVER.gas || input.length < ECRECOVER.inputBytes)
         return 0
       const key = recoverPublicKey(library, input)
       if (key === undefined) return 0
+
+      // Write the gas used (4 bytes, little-endian), and then the signer's address, padded to 32 bytes.
       new DataView(out.buffer, out.byteOffset).setUint32(0, ECRECOVER.gas, true)
       out.set(keccak256(key.subarray(1)).fill(0, 0, 12), 4)
       return ECRECOVER.outputBytes
@@ -87,10 +94,15 @@ export function loadSecp256k1(): NativeCode | undefined {
   }
 }
 
-/** Recovers the signer's public key. @param input hash ‖ v ‖ r ‖ s, 32 bytes each */
+/**
+ * Recovers the signer's public key, or returns undefined if the signature is invalid.
+ *
+ * @param input hash ‖ v ‖ r ‖ s, 32 bytes each
+ */
 function recoverPublicKey(library: Secp256k1, input: Uint8Array): Uint8Array | undefined {
   const [v, ...more] = trimZeros(input.subarray(32, 64))
   if ((v !== 27 && v !== 28) || more.length > 0) return undefined
+
   try {
     return library.ecdsaRecover(input.subarray(64, 128), v - 27, input.subarray(0, 32), false)
   } catch {

@@ -20,6 +20,7 @@ import type { Worker } from './supervisor.ts'
 const FLUSH_MS = 200
 const FLUSH_POLL_MS = 5
 
+/** A connection that the primary has accepted, and that no worker has confirmed yet. */
 interface Accepted {
   readonly socket: Socket
   readonly port: PortKind
@@ -28,12 +29,16 @@ interface Accepted {
 
 export class Acceptor {
   readonly #servers: Server[] = []
+  readonly #workers: () => readonly Worker[]
+
+  /** The connections that wait for a worker. They may use at most half of the file descriptors. */
   readonly #waiting = new FairQueue<Accepted>(
     Math.min(processLimits.waitingConnectionsMax.value, openFilesMax() / 2),
   )
+  /** The connection that has been sent to each worker, until the worker confirms it. */
   readonly #passing = new Map<Worker, Accepted>()
-  readonly #workers: () => readonly Worker[]
-  #turn = 0
+  /** Rotates among the workers that have equally few connections. */
+  #roundRobin = 0
 
   constructor(workers: () => readonly Worker[]) {
     this.#workers = workers
@@ -63,46 +68,69 @@ export class Acceptor {
   }
 
   /**
-   * Returns a function to call once the worker has replied to a later message. A connection that it has not confirmed by
-   * then was lost on the way, because the worker had no free file descriptor.
+   * Detects a connection that was lost on its way to a worker, as happens if the worker has no free file
+   * descriptor.
+   *
+   * Call this before sending the worker a request, and call the returned function when the reply arrives.
+   * Messages are ordered, so a connection that was sent earlier and is still unconfirmed by then is lost, and
+   * is closed.
    */
   expectConfirmation(worker: Worker): () => void {
     const accepted = this.#passing.get(worker)
-    return () => void (accepted !== undefined && this.#release(worker, accepted) && accepted.socket.destroy())
+    return () => {
+      if (accepted !== undefined && this.#release(worker, accepted)) accepted.socket.destroy()
+    }
   }
 
   /** Stops listening, and closes the connections that no worker takes in time. */
   async close(clock: Clock): Promise<void> {
     for (const server of this.#servers.splice(0)) server.close()
+
     const untilMs = clock.nowMs() + FLUSH_MS
     while (this.#waiting.size > 0 && clock.nowMs() < untilMs) await clock.sleep(FLUSH_POLL_MS)
     while (this.#waiting.size > 0) this.#waiting.take()?.socket.destroy()
   }
 
+  /** Queues a connection for a worker, or closes it if the ports have closed or the queue is full. */
   #enqueue(accepted: Accepted): void {
     if (this.#servers.length > 0 && this.#waiting.add(accepted.caller, accepted)) this.dispatch()
     else accepted.socket.destroy()
   }
 
+  /**
+   * Returns the worker for the next connection, or undefined if none can take one now. Workers that are not ready are
+   * considered only if no worker is ready.
+   */
   #choose(): Worker | undefined {
     const serving = this.#workers().filter((worker) => worker.phase === 'serving' && worker.isResponsive)
     const ready = serving.filter(({ report }) => report?.isReady)
     const free = (ready.length > 0 ? ready : serving).filter((worker) => !this.#passing.has(worker))
+
     const fewest = Math.min(...free.map(({ connections }) => connections))
     const best = free.filter(({ connections }) => connections === fewest)
-    return best.length === 0 ? undefined : best[this.#turn++ % best.length]
+    return best.length === 0 ? undefined : best[this.#roundRobin++ % best.length]
   }
 
+  /** Sends a connection to a worker, and waits for its confirmation. */
   async #pass(worker: Worker, accepted: Accepted): Promise<void> {
     this.#passing.set(worker, accepted)
     worker.connections++
+
     await worker.channel.request('accept', accepted.port, accepted.socket).then(
-      () => this.#release(worker, accepted) && accepted.socket.destroy(),
-      () => this.#release(worker, accepted) && this.#enqueue(accepted), // the worker has exited
+      () => {
+        // The worker has its own copy of the socket now, so close the primary's.
+        if (this.#release(worker, accepted)) accepted.socket.destroy()
+      },
+      () => {
+        // The worker has exited, so queue the connection for another.
+        if (this.#release(worker, accepted)) this.#enqueue(accepted)
+      },
     )
+
     this.dispatch()
   }
 
+  /** Marks the worker as free for the next connection. Returns false if `accepted` has been released already. */
   #release(worker: Worker, accepted: Accepted): boolean {
     return this.#passing.get(worker) === accepted && this.#passing.delete(worker)
   }

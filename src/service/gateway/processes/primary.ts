@@ -31,12 +31,16 @@ import type { LiveSettings, PrimaryMethods, WorkerMethods } from './protocol.ts'
 import { Supervisor, type Worker } from './supervisor.ts'
 import { workerOptions } from '#service/options/roles/gateway-workers.ts'
 
-/** How long `/status` and `/keys` wait for a busy worker, whose previous report is used instead. */
+/** How long `/status` and `/keys` wait for a busy worker before they use its previous report. */
 const GATHER_MS = 250
-/** Sockets of the internal port that a worker has not confirmed yet. Further callers are told to try again. */
+/**
+ * The most sockets of the internal port that may await one worker's confirmation. Further peers are rejected,
+ * and retry.
+ */
 const PASSING_PEERS_MAX = 32
+/** Size of the secret with which the workers authenticate each other if there is no control store. */
 const SECRET_BYTES = 16
-/** The size that OpenSSL requires. */
+/** Size of the TLS session ticket keys that all workers share, as OpenSSL requires it. */
 const TICKET_KEYS_BYTES = 48
 
 /**
@@ -63,29 +67,37 @@ export async function startPrimary(
 }
 
 class Primary {
+  readonly #runtime: Runtime
   readonly #port: ProcessPort
-  readonly #passingPeers = new WeakMap<Worker, number>()
   readonly #members: MemberSources
   readonly #collectReports: ClusterAccess['collectReports']
-  readonly #runtime: Runtime
-  readonly #supervisor: Supervisor
-  readonly #acceptor = new Acceptor(() => this.#supervisor.all())
-  readonly #store = createMemoryStore()
-  readonly #tracker: TransactionTracker
-  readonly #slots: SlotAllocator
-  readonly #groupSecret: string
   readonly #release = ownRelease()
   readonly #startMs: number
-  readonly #subscribers = new Set<Worker>()
-  /** For each worker, the functions that give up the filter calls which wait for it. */
-  readonly #relayed = new Map<Worker, Set<() => void>>()
-  readonly #gather = shareFreshRead(() => this.#askAll(GATHER_MS, (worker) => this.#requestReport(worker)))
   #values: GatewayValues & { readonly control?: string }
+  #isDraining = false
+
+  readonly #supervisor: Supervisor
+  readonly #acceptor = new Acceptor(() => this.#supervisor.all())
+  /** The workers that receive updates of the settings and of the tracked transactions. */
+  readonly #subscribers = new Set<Worker>()
+  /** For each worker, the number of sockets of the internal port that it has not confirmed yet. */
+  readonly #passingPeers = new WeakMap<Worker, number>()
+  /** For each worker, the functions that abandon the filter calls which were relayed to it and await its reply. */
+  readonly #relayed = new Map<Worker, Set<() => void>>()
+  /** Requests a new report from every responsive worker. Concurrent callers share one round of requests. */
+  readonly #gather = shareFreshRead(() => this.#askAll(GATHER_MS, (worker) => this.#requestReport(worker)))
+
+  /** Takes the place of the control store for the workers' gateway group, if there is no `--control`. */
+  readonly #store = createMemoryStore()
+  readonly #groupSecret: string
+  readonly #tracker: TransactionTracker
+  readonly #slots: SlotAllocator
   #settings: LiveSettings = { members: { replica: [], master: [] } }
   #access: Access | undefined
+  /** Enforces the limits of API keys for all workers. Undefined without `--keys`. */
   #limits: LimitAuthority | undefined
+  /** The requests that workers served before they exited, which still count towards the gateway's total. */
   #exitedRequests = 0
-  #isDraining = false
 
   constructor(values: GatewayValues, { members, port, collectReports }: ClusterAccess, runtime: Runtime) {
     this.#collectReports = collectReports
@@ -93,35 +105,30 @@ class Primary {
     this.#values = values
     this.#members = members
     this.#runtime = runtime
+
     this.#tracker = new TransactionTracker(runtime.clock)
     this.#slots = new SlotAllocator(values)
     this.#groupSecret = toHex(runtime.random.bytes(SECRET_BYTES))
     this.#startMs = runtime.clock.nowMs()
+
     this.#supervisor = new Supervisor(
       {
         spawned: (worker) => worker.channel.serve(this.#methodsFor(worker)),
         heartbeat: (worker) => void this.#requestReport(worker),
-        unresponsive: (worker) => {
-          for (const giveUp of this.#relayed.get(worker) ?? []) giveUp()
-          this.#acceptor.dispatch()
-        },
-        exited: (worker) => {
-          this.#subscribers.delete(worker)
-          this.#relayed.delete(worker)
-          this.#limits?.workerExited(worker.index)
-          this.#slots.workerExited(worker.index)
-          this.#exitedRequests += worker.report?.status.requests ?? 0
-          this.#acceptor.dispatch()
-        },
+        unresponsive: (worker) => this.#onUnresponsive(worker),
+        exited: (worker) => this.#onExited(worker),
       },
       runtime,
     )
   }
 
+  /** Loads the settings, opens the ports and starts the workers. Returns the URLs of the ports. */
   async start(): Promise<Serving['urls']> {
     const runtime = this.#runtime
     const { clock, meter, scope } = runtime
     const { host, adminHost, processes } = this.#values
+
+    // Follow the API keys, the certificate and the members, and send each change to the workers.
     const onKeys = (keys: NonNullable<LiveSettings['keys']>): void => this.#update({ keys })
     const access = await openAccess(this.#values, { metrics: createGatewayMetrics(meter), onKeys }, runtime)
     this.#access = access
@@ -129,31 +136,27 @@ class Primary {
     access.watchCertificate((loaded) =>
       this.#update({ certificate: { ...loaded, ticketKeys: runtime.random.bytes(TICKET_KEYS_BYTES) } }),
     )
-    for (const role of ['replica', 'master'] as const)
-      scope.defer(
-        this.#members.directory.watch(role, (addresses) =>
-          this.#update({
-            members: { replica: [], master: [], ...this.#settings.members, [role]: addresses },
-          }),
-        ),
-      )
+    this.#followMembers()
 
     scope.defer(() => this.#acceptor.close(clock))
     const port = await this.#acceptor.listen('gateway', host, this.#values.port)
     let { adminPort } = this.#values
     if (adminPort !== undefined)
       adminPort = await this.#acceptor.listen('gateway-admin', adminHost, adminPort)
-    // A replacement gets the secret that the gateway started with, even if its file has changed.
+
+    // Give the workers the bound ports, and the cluster secret itself instead of its path. A worker that is started
+    // later then has the same secret as the others, even if the file has changed.
     this.#values = { ...this.#values, port, adminPort, secret: runtime.secret, secretPath: undefined }
     this.#port.divert((arrival) => this.#passPeer(arrival))
     await this.#supervisor.start(processes)
     await this.#gather()
-    return {
-      http: urlOf({ host, port }, this.#settings.certificate === undefined ? 'http' : 'https'),
-      ...(adminPort !== undefined && { admin: urlOf({ host: adminHost, port: adminPort }) }),
-    }
+
+    const http = urlOf({ host, port }, this.#settings.certificate === undefined ? 'http' : 'https')
+    if (adminPort === undefined) return { http }
+    return { http, admin: urlOf({ host: adminHost, port: adminPort }) }
   }
 
+  /** Returns the status of one worker, preferably a ready one, with the totals of all. Undefined until one has reported. */
   status(): GatewayStatus | undefined {
     const reports = this.#responsive().flatMap(({ report }) => report ?? [])
     const best = reports.find(({ isReady }) => isReady) ?? reports[0]
@@ -164,6 +167,7 @@ class Primary {
     return mergeConsumers(this.#responsive().flatMap(({ report }) => report?.consumers ?? []))
   }
 
+  /** Takes the usage samples of all workers, and returns their sum. */
   async takeUsageSamples(): Promise<UsageCounts> {
     const all: UsageCounts = { methods: new Map(), contracts: new Map() }
     await this.#askAll(GATHER_MS, async ({ channel }) => {
@@ -189,6 +193,31 @@ class Primary {
     await this.#askAll(GATHER_MS, ({ channel }) => unlessClosed(channel.request('answerWaiting', undefined)))
   }
 
+  /** Sends the addresses of the replicas and masters to the workers whenever they change. */
+  #followMembers(): void {
+    for (const role of ['replica', 'master'] as const) {
+      const stopWatching = this.#members.directory.watch(role, (addresses) =>
+        this.#update({ members: { replica: [], master: [], ...this.#settings.members, [role]: addresses } }),
+      )
+      this.#runtime.scope.defer(stopWatching)
+    }
+  }
+
+  #onUnresponsive(worker: Worker): void {
+    for (const giveUp of this.#relayed.get(worker) ?? []) giveUp()
+    this.#acceptor.dispatch()
+  }
+
+  #onExited(worker: Worker): void {
+    this.#subscribers.delete(worker)
+    this.#relayed.delete(worker)
+    this.#limits?.workerExited(worker.index)
+    this.#slots.workerExited(worker.index)
+    this.#exitedRequests += worker.report?.status.requests ?? 0
+    this.#acceptor.dispatch()
+  }
+
+  /** Returns the handlers for one worker's calls (see `PrimaryMethods`). The supervisor serves the remaining two. */
   #methodsFor(worker: Worker): Omit<PrimaryMethods, 'started' | 'failed'> {
     const { index, channel } = worker
     return {
@@ -210,8 +239,10 @@ class Primary {
         worker.phase = 'draining'
         return true
       },
+
       propose: (choices) => {
-        if (choices.chain === undefined || this.#settings.chain === undefined) this.#update(choices)
+        const isChainTaken = choices.chain !== undefined && this.#settings.chain !== undefined
+        if (!isChainTaken) this.#update(choices)
       },
       listGroup: (prefix) => this.#store.list(prefix),
       writeGroup: (write) => this.#store.write(...write),
@@ -227,8 +258,10 @@ class Primary {
       },
       relay: ({ to, message }) => this.#relay(this.#supervisor.at(to), { from: index, message }),
       audit: (lines) => lines.forEach((line) => this.#access?.appendAudit?.(line)),
+
       metrics: async () => {
-        if (this.#limits !== undefined) await this.#gather() // the usage of keys comes with the reports
+        // The usage of API keys arrives with the workers' reports, so refresh those first.
+        if (this.#limits !== undefined) await this.#gather()
         return this.#runtime.meter.render()
       },
       clusterReports: () => this.#gather().then(this.#collectReports),
@@ -237,14 +270,19 @@ class Primary {
     }
   }
 
-  /** Passes a socket of the internal port to the worker that its preamble names, counted from 1. */
+  /**
+   * Passes a socket of the internal port to the worker that its preamble names, counted from 1. Returns false
+   * if the preamble names no running worker, or if too many sockets already wait for that worker.
+   */
   #passPeer({ socket, head, thread }: Arrival): boolean {
     const worker = this.#supervisor.at(thread - 1)
     if (worker === undefined || !this.#subscribers.has(worker)) return false
+
     const passing = (): number => this.#passingPeers.get(worker) ?? 0
     if (passing() >= PASSING_PEERS_MAX) return false
     this.#passingPeers.set(worker, passing() + 1)
-    handleOf(socket).readStop() // a paused socket would still read ahead
+
+    handleOf(socket).readStop() // a socket that is only paused would still read ahead, and take the worker's bytes
     void unlessClosed(worker.channel.request('acceptPeer', head, socket)).then(() => {
       this.#passingPeers.set(worker, passing() - 1)
       socket.destroy()
@@ -252,11 +290,13 @@ class Primary {
     return true
   }
 
+  /** Merges changed settings into the current ones, and sends the change to the workers. */
   #update(settings: LiveSettings): void {
     this.#settings = { ...this.#settings, ...settings }
     for (const { channel } of this.#subscribers) channel.notify('update', settings)
   }
 
+  /** Sends a worker the gateway's totals and its grant of request slots, and records the report that it returns. */
   async #requestReport(worker: Worker): Promise<void> {
     const checkConfirmed = this.#acceptor.expectConfirmation(worker)
     const known = {
@@ -265,36 +305,48 @@ class Primary {
     }
     const report = await unlessClosed(worker.channel.request('report', known))
     if (report === undefined) return
-    if (worker.report === undefined) this.#welcome(worker)
-    Object.assign(worker, { report, missedBeats: 0, connections: report.connections })
-    // Without a control store, the workers' group has no member but this gateway.
+
+    if (worker.report === undefined) this.#onFirstReport(worker)
+    worker.report = report
+    worker.missedBeats = 0
+    worker.connections = report.connections
+
+    // Without a control store, the only peers that are gateways are this gateway's own workers, so leave them out.
     const peers = report.peers.filter(({ role }) => role !== 'gateway' || this.#values.control !== undefined)
     this.#runtime.peers.include(`worker ${worker.index}`, peers)
+
     this.#slots.report(worker.index, report.slots)
     for (const spending of report.spending) this.#limits?.report(worker.index, spending)
     this.#access?.accounts?.addUsage(report.usage)
+
     checkConfirmed()
     this.#acceptor.dispatch()
   }
 
-  #welcome({ channel, exited }: Worker): void {
+  /** Includes a new worker's metrics in the gateway's, and makes its `/ready` fail if the gateway is already draining. */
+  #onFirstReport({ channel, exited }: Worker): void {
     if (this.#isDraining) channel.notify('failReadiness', undefined)
-    const collected = this.#runtime.meter.connectProcess(
-      () =>
-        void unlessClosed(channel.request('metrics', undefined)).then((one) => one && collected.receive(one)),
-    )
+
+    const collected = this.#runtime.meter.connectProcess(() => {
+      void unlessClosed(channel.request('metrics', undefined)).then((snapshot) => {
+        if (snapshot !== undefined) collected.receive(snapshot)
+      })
+    })
     void exited.then(() => collected.remove())
   }
 
+  /** Relays a filter call to another worker. Returns undefined if that worker has exited or stops responding. */
   async #relay(
     to: Worker | undefined,
     call: Parameters<WorkerMethods['filter']>[0],
   ): Promise<FilterReply | undefined> {
     if (to === undefined || !to.isResponsive) return undefined
+
     const { promise: givenUp, resolve } = Promise.withResolvers<undefined>()
     const giveUp = (): void => resolve(undefined)
     const waiting = this.#relayed.get(to) ?? new Set()
     this.#relayed.set(to, waiting.add(giveUp))
+
     try {
       return await Promise.race([unlessClosed(to.channel.request('filter', call)), givenUp])
     } finally {
@@ -325,9 +377,9 @@ class Primary {
 
   /** Resolves when every responsive worker has replied, or after the timeout. */
   async #askAll(timeoutMs: number, ask: (worker: Worker) => Promise<unknown>): Promise<void> {
-    const late = Promise.withResolvers<void>()
-    const timer = this.#runtime.clock.after(timeoutMs, late.resolve)
-    await Promise.race([Promise.all(this.#responsive().map(ask)), late.promise])
+    const timeout = Promise.withResolvers<void>()
+    const timer = this.#runtime.clock.after(timeoutMs, timeout.resolve)
+    await Promise.race([Promise.all(this.#responsive().map(ask)), timeout.promise])
     timer.cancel()
   }
 }

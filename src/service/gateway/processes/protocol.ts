@@ -20,6 +20,7 @@ import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import type { PeerStatus } from '#cluster/net/peers.ts'
 import type { MetricsSnapshot } from '#base/telemetry/metrics/meter-registry.ts'
 
+/** What a worker receives once, when it starts. */
 export interface WorkerSetup {
   readonly index: number
   readonly values: GatewayValues
@@ -31,9 +32,11 @@ export interface WorkerSetup {
   readonly port: Pick<ProcessPort, 'address' | 'localAddress'>
 }
 
-/** See `WorkerDeps`. */
+/** The values on which all workers must agree. A worker proposes them, and the primary decides. */
 export interface Choices {
+  /** The chain and cluster of the first member that connected to any worker. */
   readonly chain?: Identity
+  /** The address of the master that serves reads of `pending`. */
   readonly pendingMaster?: string
 }
 
@@ -44,6 +47,7 @@ export interface LiveSettings extends Choices {
   readonly certificate?: ServerCertificate
 }
 
+/** A worker's reply to each heartbeat. */
 export interface WorkerReport {
   readonly status: GatewayStatus
   readonly isReady: boolean
@@ -55,45 +59,74 @@ export interface WorkerReport {
   readonly consumers: readonly NodeConsumer[]
 }
 
+/** The methods that the primary serves to each worker. */
 export interface PrimaryMethods {
   setup(): WorkerSetup
-  /** Sends the current settings and transactions before the reply, and all their changes after it. */
+  /**
+   * Subscribes the worker to the settings and the tracked transactions. The current ones arrive before the
+   * reply, and each change after it.
+   */
   subscribe(): void
+  /** Reports that the worker is able to serve connections. */
   started(): void
+  /** Reports the Fault with which the worker is about to exit. */
   failed(fault: { readonly code: string; readonly message: string }): void
-  /** The worker was signalled. Returns true if it should drain by itself, and gets no more connections. */
+  /**
+   * Asks whether a worker that has received a signal should drain and exit. If so, it gets no more
+   * connections. Returns false if the whole gateway is draining already.
+   */
   retire(): boolean
 
-  /** The first chain that is proposed stays, and the last master. */
+  /**
+   * Proposes a value for all workers. The primary keeps the first chain that is proposed, and the latest
+   * master.
+   */
   propose(choices: Choices): void
+  /** Reads the store of the workers' gateway group, which the primary holds if there is no control store. */
   listGroup(prefix: string): ReturnType<GroupStore['list']>
   writeGroup(write: Parameters<GroupStore['write']>): ReturnType<GroupStore['write']>
+  /** Asks whether the limits of an API key allow a request or a new WebSocket. */
   claim(claim: Spending & Claim): ClaimReply
+  /** Reports what the worker has used of an API key's limits. */
   spend(spending: Spending): void
-  /** Sends the change to all workers before the reply. Without a change, it is only a round trip. */
+  /**
+   * Applies a change to the tracked transactions, and sends it to all workers before the reply. Without a
+   * change, the call only waits until the earlier changes have arrived.
+   */
   track(change: TrackerChange | undefined): void
+  /** Relays a filter call to the worker with the index `to`. Returns undefined if that worker is unavailable. */
   relay(sent: { readonly to: number; readonly message: FilterMessage }): Promise<FilterReply | undefined>
   audit(lines: readonly string[]): void
 
+  // These return data on the whole gateway, for the worker that serves `/metrics`, `/status` or `/keys`.
   metrics(): Promise<string>
   totals(): Promise<Totals>
   clusterReports(): Promise<string>
   usage(): Promise<Record<string, Usage>>
 }
 
+/** The methods that a worker serves to its primary. */
 export interface WorkerMethods {
+  /** Takes over a caller's connection. */
   accept(port: PortKind, socket: Socket): void
-  /** A socket of the internal port, from a gateway of the group. `head` is what the primary has read from it. */
+  /**
+   * Takes over a connection to the internal port, from a gateway of the group. `head` holds the bytes that
+   * the primary has already read from it.
+   */
   acceptPeer(head: Uint8Array, socket: Socket): void
   update(settings: LiveSettings): void
   track(changes: readonly TrackerChange[]): void
   filter(received: { readonly from: number; readonly message: FilterMessage }): Promise<FilterReply>
 
-  /** Also serves as the heartbeat. */
+  /**
+   * Updates the gateway's totals and the worker's request slots, and returns its report. This is also the
+   * heartbeat.
+   */
   report(known: { readonly totals: Totals | undefined; readonly slots: SlotGrants }): WorkerReport
   metrics(): MetricsSnapshot
   usageSamples(): UsageCounts
 
+  // These are the steps of a shutdown, in order (see `drain.ts`).
   failReadiness(): void
   closeListeners(grace: Parameters<HttpListener['close']>[0]): Promise<void>
   answerWaiting(): Promise<void>

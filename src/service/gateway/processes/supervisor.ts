@@ -16,24 +16,31 @@ import { credentialVariables } from '#service/runtime/credentials/accepted-crede
 
 const ENTRY = new URL('../workers/gateway-worker.ts', import.meta.url)
 const HEARTBEAT_MS = 250
-/** After this many missed heartbeats, others no longer wait for a worker. */
+/**
+ * After this many missed heartbeats, a worker counts as unresponsive: it gets no connections, and nothing
+ * waits for its replies.
+ */
 const UNRESPONSIVE_BEATS = 4
+/** After this many missed heartbeats, a worker is killed. */
 const DEAD_BEATS = processLimits.workerTimeoutMs.value / HEARTBEAT_MS
+/** A worker that has not started after this many heartbeats is killed. */
 const START_BEATS = 120_000 / HEARTBEAT_MS
-/** Callers wait for a replacement, so only failures to start lengthen the pause. */
+/** The backoff of restarts. It resets as soon as a worker has started, because callers are waiting for the replacement. */
 const RESTART = { minMs: 50, maxMs: 5_000, stableMs: 0 }
 /** Time for a worker to leave its group before it is killed. */
 const STOP_MS = 3_000
 
-/** One process. Its replacement is another object with the same index. */
+/** One worker process. When it is restarted, a new object with the same index replaces this one. */
 export class Worker {
   readonly index: number
   readonly child: ChildProcess
   readonly channel: Channel<PrimaryMethods, WorkerMethods>
+  /** Resolves with the signal, exit code or error with which the process has ended. */
   readonly exited: Promise<string>
+
   phase: 'starting' | 'serving' | 'draining' = 'starting'
   report: WorkerReport | undefined
-  /** Heartbeats since it last reported. */
+  /** The number of heartbeats since its last report. */
   missedBeats = 0
   /** The connections of its last report, plus those that it has received since. */
   connections = 0
@@ -49,10 +56,14 @@ export class Worker {
       env: { ...process.env, ...variables, ...(cache !== undefined && { NODE_COMPILE_CACHE: cache }) },
     })
     this.channel = new Channel(createProcessMailbox(this.child))
+
     this.exited = new Promise((resolve) => {
-      // Unlike `exit`, `close` comes after the worker's last messages.
+      // Wait for `close` instead of `exit`, because only `close` comes after the worker's last messages.
       this.child.on('close', (code, signal) => resolve(signal ?? `exit code ${code}`))
-      this.child.on('error', (error) => this.child.pid === undefined && resolve(messageOf(error)))
+      this.child.on('error', (error) => {
+        const hasFailedToSpawn = this.child.pid === undefined
+        if (hasFailedToSpawn) resolve(messageOf(error))
+      })
     })
   }
 
@@ -60,29 +71,37 @@ export class Worker {
     return this.phase !== 'starting' && this.missedBeats < UNRESPONSIVE_BEATS
   }
 
+  /** Describes the worker for `/status`. */
   summary(): WorkerSummary {
-    const { phase, report } = this
-    const health = !this.isResponsive ? 'unresponsive' : report?.isReady ? 'ready' : 'unready'
+    const { report } = this
     return {
       number: this.index + 1,
       pid: this.child.pid ?? 0,
-      state: phase === 'serving' ? health : phase,
+      state: this.#state(),
       connections: this.connections,
       requests: report?.status.requests ?? 0,
       isCoordinator: this.isResponsive && report?.status.group?.isCoordinator === true,
     }
   }
+
+  #state(): WorkerSummary['state'] {
+    if (this.phase !== 'serving') return this.phase
+    if (!this.isResponsive) return 'unresponsive'
+    return this.report?.isReady ? 'ready' : 'unready'
+  }
 }
 
+/** The callbacks through which the supervisor informs the primary. */
 export interface WorkerEvents {
   spawned(worker: Worker): void
-  /** Must request a report, and reset `missedBeats` when it arrives. */
+  /** Called when a report is due. The callback must request one, and reset `missedBeats` when it arrives. */
   heartbeat(worker: Worker): void
   unresponsive(worker: Worker): void
   exited(worker: Worker): void
 }
 
 export class Supervisor {
+  /** The workers by index. An entry is undefined while its worker waits for a restart. */
   readonly #workers: (Worker | undefined)[] = []
   readonly #events: WorkerEvents
   readonly #runtime: Runtime
@@ -102,52 +121,83 @@ export class Supervisor {
   }
 
   /**
-   * Resolves once each worker has started. They stop with the runtime's scope, which fails if a worker cannot start at
-   * first, or later when no other is left.
+   * Starts `count` workers, and resolves once all have started. They stop with the runtime's scope.
+   *
+   * The scope fails if a worker exits during this first start. Later it fails only if a replacement reports a
+   * Fault while starting, and no other worker is running.
    */
   async start(count: number): Promise<void> {
     const { clock, scope } = this.#runtime
     const started = Array.from({ length: count }, () => Promise.withResolvers<void>())
     for (const [index, { resolve }] of started.entries())
       scope.spawn(`run worker ${index + 1}`, (signal) => this.#keepRunning(index, resolve, signal))
+
     scope.spawn('watch the workers', async (signal) => {
-      for (; ; await clock.sleep(HEARTBEAT_MS, signal)) for (const worker of this.all()) this.#beat(worker)
+      for (;;) {
+        for (const worker of this.all()) this.#beat(worker)
+        await clock.sleep(HEARTBEAT_MS, signal)
+      }
     })
-    scope.defer(async () => void (await Promise.all(this.all().map((worker) => this.#stop(worker)))))
+    scope.defer(async () => {
+      await Promise.all(this.all().map((worker) => this.#stop(worker)))
+    })
+
     await Promise.all(started.map(({ promise }) => promise))
     this.#hasStarted = true
   }
 
+  /** Runs the worker with this index, and restarts it after each exit, until the signal is aborted. */
   async #keepRunning(index: number, onStarted: () => void, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#runtime
     const restarts = new RestartPolicy(RESTART)
+
     while (!signal.aborted) {
-      const worker = (this.#workers[index] = new Worker(index, credentialVariables(log)))
+      const worker = new Worker(index, credentialVariables(log))
+      this.#workers[index] = worker
       worker.channel.serve({
         started: () => {
-          Object.assign(worker, { phase: 'serving', missedBeats: 0 })
+          worker.phase = 'serving'
+          worker.missedBeats = 0
           restarts.started(clock.nowMs())
           this.#beat(worker)
           onStarted()
         },
-        failed: ({ code, message }) => void (worker.fault = new Fault(toFaultCode(code), message)),
+        failed: ({ code, message }) => {
+          worker.fault = new Fault(toFaultCode(code), message)
+        },
       })
       this.#events.spawned(worker)
+
       const reason = await worker.exited
       this.#workers[index] = undefined
       worker.channel.close()
       this.#events.exited(worker)
       if (signal.aborted) return
-      const { phase, fault, child } = worker
-      const isLast = this.all().every((other) => other.phase === 'starting')
-      if (phase === 'starting' && (!this.#hasStarted || (fault !== undefined && isLast)))
-        throw fault ?? new Fault('process/exited', `worker ${index + 1} exited while starting (${reason})`)
-      const fields = { worker: index + 1, pid: child.pid, reason, code: fault?.code, error: fault?.message }
-      log[phase === 'draining' ? 'info' : fault ? 'error' : 'warn']('worker exited; starting another', fields)
+
+      if (this.#isFatalExit(worker))
+        throw (
+          worker.fault ?? new Fault('process/exited', `worker ${index + 1} exited while starting (${reason})`)
+        )
+      this.#logRestart(worker, reason)
       await clock.sleep(restarts.failed(clock.nowMs()).pauseMs, signal)
     }
   }
 
+  /** Returns true if this worker's exit must fail the gateway, by the rule that `start` describes. */
+  #isFatalExit({ phase, fault }: Worker): boolean {
+    if (phase !== 'starting') return false
+    if (!this.#hasStarted) return true
+    return fault !== undefined && this.all().every((other) => other.phase === 'starting')
+  }
+
+  #logRestart({ index, child, phase, fault }: Worker, reason: string): void {
+    const failureLevel = fault === undefined ? 'warn' : 'error'
+    const level = phase === 'draining' ? 'info' : failureLevel
+    const fields = { worker: index + 1, pid: child.pid, reason, code: fault?.code, error: fault?.message }
+    this.#runtime.log[level]('worker exited; starting another', fields)
+  }
+
+  /** Counts a heartbeat as missed until the worker reports, and kills a worker that has missed too many. */
   #beat(worker: Worker): void {
     const isStarting = worker.phase === 'starting'
     const missed = worker.missedBeats++
@@ -159,15 +209,17 @@ export class Supervisor {
       worker.child.kill('SIGKILL')
     }
     if (isStarting) return
+
+    // Request a report only if the previous request has been answered.
     if (missed === 0) this.#events.heartbeat(worker)
     if (worker.missedBeats === UNRESPONSIVE_BEATS) this.#events.unresponsive(worker)
   }
 
+  /** Asks a worker to stop, and kills it after `STOP_MS`, or at once if it is unresponsive. */
   async #stop(worker: Worker): Promise<void> {
     worker.channel.notify('stop', undefined)
-    const timer = this.#runtime.clock.after(worker.isResponsive ? STOP_MS : 0, () =>
-      worker.child.kill('SIGKILL'),
-    )
+    const graceMs = worker.isResponsive ? STOP_MS : 0
+    const timer = this.#runtime.clock.after(graceMs, () => worker.child.kill('SIGKILL'))
     await worker.exited
     timer.cancel()
   }

@@ -1,6 +1,6 @@
 /**
- * A worker of a gateway with `--processes`: a whole gateway that is a member of a gateway group, and gets its connections
- * and settings from its primary. It stops when the primary says so.
+ * A worker of a gateway with `--processes`. It runs a complete gateway as a member of a gateway group, but
+ * gets its connections and settings from its primary, and stops at the primary's request.
  */
 import type { Socket } from 'node:net'
 import { openDurableHead, openGroupConfig } from '#service/control/gateway-group.ts'
@@ -17,11 +17,12 @@ import { Accounts } from '#gateway/auth/accounts.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
 import { SharedLimits } from '#gateway/auth/shared-limits.ts'
 import type { GroupConfig, WorkerDeps } from '#gateway/deps.ts'
+import type { Gateway } from '#gateway/gateway.ts'
 import { LEASE_DURATION_MS } from '#gateway/group/options.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import type { Totals } from '#gateway/status/totals.ts'
 import { TransactionTracker } from '#gateway/transactions/tracker.ts'
-import type { ServerCertificate } from '#base/io/net/http.ts'
+import type { HttpListener, ServerCertificate } from '#base/io/net/http.ts'
 import type { PortKind } from '#base/io/net/ports.ts'
 import type { ConnectionSource } from '#base/io/node/http/server.ts'
 import { collectAfterLoading } from '#base/io/node/memory/memory.ts'
@@ -31,13 +32,26 @@ import { standardSnapshot } from '#base/telemetry/node/prometheus.ts'
 import type { Channel } from '#base/io/channel.ts'
 import type { Choices, PrimaryMethods, WorkerMethods, WorkerSetup } from './protocol.ts'
 
-/** A terminal or systemd signals all processes at once. The primary gets this long to notice its own signal. */
+/**
+ * How long a worker waits after a signal before it asks to retire. A terminal or systemd signals all
+ * processes at once, and the primary must notice its own signal first, so that the whole gateway drains
+ * together.
+ */
 const SIGNAL_DELAY_MS = 200
+/** How long audit lines are collected before they are sent to the primary. */
 const AUDIT_BATCH_MS = 10
 
 type Writable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 export type PrimaryChannel = Channel<WorkerMethods, PrimaryMethods>
+
+/** The worker's copy of the values that the primary owns. */
+interface PrimaryState {
+  readonly directory: SettableDirectory
+  readonly choices: Writable<Choices>
+  /** The traffic of all workers together, as the primary last sent it. */
+  totals: Totals | undefined
+}
 
 /**
  * Serves until the primary stops the worker, or until it has drained after a signal.
@@ -58,29 +72,21 @@ export async function runWorker(
   const { clock, meter } = runtime
   await using scope = runtime.scope
   const stopped = Promise.withResolvers<void>()
-  const directory = createDirectory({ replica: [], master: [] })
-  const choices: Writable<Choices> = {}
-  const access = followSettings(setup, { primary, directory, choices }, runtime)
-  let totals: Totals | undefined
-  const worker: WorkerDeps = {
-    ...shareState(setup, primary, runtime),
-    chain: { get: () => choices.chain, propose: (chain) => primary.notify('propose', { chain }) },
-    pendingMaster: {
-      get: () => choices.pendingMaster,
-      propose(pendingMaster) {
-        choices.pendingMaster = pendingMaster // until the primary has replied
-        primary.notify('propose', { pendingMaster })
-      },
-    },
-    totals: () => totals,
-    refreshTotals: async () => void (totals = await primary.request('totals', undefined)),
+
+  // Register the handlers for the primary's updates, and then subscribe to them.
+  const state: PrimaryState = {
+    directory: createDirectory({ replica: [], master: [] }),
+    choices: {},
+    totals: undefined,
   }
+  const access = followSettings(setup, { primary, state }, runtime)
+  const worker = createWorkerDeps(setup, { primary, state }, runtime)
   const port = await openWorkerPort(setup, primary, runtime)
   primary.serve({ stop: () => stopped.resolve() })
   await primary.request('subscribe', undefined)
 
   const gateway = await startGatewayIn(runtime, values, {
-    directory,
+    directory: state.directory,
     usesGossip: setup.usesGossip,
     sharing: (await openGroupConfig(values, port, runtime)) ?? groupOfWorkers(setup, port, primary),
     durableHead: await openDurableHead(values, setup.index, runtime),
@@ -92,15 +98,50 @@ export async function runWorker(
     access,
     collectReports: () => primary.request('clusterReports', undefined),
   })
+  servePrimary(primary, { gateway, listeners, access, state, countConnections: incoming.count }, runtime)
+
+  collectAfterLoading()
+  await Promise.race([gateway.joined, scope.failed])
+  primary.notify('started', undefined)
+
+  // Drain and stop if only this worker is signalled. `--drain-delay` does not apply, because the other workers keep
+  // the gateway ready.
+  void signalled.then(async () => {
+    await clock.sleep(SIGNAL_DELAY_MS)
+    const shouldDrain = await primary.request('retire', undefined)
+    if (!shouldDrain) return
+
+    const limits = { timeoutMs: values.drainTimeoutMs, hasTraffic: true }
+    await closeListeners({ listeners, answerWaiting: () => gateway.answerWaiting() }, limits, clock)
+    stopped.resolve()
+  })
+
+  await Promise.race([stopped.promise, scope.failed])
+}
+
+/** Serves the primary's requests for reports and metrics, and the steps of a drain. */
+function servePrimary(
+  primary: PrimaryChannel,
+  parts: {
+    readonly gateway: Gateway
+    readonly listeners: readonly HttpListener[]
+    readonly access: Access
+    readonly state: PrimaryState
+    readonly countConnections: () => number
+  },
+  { meter, peers }: Runtime,
+): void {
+  const { gateway, listeners, access, state, countConnections } = parts
   const measureLoop = declareThreadMetrics(meter, 'gateway')
+
   primary.serve({
     report(known) {
-      totals = known.totals
+      state.totals = known.totals
       return {
         status: gateway.ownStatus(),
         isReady: gateway.isReady(),
-        peers: runtime.peers.list(),
-        connections: incoming.count(),
+        peers: peers.list(),
+        connections: countConnections(),
         slots: gateway.resizeSlots(known.slots),
         spending: access.sharedLimits?.takeSpending() ?? [],
         usage: access.accounts?.takeUsage() ?? new Map(),
@@ -112,29 +153,24 @@ export async function runWorker(
       return [...meter.snapshot(), ...standardSnapshot()]
     },
     usageSamples: () => gateway.takeUsageSamples(),
+
     failReadiness: () => gateway.failReadiness(),
-    closeListeners: async (grace) => void (await Promise.all(listeners.map((one) => one.close(grace)))),
+    async closeListeners(grace) {
+      await Promise.all(listeners.map((listener) => listener.close(grace)))
+    },
     answerWaiting: () => gateway.answerWaiting(),
   })
-  collectAfterLoading()
-  await Promise.race([gateway.joined, scope.failed])
-  primary.notify('started', undefined)
-
-  // The other workers keep the gateway ready, so there is no delay for load balancers.
-  void signalled.then(async () => {
-    await clock.sleep(SIGNAL_DELAY_MS)
-    if (!(await primary.request('retire', undefined))) return
-    const limits = { timeoutMs: values.drainTimeoutMs, hasTraffic: true }
-    await closeListeners({ ...gateway, listeners }, limits, clock)
-    stopped.resolve()
-  })
-  await Promise.race([stopped.promise, scope.failed])
 }
 
+/**
+ * Receives the connections that the primary accepts. Returns the `source` from which this worker's HTTP server takes
+ * them, and a function that counts the open ones.
+ */
 function receiveConnections(primary: PrimaryChannel) {
   const listeners = new Map<PortKind | undefined, (socket: Socket) => void>()
   let count = 0
   const onClose = (): void => void count--
+
   primary.serve({
     accept(port, socket) {
       count++
@@ -142,6 +178,7 @@ function receiveConnections(primary: PrimaryChannel) {
       listeners.get(port)?.(socket)
     },
   })
+
   const source: ConnectionSource = ({ kind, port }, take) => {
     listeners.set(kind, take)
     return port
@@ -155,7 +192,7 @@ async function openWorkerPort(
   primary: PrimaryChannel,
   runtime: Runtime,
 ): Promise<ServicePort> {
-  // Without a control store, only the other workers dial this one.
+  // Without a control store, advertise the local address, because only this gateway's other workers dial it.
   const isGrouped = (values as Partial<ControlSettings>).control !== undefined
   const advertise = (): string => threadAddress(isGrouped ? address : localAddress, index + 1)
   const port = await openDivertedPort(
@@ -163,11 +200,15 @@ async function openWorkerPort(
     values,
     runtime,
   )
+
   primary.serve({ acceptPeer: (head, socket) => port.receive(socket, head) })
   return port
 }
 
-/** Without a control store, the workers form a gateway group whose head record is in the primary. */
+/**
+ * Configures the gateway group that the workers form if there is no control store. The primary keeps its head
+ * record.
+ */
 function groupOfWorkers(
   { values, groupSecret }: WorkerSetup,
   listen: ServicePort,
@@ -183,15 +224,26 @@ function groupOfWorkers(
   }
 }
 
-function shareState(
+/** Connects this worker's gateway to the state that it shares with the other workers through the primary. */
+function createWorkerDeps(
   { index, values }: WorkerSetup,
-  primary: PrimaryChannel,
+  { primary, state }: { readonly primary: PrimaryChannel; readonly state: PrimaryState },
   { clock }: Runtime,
-): Pick<WorkerDeps, 'isFirst' | 'filters' | 'tracking'> {
+): WorkerDeps {
+  const { choices } = state
   const tracker = new TransactionTracker(clock)
   primary.serve({ track: (changes) => changes.forEach((change) => tracker.apply(change)) })
+
   return {
     isFirst: index === 0,
+    chain: { get: () => choices.chain, propose: (chain) => primary.notify('propose', { chain }) },
+    pendingMaster: {
+      get: () => choices.pendingMaster,
+      propose(pendingMaster) {
+        choices.pendingMaster = pendingMaster // use the proposed master until the primary sends its decision
+        primary.notify('propose', { pendingMaster })
+      },
+    },
     filters: {
       index,
       count: values.processes,
@@ -203,31 +255,38 @@ function shareState(
       commit: (change) => primary.request('track', change),
       sync: () => primary.request('track', undefined),
     },
+    totals: () => state.totals,
+    async refreshTotals() {
+      state.totals = await primary.request('totals', undefined)
+    },
   }
 }
 
-/** Applies the primary's settings to the directory, to the choices and to the returned `Access`. */
+/**
+ * Applies the settings that the primary sends to `state`, and returns an `Access` that is backed by the
+ * primary.
+ */
 function followSettings(
   { values }: WorkerSetup,
-  {
-    primary,
-    directory,
-    choices,
-  }: { readonly primary: PrimaryChannel; readonly directory: SettableDirectory; readonly choices: Choices },
+  { primary, state }: { readonly primary: PrimaryChannel; readonly state: PrimaryState },
   runtime: Runtime,
 ): Access {
   const accounts = values.keys === undefined ? undefined : new Accounts()
   let current: ServerCertificate | undefined
   let onCertificate: ((certificate: ServerCertificate) => void) | undefined
+
   primary.serve({
     update({ members, keys, certificate, ...chosen }) {
-      Object.assign(choices, chosen)
-      if (members !== undefined) directory.set(members)
+      Object.assign(state.choices, chosen)
+      if (members !== undefined) state.directory.set(members)
       if (keys !== undefined) accounts?.set(keys)
-      current = certificate ?? current
-      if (certificate !== undefined) onCertificate?.(certificate)
+      if (certificate !== undefined) {
+        current = certificate
+        onCertificate?.(certificate)
+      }
     },
   })
+
   return {
     accounts,
     sharedLimits: new SharedLimits({
@@ -250,6 +309,7 @@ function forwardAudit(primary: PrimaryChannel, { clock, meter, scope }: Runtime)
   const lines: string[] = []
   let queuedBytes = 0
   let sending: Promise<void> | undefined
+
   const send = async (): Promise<void> => {
     while (lines.length > 0) {
       await clock.sleep(AUDIT_BATCH_MS)
@@ -259,6 +319,7 @@ function forwardAudit(primary: PrimaryChannel, { clock, meter, scope }: Runtime)
     sending = undefined
   }
   scope.defer(() => sending)
+
   return (line) => {
     if (queuedBytes + line.length > accessLimits.auditQueueBytesMax.value) return auditLinesDropped.add(1)
     queuedBytes += line.length

@@ -8,16 +8,19 @@ import { assertRelease } from '#service/runtime/threads/worker-entry.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 
-// Without its primary, a worker could not keep to the head of a gateway that is started in its place.
+// Exit at once if the primary is gone. An orphaned worker would keep serving its connections, without sharing
+// a head with the gateway that is started in its place.
 process.on('disconnect', () => raiseSignal('SIGKILL'))
 if (!process.connected) raiseSignal('SIGKILL')
+
 process.on('uncaughtException', (error) => {
   reportFatal(error)
   process.exit(1)
 })
+
 const signalled = Promise.withResolvers<void>()
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => signalled.resolve())
-process.on('SIGHUP', () => {}) // the primary decides what it means
+process.on('SIGHUP', () => {}) // only the primary acts on SIGHUP
 
 const primary: PrimaryChannel = new Channel(createProcessMailbox(process))
 try {
@@ -26,9 +29,12 @@ try {
   setProcessTitle(['gateway', 'worker', setup.values.id])
   await runWorker(setup, primary, signalled.promise)
 } catch (error) {
+  // If closing the scope has failed too, `await using` wraps the original error in a SuppressedError.
   const cause: unknown = error instanceof SuppressedError ? error.suppressed : error
   if (!(cause instanceof Fault)) throw cause
+
   await primary.request('failed', { code: cause.code, message: cause.message })
   process.exitCode = 1
 }
+
 exitWhenIdle()

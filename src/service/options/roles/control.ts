@@ -12,6 +12,7 @@ import { memoryOptions } from '#base/io/memory-guard.ts'
 import { memberOptions } from '#cluster/control/server/options.ts'
 import { gossipOptions } from '#cluster/gossip/options.ts'
 
+/** The control store to which an operator's command connects without `--control`. */
 export const DEFAULT_ADDRESS = '127.0.0.1:8670'
 
 export const controlOptions = {
@@ -101,7 +102,11 @@ export function parseGroupName(text: string): string {
   return text
 }
 
-/** Reads the token of the control store's HTTP port, if there is a path. @throws Fault options/secret, options/control */
+/**
+ * Reads the token of the control store's HTTP port, or returns undefined if there is no path.
+ *
+ * @throws Fault options/secret, options/control
+ */
 export function loadControlToken(path: string | undefined, secret: string | undefined): string | undefined {
   return loadSecretFile('control-token-file', path, (token) => {
     if (secret !== undefined && secretsIn(secret).includes(token))
@@ -111,6 +116,7 @@ export function loadControlToken(path: string | undefined, secret: string | unde
   })
 }
 
+/** The options from which `createRuntime` builds a process's runtime. */
 export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 
 /** All options of `drover control serve`. */
@@ -122,6 +128,7 @@ export const controlCommandOptions = {
   ...runtimeOptions,
 }
 
+/** Options of the commands that connect to a control store. */
 export const clientOptions = {
   ...controlOptions,
   control: { ...controlOptions.control, default: DEFAULT_ADDRESS },

@@ -39,6 +39,7 @@ export function loadAccess(
 ): DashboardAccess {
   const { host, port, httpsCertPath, httpsKeyPath } = values
   const token = loadSecretFile('dashboard-token-file', values.dashboardTokenPath)
+
   const hasTls = httpsCertPath !== undefined || httpsKeyPath !== undefined
   if (!isLocal(`${host}:${port}`) && (!hasTls || token === undefined))
     throw new Fault(
@@ -46,6 +47,7 @@ export function loadAccess(
       `the dashboard would be open to every machine that can reach ${host}: add --https-cert, --https-key and --dashboard-token-file, or omit --host and put an authenticating proxy in front of http://127.0.0.1:${port}`,
       { host },
     )
+
   return {
     token,
     certificate: hasTls ? loadCertificate(httpsCertPath, httpsKeyPath) : undefined,

@@ -9,6 +9,7 @@ import { gossipOptions } from '#cluster/gossip/options.ts'
 
 export const FEED_ADDRESS_HELP = 'Feed address: host:port, unix:PATH or kafka://BROKERS/CLUSTER'
 
+/** The common part of every option that takes the address of a feed. */
 export const feedAddress = { type: 'text', address: 'feed', required: true, value: 'address' } as const
 
 export const feedChain = {

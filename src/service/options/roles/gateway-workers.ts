@@ -5,7 +5,10 @@ import { memoryOptions } from '#base/io/memory-guard.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { GatewayValues } from './gateway.ts'
 
-/** Leaves room for the worker's number in the 48 characters that a gateway group keeps of an id. */
+/**
+ * The length to which a gateway's id is shortened. With a dot and the worker's number, it fits the 48
+ * characters that a gateway group keeps of an id.
+ */
 const ID_CHARACTERS_MAX = 45
 const MEMORY_BYTES_MIN = memoryOptions.memoryMaxBytes.min
 const MIB = 1024 * 1024
@@ -17,11 +20,13 @@ export function checkProcesses({
   memoryMaxBytes = Infinity,
 }: Pick<GatewayValues, 'processes' | 'consistency' | 'memoryMaxBytes'>): void {
   if (processes === 1) return
+
   if (consistency === 'session')
     throw new Fault(
       'options/invalid',
       '--consistency session cannot be combined with --processes, because each process would serve its own head: remove one of them',
     )
+
   const neededBytes = (processes + 1) * MEMORY_BYTES_MIN
   if (memoryMaxBytes < neededBytes)
     throw new Fault(
@@ -30,7 +35,10 @@ export function checkProcesses({
     )
 }
 
-/** Returns an id that all processes of a gateway have in common, given the options of one that serves requests. */
+/**
+ * Returns the gateway's id without a worker's number, so that it is the same in all of the gateway's
+ * processes. The argument is a worker's options, or those of a gateway without workers.
+ */
 export function gatewayIdOf({ id, processes }: GatewayValues): string {
   return processes === 1 ? shortenId(id, ID_CHARACTERS_MAX) : id.slice(0, id.lastIndexOf('.'))
 }

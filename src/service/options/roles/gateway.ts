@@ -134,5 +134,6 @@ export const commandOptions = {
 export type GatewayValues = OptionValues<typeof commandOptions> & {
   readonly id: string
   readonly maxLag: MaxLag | undefined
+  /** The cluster file to watch for changes to the lists of methods. Undefined if the gateway has none. */
   readonly listSource?: LiveSource | undefined
 }

@@ -10,6 +10,7 @@ import { listenOptionsOf } from '#cluster/net/options.ts'
 import { masterOptions } from '#master/options.ts'
 import { gossipOptions } from '#cluster/gossip/options.ts'
 
+/** Options of a master's local store. Most are a replica's state sync options, with their own help. */
 export const localStoreOptions = {
   localProving: {
     flag: 'local-proving',

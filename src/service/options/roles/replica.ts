@@ -31,8 +31,10 @@ export const replicaCommandOptions = {
 export function checkServeMode(
   values: Pick<OptionValues<typeof replicaCommandOptions>, 'serve' | 'trie' | 'stateMode' | 'stateFrom'>,
 ): void {
-  const { serve: holds, trie, stateMode, stateFrom } = values
-  if (holds !== 'index') return
+  const { serve, trie, stateMode, stateFrom } = values
+  if (serve !== 'index') return
+
+  // Each key is a flag as the error names it, and its value is true if that flag is in use.
   const conflicts = {
     trie,
     [`state ${stateMode}`]: syncsFromNode(values),
@@ -40,12 +42,13 @@ export function checkServeMode(
   }
   const [flag] = Object.entries(conflicts).find(([, isSet]) => isSet) ?? []
   if (flag !== undefined)
-    throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${holds}: remove one of them`)
+    throw new Fault('options/invalid', `--${flag} cannot be used with --serve ${serve}: remove one of them`)
 }
 
 /** Checks the enodes of a replica, or of a master's local store. @throws Fault options/invalid, peer/address */
 export function checkEnodes(values: Pick<StateSyncOptions, 'stateMode' | 'stateSyncEnodes'>): void {
-  // On-demand replicas share a cluster file's section with the complete ones.
+  // Accept enodes with `--state on-demand`, which ignores them, because on-demand replicas share their
+  // section of the cluster file with the complete replicas.
   if (values.stateSyncEnodes.length > 0 && values.stateMode === 'from-replicas')
     throw new Fault('options/invalid', '--state-sync-enode requires --state sync or from-node')
   for (const enode of values.stateSyncEnodes) parseEnode(enode)

@@ -57,12 +57,14 @@ export function locationKind(location: string): 'folder' | 's3' | 'peer' {
       'options/invalid',
       '--snapshots gossip is only valid for a replica with --join; for a directory of that name, use ./gossip',
     )
+
   if (/^s3:\/\/[^/]/.test(location)) return 's3'
   if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(location))
     throw new Fault(
       'options/invalid',
       `--snapshots: ${location} is not a directory, s3://BUCKET/PREFIX or peer:ADDRESS`,
     )
+
   if (!location.startsWith('peer:')) return 'folder'
   checkLinkAddress(location.slice('peer:'.length), '--snapshots')
   return 'peer'

@@ -1,43 +1,63 @@
 /**
- * While a secret or a certificate is invalid, a supervisor starts its children with the last accepted one in a variable.
- * Nothing is copied to disk, because the files may be on a tmpfs on purpose.
+ * Lets a child process restart while the file of a secret or a certificate is invalid. Its supervisor
+ * remembers the last valid contents, and passes them in an environment variable. Nothing is copied to disk,
+ * because the files may be on a tmpfs on purpose.
  */
 import { readFileSync } from 'node:fs'
 import type { Logger } from '#base/io/logger.ts'
 import { messageOf } from '#base/lib/fault.ts'
 
-/** The variable. It holds a JSON object with the text of each path. */
+/**
+ * The name of the environment variable. Its value is a JSON object that maps each path to the file's text.
+ */
 export const ACCEPTED_CREDENTIALS = 'ACCEPTED_CREDENTIALS'
-/** Linux starts no process with a variable of 128 KiB. */
+/**
+ * The size above which the variable is omitted, because Linux refuses to start a process with one of 128 KiB.
+ */
 const VARIABLE_BYTES_MAX = 120 * 1024
 
 export type ReadText = (path: string) => string
+/** Strings by name: the texts of files by path, or environment variables. */
 type Texts = Record<string, string>
 
 const readText: ReadText = (path) => readFileSync(path, 'utf8')
-/** The last successful load of each set of files. Like the environment, it belongs to the process. */
+/**
+ * For each set of files that this process has loaded, the texts that were last valid, and the function that
+ * validates them.
+ */
 const loaded = new Map<string, { readonly texts: Texts; readonly load: (read: ReadText) => unknown }>()
 
-/** Calls `load` with the files on disk, and if that throws, with the versions that the supervisor has passed. */
+/**
+ * Calls `load` with a function that reads files from disk. If `load` throws, calls it again with the versions
+ * that the supervisor has passed, if there are any.
+ */
 export function loadCredentials<T>(load: (read: ReadText) => T): T {
   const loadWith = (accepted: Texts): T => {
     const texts: Texts = {}
-    const value = load((path) => (texts[path] = accepted[path] ?? readText(path)))
+    const value = load((path) => {
+      const text = accepted[path] ?? readText(path)
+      texts[path] = text
+      return text
+    })
     loaded.set(Object.keys(texts).join(), { texts, load })
     return value
   }
+
   try {
     return loadWith({})
   } catch (error) {
     const accepted = process.env[ACCEPTED_CREDENTIALS]
     if (accepted === undefined) throw error
-    // What this process has loaded since is newer.
-    return loadWith(Object.assign(JSON.parse(accepted), ...[...loaded.values()].map(({ texts }) => texts)))
+
+    // Prefer the texts that this process has loaded itself, because they are newer than its supervisor's.
+    return loadWith({ ...JSON.parse(accepted), ...loadedTexts() })
   }
 }
 
 /**
- * Returns the variables for the start of a child. There are none while the files that this process has loaded are valid.
+ * Returns the environment variables with which to start a child. It validates the files that this process has
+ * loaded again, and passes the last valid texts of those that now fail. If all are valid, there are no
+ * variables.
  *
  * @param isRead selects the paths that the child reads
  */
@@ -53,18 +73,25 @@ export function credentialVariables(log: Logger, isRead: (path: string) => boole
   return asVariables(accepted)
 }
 
-/** Returns a value for the variable with all credentials that this process has loaded, if there are any. */
+/**
+ * Returns a value for the environment variable that holds all credentials that this process has loaded.
+ * Returns undefined if there are none, or if they are too large.
+ */
 export function loadedCredentials(): string | undefined {
-  return asVariables(Object.assign({}, ...[...loaded.values()].map(({ texts }) => texts)))[
-    ACCEPTED_CREDENTIALS
-  ]
+  return asVariables(loadedTexts())[ACCEPTED_CREDENTIALS]
 }
 
-/** Returns true if the variable has a version of this file. */
+/** Returns true if the supervisor has passed a version of this file. */
 export function hasAcceptedVersion(path: string): boolean {
   return path in JSON.parse(process.env[ACCEPTED_CREDENTIALS] ?? '{}')
 }
 
+/** Returns the last valid text of every file that this process has loaded. */
+function loadedTexts(): Texts {
+  return Object.assign({}, ...[...loaded.values()].map(({ texts }) => texts))
+}
+
+/** Encodes the texts as the environment variable. Returns no variable if there are none, or if they are too large. */
 function asVariables(accepted: Texts): Texts {
   const json = JSON.stringify(accepted)
   return json === '{}' || Buffer.byteLength(json) > VARIABLE_BYTES_MAX ? {} : { [ACCEPTED_CREDENTIALS]: json }

@@ -8,7 +8,7 @@ import { secretsIn } from '#cluster/net/handshake-codec.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import { loadCredentials, type ReadText } from './accepted-credentials.ts'
 
-/** An attacker who captures one handshake could guess a shorter secret. */
+/** The minimum length of a secret. An attacker who captures one handshake could guess a shorter one. */
 const SECRET_CHARACTERS_MIN = 16
 const JWT_SECRET_BYTES = 32
 
@@ -54,12 +54,16 @@ export interface SecretSettings {
   readonly secret?: string | undefined
   readonly secretPath?: string | undefined
 }
+
 export interface TrimSecretSettings {
   readonly trimSecret?: string | undefined
   readonly trimSecretPath?: string | undefined
 }
 
-/** Throws to reject a secret. It runs as part of the load, so that a rejected file never becomes the accepted one. */
+/**
+ * A further check of a secret, which throws to reject it. It runs inside `loadCredentials`, so that a
+ * rejected file is never remembered as the last valid one.
+ */
 type Check = (secret: string) => void
 
 /** Returns the cluster secret, or undefined if none is configured. @throws Fault options/secret */
@@ -78,10 +82,10 @@ export function resolveTrimSecret(
   clusterSecret?: string,
 ): string | undefined {
   return loadSecret('trim-secret', { value: trimSecret, path: trimSecretPath }, (secret) => {
-    if (
-      clusterSecret !== undefined &&
-      secretsIn(clusterSecret).some((one) => secretsIn(secret).includes(one))
-    )
+    if (clusterSecret === undefined) return
+
+    const isReused = secretsIn(clusterSecret).some((one) => secretsIn(secret).includes(one))
+    if (isReused)
       throw secretFault(
         '--trim-secret must differ from --secret, or every process of the cluster could trim the feed',
       )
@@ -109,9 +113,8 @@ function loadSecret(
  * @throws Fault options/secret if the file cannot be read, or the secret is too short
  */
 export function loadSecretFile(flag: string, path: string | undefined, check?: Check): string | undefined {
-  return path === undefined
-    ? undefined
-    : loadCredentials((read) => checkSecret(flag, readSecret(flag, path, read), check))
+  if (path === undefined) return undefined
+  return loadCredentials((read) => checkSecret(flag, readSecret(flag, path, read), check))
 }
 
 /** Reads the secret of a node's Engine API. @throws Fault master/engine-secret, options/secret */
@@ -120,6 +123,7 @@ export function loadJwtSecret(path: string | undefined): Uint8Array {
     const text = path === undefined ? '' : readSecret('engine-jwt', path, read)
     const secret = tryFromHex(text.startsWith('0x') ? text : `0x${text}`)
     if (secret?.length === JWT_SECRET_BYTES) return secret
+
     const what = path === undefined ? 'set --engine-jwt FILE' : `${path} has ${text.length} characters`
     throw new Fault(
       'master/engine-secret',
@@ -128,6 +132,7 @@ export function loadJwtSecret(path: string | undefined): Uint8Array {
   })
 }
 
+/** Validates a secret, each line of which must be long enough, and returns it. @throws Fault options/secret */
 function checkSecret(flag: string, secret: string, check: Check | undefined): string {
   check?.(secret)
   const length = Math.min(...secretsIn(secret).map((one) => one.length))

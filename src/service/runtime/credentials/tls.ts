@@ -81,20 +81,23 @@ export function transportFor(settings: TlsSettings & Partial<AddressOptions>): T
  * @throws Fault options/tls
  */
 export function followIdentity(settings: TlsSettings): (() => TlsIdentity) | undefined {
-  const paths = [settings.tlsCertPath, settings.tlsKeyPath, settings.tlsCaPath].flatMap((path) => path ?? [])
-  let loaded = paths.map(versionOf).join()
+  const { tlsCertPath, tlsKeyPath, tlsCaPath } = settings
+  const paths = [tlsCertPath, tlsKeyPath, tlsCaPath].filter((path) => path !== undefined)
+  let loadedVersion = paths.map(versionOf).join()
   const first = loadIdentity(settings)
   if (first === undefined) return undefined
+
   let identity = first
   return () => {
-    const current = paths.map(versionOf).join()
+    const version = paths.map(versionOf).join()
+    if (version === loadedVersion) return identity
+
     try {
-      if (current !== loaded) identity = loadIdentity(settings) ?? identity
+      identity = loadIdentity(settings) ?? identity
+      loadedVersion = version
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      return identity
     }
-    loaded = current
     return identity
   }
 }
@@ -105,16 +108,18 @@ function versionOf(path: string): string {
     const { ino, ctimeMs, size } = statSync(path)
     return `${ino} ${ctimeMs} ${size}`
   } catch (error) {
-    return messageOf(error) // reading the file reports it
+    return messageOf(error) // the error is reported when the file is read
   }
 }
 
 /** Loads the credentials for mutual TLS between members, if they are configured. @throws Fault options/tls */
 export function loadIdentity({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIdentity | undefined {
   if (tlsCertPath === undefined && tlsKeyPath === undefined && tlsCaPath === undefined) return undefined
+
   const together =
     "for TLS inside the cluster (a gateway's HTTPS uses --https-cert), --tls-cert, --tls-key and --tls-ca must be set together"
   const parse = (pem: string): X509Certificate => new X509Certificate(pem)
+
   return loadCredentials((read) => {
     const cert = readPem('tls-cert', tlsCertPath, { parse: parseChain, together, read })
     const key = readPem('tls-key', tlsKeyPath, { parse: createPrivateKey, together, read })

@@ -13,13 +13,16 @@ import { loggerFor } from '#service/runtime/output/logging.ts'
 import { readOrDamaged } from '#base/io/storage/unreadable.ts'
 
 const ID_FILE = 'id'
-/** Every master that has joined a feed has written this file. */
+/** A file that every master has written once it has joined a feed. It marks a directory as used before. */
 const CHECKPOINT_FILE = 'feed-checkpoint'
-/** The file of earlier builds, which has no checksum. */
+/** Matches the id file of earlier builds, which has no checksum. */
 const PLAIN_ID = /^([\w-]+)\n$/
 const HOST_CHARACTERS_MAX = 32
 const SUFFIX_BYTES = 3
-/** The default of earlier builds. The feed knows a master by its id, so a directory that they used keeps it. */
+/**
+ * The default id of a master in earlier builds. A directory from such a build keeps this id, because the feed
+ * identifies a master by it.
+ */
 const FORMER_MASTER_ID = 'master-1'
 
 /**
@@ -46,19 +49,26 @@ export async function resolveId(
   { id, dataPath }: { readonly id: string | undefined; readonly dataPath: string },
 ): Promise<string> {
   if (id !== undefined) return id
+
   const disk = createDisk(dataPath, floorOf('metadata'))
   const bytes = await readOrDamaged(disk, ID_FILE)
   const stored = bytes && (decodeChecked(bytes) ?? PLAIN_ID.exec(decodeUtf8Lossy(bytes))?.[1])
   if (stored !== undefined) return stored
+
+  // A master's directory that has a checkpoint but no id file comes from an earlier build.
   const isFormer = role === 'master' && bytes === undefined && (await disk.list()).includes(CHECKPOINT_FILE)
   const created = isFormer ? FORMER_MASTER_ID : generateId()
   await disk.replace(ID_FILE, encodeChecked(created))
+
   if (bytes !== undefined)
     loggerFor(created, { logLevel: 'warn', logFormat: 'auto' }).warn('replaced a damaged id', { dataPath })
   return created
 }
 
-/** Computes a 32-bit number that identifies a directory on this machine until it reboots. A copy gets another one. */
+/**
+ * Computes a 32-bit number that identifies a directory on this machine until it reboots. A copy of the
+ * directory has a different number.
+ */
 export function directoryKey(path: string): number {
   const { dev, ino } = statSync(path)
   const bootIdPath = '/proc/sys/kernel/random/boot_id'

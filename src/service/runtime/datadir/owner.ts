@@ -1,8 +1,13 @@
-/** The user that may run a command in a role's data directory. */
+/** Checks that a command in a role's data directory runs as a suitable user. */
 import { otherOwnerOf } from '#base/io/node/disk/permissions.ts'
 import { Fault } from '#base/lib/fault.ts'
 
-/** Keeps root from leaving files in a data directory that its owner cannot change. @throws Fault options/invalid */
+/**
+ * Rejects running as root in a data directory that another user owns, because that user could not change the
+ * files that root creates.
+ *
+ * @throws Fault options/invalid
+ */
 export function requireOwner(dataPath: string): void {
   const owner = otherOwnerOf(dataPath)
   if (owner !== undefined)

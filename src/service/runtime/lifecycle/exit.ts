@@ -16,9 +16,12 @@ const LINGER_MS = 200
  */
 export function exitWhenIdle(): void {
   process.channel?.unref() // the channel to a supervisor must not keep the process alive
+
   // Wait for stdout indefinitely, since it may be a pager. Logs go to stderr, so a stalled log collector does
   // not keep a service alive.
-  setInterval(() => process.stdout.writableLength > 0 || process.exit(), LINGER_MS).unref()
+  setInterval(() => {
+    if (process.stdout.writableLength === 0) process.exit()
+  }, LINGER_MS).unref()
 }
 
 /**
@@ -28,20 +31,26 @@ export function exitWhenIdle(): void {
 export function exitOnBrokenPipe(): void {
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code !== 'EPIPE') throw error
-    process.on('SIGPIPE', () => {}) // Node ignores this signal until a handler for it is removed
+
+    // Node ignores SIGPIPE, and restores the default action only when a handler is removed. Add one for `raiseSignal`
+    // to remove.
+    process.on('SIGPIPE', () => {})
     raiseSignal('SIGPIPE')
   })
 }
 
 /** Terminates the process with the signal immediately, bypassing its handlers. */
 export function raiseSignal(signal: NodeJS.Signals): void {
-  // See `exitOnSignalAsInit`. `process.exit` would wait for a blocked thread, whereas a new program ends all threads.
+  // The first process of a container cannot be killed by its own signal (see `exitOnSignalAsInit`), so it
+  // replaces itself with a program that exits with the signal's usual code. That ends all threads, whereas
+  // `process.exit` would wait for a blocked one.
   if (process.pid === 1)
     process.execve?.(
       process.execPath,
       ['node', '--eval', `process.exit(${128 + constants.signals[signal]})`],
       {},
     )
+
   process.removeAllListeners(signal)
   process.kill(process.pid, signal)
 }
@@ -52,6 +61,10 @@ export function raiseSignal(signal: NodeJS.Signals): void {
  */
 export function exitOnSignalAsInit(): void {
   if (process.pid !== 1) return
+
   for (const signal of ['SIGINT', 'SIGTERM'] as const)
-    process.on(signal, () => process.listenerCount(signal) > 1 || raiseSignal(signal))
+    process.on(signal, () => {
+      const hasOtherHandler = process.listenerCount(signal) > 1
+      if (!hasOtherHandler) raiseSignal(signal)
+    })
 }

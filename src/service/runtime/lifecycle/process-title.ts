@@ -5,8 +5,10 @@ import { writeFileSync } from 'node:fs'
 export function setProcessTitle(args: readonly string[]): void {
   process.title = ['drover', ...args].join(' ')
   if (process.platform !== 'linux') return
+
   try {
-    // Node has used the first 15 bytes of the title, which end in the middle of a flag.
+    // Overwrite the short name, because Node has set it to the first 15 bytes of the title, which may end
+    // inside a flag.
     writeFileSync('/proc/self/comm', ['drover', ...args.slice(0, 1)].join(' '))
   } catch {
     // /proc is missing or read-only, so the truncated title stays.

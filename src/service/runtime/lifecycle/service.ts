@@ -48,36 +48,22 @@ export async function runService(
   } = {},
 ): Promise<void> {
   log.info('starting Drover', { release: ownBuild() })
-  const stop = Promise.withResolvers<string>()
-  let firstSignalMs: number | undefined
-  const onSignal = (signal: NodeJS.Signals): void => {
-    if (firstSignalMs !== undefined && performance.now() - firstSignalMs > SIGNAL_DEBOUNCE_MS)
-      raiseSignal(signal)
-    firstSignalMs ??= performance.now()
-    stop.resolve(signal)
-  }
-  process.on('SIGINT', onSignal)
-  process.on('SIGTERM', onSignal)
-  process.on('SIGHUP', onHangup ?? onSignal) // by default, SIGHUP means that the terminal was closed
-  if (process.send !== undefined) {
-    process.on('disconnect', () => stop.resolve('supervisor exited'))
-    if (!process.connected) stop.resolve('supervisor exited') // it exited while this process was loading
-  }
+  const stopRequested = watchForStop(onHangup)
 
   let failure: unknown
   try {
     // A startup that is still waiting for other processes can be interrupted too.
-    const interrupted = stop.promise.then(() => undefined)
+    const interrupted = stopRequested.then(() => undefined)
     const info = await Promise.race([start(), scope.failed.then(() => undefined), interrupted])
     collectAfterLoading()
-    // Send errors are ignored, because `disconnect` already reports a supervisor that has exited.
-    if (info !== undefined) process.send?.({ kind: 'ready', ...info }, undefined, undefined, () => {})
-    const reason = await Promise.race([stop.promise, scope.failed.then(() => 'closed')])
+    if (info !== undefined) notifySupervisor({ kind: 'ready', ...info })
+
+    const reason = await Promise.race([stopRequested, scope.failed.then(() => 'closed')])
     log.info('stopping', { reason })
     if (drain !== undefined) await Promise.race([drain(reason), scope.failed])
   } catch (error) {
     failure = error
-    process.send?.({ kind: 'failed', code: faultCode(error) }, undefined, undefined, () => {})
+    notifySupervisor({ kind: 'failed', code: faultCode(error) })
     if (report === 'atOnce') reportFatal(error)
   } finally {
     setTimeout(() => {
@@ -85,8 +71,39 @@ export async function runService(
       reportFatal(failure ?? new Fault('process/stop-timeout', message))
       raiseSignal('SIGKILL')
     }, stopMs).unref()
-    // Closing a failed scope rethrows its failure.
-    await scope.close().catch((error: unknown) => (failure ??= error))
+
+    // Closing a failed scope rethrows its failure, so keep the first error.
+    await scope.close().catch((error: unknown) => {
+      failure ??= error
+    })
   }
+
   if (failure !== undefined) throw failure
+}
+
+/** Installs the signal handlers, and resolves with the reason once a signal or the supervisor's exit requests a stop. */
+function watchForStop(onHangup: (() => void) | undefined): Promise<string> {
+  const stop = Promise.withResolvers<string>()
+  let firstSignalMs: number | undefined
+  const onSignal = (signal: NodeJS.Signals): void => {
+    const isSecond = firstSignalMs !== undefined && performance.now() - firstSignalMs > SIGNAL_DEBOUNCE_MS
+    if (isSecond) raiseSignal(signal)
+    firstSignalMs ??= performance.now()
+    stop.resolve(signal)
+  }
+
+  process.on('SIGINT', onSignal)
+  process.on('SIGTERM', onSignal)
+  process.on('SIGHUP', onHangup ?? onSignal) // by default, SIGHUP means that the terminal was closed
+
+  if (process.send !== undefined) {
+    process.on('disconnect', () => stop.resolve('supervisor exited'))
+    if (!process.connected) stop.resolve('supervisor exited') // it exited while this process was loading
+  }
+  return stop.promise
+}
+
+/** Sends a message to the supervisor, if there is one. Errors are ignored, because `disconnect` reports its exit. */
+function notifySupervisor(message: object): void {
+  process.send?.(message, undefined, undefined, () => {})
 }

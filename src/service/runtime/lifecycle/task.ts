@@ -20,10 +20,15 @@ export async function runTask(
     if (stop.signal.aborted) raiseSignal(signal)
     stop.abort()
   }
+
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)
-  if (process.send !== undefined) process.on('disconnect', () => onSignal('SIGTERM'))
-  if (process.send !== undefined && !process.connected) stop.abort() // the supervisor exited during startup
+  if (process.send !== undefined) {
+    process.on('disconnect', () => onSignal('SIGTERM'))
+    if (!process.connected) stop.abort() // the supervisor exited during startup
+  }
+
   const scope = openScope(name)
+  // This promise never resolves, so that only the task's end or a failure settles the race below.
   const failed = new Promise<never>((_resolve, reject) => void scope.failed.catch(reject))
   try {
     await Promise.race([task(scope, stop.signal), failed])

@@ -39,10 +39,12 @@ export interface LogSettings {
 /** Creates the logger of a process or thread. It writes to standard error until a fatal error is reported. */
 export function loggerFor(name: string, { logLevel, logFormat }: LogSettings): Logger {
   const isTTY = isatty(STANDARD_ERROR) // process.stderr.isTTY is undefined in worker threads
+  const autoFormat = isTTY ? 'text' : 'json'
   if (logFormat === 'json') reportFatalAsJson(name)
+
   const log = createLogger({
     level: logLevel as LogLevel,
-    format: logFormat === 'auto' ? (isTTY ? 'text' : 'json') : (logFormat as LogFormat),
+    format: logFormat === 'auto' ? autoFormat : (logFormat as LogFormat),
     styled: isStyled({ isTTY }),
     fields: { process: name },
     write: writeLogLine,

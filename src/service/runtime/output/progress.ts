@@ -21,6 +21,7 @@ export function startProgress(out: NodeJS.WriteStream): Progress {
   const everyMs = redraws ? TERMINAL_EVERY_MS : NON_TERMINAL_EVERY_MS
   let shownMs = performance.now()
   const write = (line: string): void => void out.write(redraws ? `${ERASE_LINE}${line}` : `${line}\n`)
+
   return {
     show(line) {
       const nowMs = performance.now()
@@ -44,7 +45,9 @@ export function progressBar(done: number, total: number): string {
 /** Estimates the remaining time from the average rate so far, and formats it in seconds, minutes or hours. */
 export function timeLeft(done: number, total: number, elapsedMs: number): string {
   if (done === 0) return 'unknown time'
+
   const seconds = Math.round((elapsedMs * (total - done)) / done / 1_000)
   if (seconds < 120) return `${seconds} s`
-  return seconds < 7_200 ? `${Math.round(seconds / 60)} min` : `${(seconds / 3_600).toFixed(1)} h`
+  if (seconds < 7_200) return `${Math.round(seconds / 60)} min`
+  return `${(seconds / 3_600).toFixed(1)} h`
 }

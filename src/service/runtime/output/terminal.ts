@@ -1,6 +1,9 @@
 /** Decides whether output may contain terminal escape codes. */
 
-/** Follows https://no-color.org, and the convention that a dumb terminal has no escape codes. */
+/**
+ * Returns false if `NO_COLOR` is set (https://no-color.org), or if the terminal is dumb and so has no escape
+ * codes.
+ */
 export function allowsColor(env: NodeJS.ProcessEnv = process.env): boolean {
   return !env['NO_COLOR'] && env['TERM'] !== 'dumb'
 }

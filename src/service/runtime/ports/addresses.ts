@@ -12,7 +12,7 @@ export interface AddressOptions {
   readonly advertise?: string | undefined
 }
 
-/** Returns true if the address stands for all addresses of its machine, such as `0.0.0.0:8556`. */
+/** Returns true if the address is a wildcard for all addresses of its machine, such as `0.0.0.0:8556`. */
 export function isWildcard(address: string): boolean {
   return WILDCARD.test(address)
 }
@@ -27,14 +27,22 @@ export function absolute(address: string): string {
   return address.replace(/(?<=^unix:).+/, (path) => resolve(path))
 }
 
-/** Returns a function from the bound address to the advertised one, or undefined without `--advertise`. @throws Fault options/invalid */
+/**
+ * Validates `--advertise`, and returns a function that maps the bound address to the advertised one. If the
+ * option has no port, the bound port is used.
+ *
+ * @returns undefined without `--advertise`
+ * @throws Fault options/invalid
+ */
 export function parseAdvertise({
   advertise,
   listen,
 }: AddressOptions): ((bound: string) => string) | undefined {
   if (advertise === undefined) return undefined
+
   const text = isIP(advertise) === 6 ? `[${advertise}]` : advertise
   const [, host, port] = HOST_AND_OPTIONAL_PORT.exec(text) ?? []
+
   const invalid = (problem: string): Fault =>
     new Fault('options/invalid', `--advertise ${advertise} ${problem}`)
   if (host === undefined || /^\d+$/.test(host) || Number(port) === 0 || Number(port) > 65_535)
@@ -43,6 +51,7 @@ export function parseAdvertise({
     throw invalid('cannot be dialled: use the address at which other machines reach this process')
   if (listen.startsWith('unix:'))
     throw invalid(`cannot be combined with --listen ${listen}: listen on HOST:PORT, or remove --advertise`)
+
   return (bound) => (port === undefined ? withHost(bound, host) : text)
 }
 
@@ -60,6 +69,7 @@ export function bypassOwnAddress({
   advertise,
 }: Partial<AddressOptions>): (address: string) => string {
   if (listen === undefined || listen.endsWith(':0')) return (address) => address
+
   const advertised = parseAdvertise({ listen, advertise })?.(listen)
   return (full) => {
     const { address, thread } = splitThread(full)

@@ -21,9 +21,11 @@ export async function protectListener(
   const { host, gate: inner, origins } = options
   const names = new Set(['localhost', host, ...vhosts].map((name) => name.toLowerCase()))
   const checksHost = !names.has('*') && (await bindsLoopback(host))
+
   const gate: Required<HttpGate> = {
     enter(head) {
-      const reason = (checksHost && checkHost(head, names)) || checkOrigin(head, origins)
+      const hostRejection = checksHost ? checkHost(head, names) : undefined
+      const reason = hostRejection ?? checkOrigin(head, origins)
       return reason === undefined ? inner?.enter(head) : plain(403, reason)
     },
     grown: (head, bodyBytes) => inner?.grown?.(head, bodyBytes),
@@ -32,28 +34,36 @@ export async function protectListener(
     left: (head) => inner?.left(head),
     shed: () => inner?.shed?.(),
   }
-  return { ...options, gate, ...(typeof origins === 'object' && { cors: createCorsHeaders(origins) }) }
+
+  if (typeof origins !== 'object') return { ...options, gate }
+  return { ...options, gate, cors: createCorsHeaders(origins) }
 }
 
+/** Returns the reason to reject a request's `Host`, or undefined if it is an IP address or one of `names`. */
 function checkHost({ headers: { host } }: HttpHead, names: ReadonlySet<string>): string | undefined {
   if (!host) return undefined // browsers always send one, but HAProxy's health checks do not
+
   const name = host.replace(/:\d*$/, '').toLowerCase()
   if (names.has(name) || isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0) return undefined
   return 'invalid host specified: the operator can add its name, without a port, to --vhosts'
 }
 
+/** Returns the reason to reject a request's `Origin`, or undefined if it is acceptable. */
 function checkOrigin(head: HttpHead, origins: ListenOptions['origins']): string | undefined {
   const { origin, host } = head.headers
   if (origin === undefined) return undefined
   if (origins === undefined) return "origin not allowed: web pages may use only a gateway's public port"
-  // The second header survives a proxy that rewrites Host, but browsers do not send it over plain HTTP.
+
+  // Check `Sec-Fetch-Site` as well as `Host`. It survives a proxy that rewrites `Host`, but browsers do not send it over
+  // plain HTTP.
   const isSameOrigin = origin.endsWith(`://${host}`) || head.headers['sec-fetch-site'] === 'same-origin'
   if (origins === 'same-origin')
     return isSameOrigin ? undefined : 'origin not allowed: a reverse proxy must preserve the Host header'
-  // As in geth, other origins only lack the CORS headers, so that wallet extensions work. But browsers apply no
-  // CORS to a WebSocket, or to a page that has rebound its own name.
-  const isSocket = offersUpgrade(head, 'websocket')
-  if (origins.allows(origin) || (isSocket ? origins.ofSockets?.allows(origin) : !isSameOrigin))
-    return undefined
-  return 'origin not allowed: the operator can add it to --cors-origins'
+  if (origins.allows(origin)) return undefined
+
+  // As in geth, a cross-origin HTTP request from another origin is served without CORS headers, so that wallet extensions
+  // work while browsers hide the response from pages. Browsers apply no CORS to a WebSocket, or to a same-origin request
+  // from a page that has rebound its own name, so those must be rejected here.
+  const isAccepted = offersUpgrade(head, 'websocket') ? origins.ofSockets?.allows(origin) : !isSameOrigin
+  return isAccepted ? undefined : 'origin not allowed: the operator can add it to --cors-origins'
 }

@@ -8,7 +8,10 @@ import { request as secureRequest } from 'node:https'
 import { Fault } from '#base/lib/fault.ts'
 import { networkReason } from '#base/lib/network-error.ts'
 
-/** Leaves room for the largest response, a dump of anvil's chain, and stays below V8's limit for a string. */
+/**
+ * The longest response, in characters. It fits the largest expected one, a dump of anvil's chain, and is
+ * below V8's limit for a string.
+ */
 const RESPONSE_LENGTH_MAX = 500 << 20
 
 interface Request {
@@ -31,10 +34,12 @@ export async function httpRequest(
   url: URL | string,
   { timeoutMs, ...request }: Request & { readonly timeoutMs: number },
 ): Promise<TextResponse> {
-  // The timer of `AbortSignal.timeout` would fire even after the response.
+  // Use a timer that can be cleared, because that of `AbortSignal.timeout` would still fire after the
+  // response.
   const timeout = new AbortController()
   const timer = setTimeout(() => timeout.abort(), timeoutMs)
   const { signal } = timeout
+
   try {
     const response = await openResponse(url, { ...request, signal })
     let text = ''
@@ -61,9 +66,11 @@ export function openResponse(
     body === undefined
       ? { headers }
       : { method: 'POST', headers: { 'content-type': 'application/json', ...headers } }
+
   return new Promise((resolve, reject) => {
     const request = send(url, options, (response) => resolve(response.setEncoding('utf8')))
-    // Node's own `signal` option can raise an uncaught error if it aborts just as the response completes.
+    // Handle the signal here, because Node's own `signal` option can raise an uncaught error if it aborts
+    // just as the response completes.
     const abort = addAbortListener(signal, () => request.destroy())
     request.on('close', () => abort[Symbol.dispose]())
     request.on('error', reject).end(body)

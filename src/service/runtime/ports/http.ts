@@ -19,7 +19,10 @@ export interface HttpSettings {
   readonly vhosts?: readonly string[]
   /** Overrides the default connection limit, for a role that must hold fewer. */
   readonly httpConnectionsMax?: number
-  /** Set in one of several processes that serve a port together, and divide its connection limits. */
+  /**
+   * Set in one of `count` worker processes that serve a port together. They divide the connection limits
+   * among them, and get their connections from `source`.
+   */
   readonly httpWorker?: { readonly count: number; readonly source: ConnectionSource }
 }
 
@@ -30,6 +33,7 @@ export function httpServerFor({
   vhosts = [],
 }: HttpSettings): HttpServer {
   const shareOf = (limit: number): number => Math.ceil(limit / (httpWorker?.count ?? 1))
+
   // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
   // be opened.
   const connectionsMax = Math.min(shareOf(httpConnectionsMax), Math.floor(0.9 * openFilesMax()))
@@ -41,6 +45,7 @@ export function httpServerFor({
     },
     httpWorker?.source,
   )
+
   const compression = {
     coder: createContentCoder(),
     bytesMin: COMPRESSION_BYTES_MIN,

@@ -34,8 +34,10 @@ export async function sendAdminRequest(
   const text = body === undefined ? undefined : JSON.stringify(body)
   const send = (headers: Readonly<Record<string, string>>): Promise<TextResponse> =>
     httpRequest(url, { body: text, headers, timeoutMs })
+
   const first = await send({})
   if (first.status !== 401 || secret === undefined) return first
+
   const target = `${url.pathname}${url.search}`
   const signed = { method, target, body: utf8(text ?? '') }
   const authorization = signRequest(first.headers['www-authenticate'] ?? null, secret, signed)

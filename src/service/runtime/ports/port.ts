@@ -34,12 +34,16 @@ import {
 } from './addresses.ts'
 import { followIdentity, type TlsSettings } from '#service/runtime/credentials/tls.ts'
 
+/** The internal port of a process, as its main thread sees it. */
 export interface ProcessPort extends ServicePort {
   /** The address at which this process, its threads and its workers reach the port, whatever it advertises. */
   readonly localAddress: string
   /** Sets the function that passes sockets to other threads or processes. */
   divert(divert: Divert): void
-  /** Each component that serves at this port adds its part of the process's report. */
+  /**
+   * The functions that make up the process's status report. Each component that serves at this port adds its
+   * own.
+   */
   readonly reportParts: ReportPart[]
 }
 
@@ -73,21 +77,31 @@ export function preparePort(
   const advertise = parseAdvertise(options)
   requireSecretUnlessLocal(options.listen, secret, role.kind)
   requireSecretUnlessLocal(advertise?.(options.listen) ?? options.listen, secret, role.kind)
+
   let divert: Divert | undefined
   const transport = createTransport(
     followIdentity(options),
     undefined,
     (arrival) => divert?.(arrival) === true,
   )
+
   return async () => {
-    // Other machines resolve this machine's name to an address that they can reach, so listen there too.
+    // A machine's own name may resolve to loopback here, but to an external address on other machines. In that case,
+    // listen on all interfaces.
     const isLoopbackName = host !== undefined && !isLocal(options.listen) && (await resolvesToLoopback(host))
-    // An IPv4 wildcard would refuse everyone who dials an advertised IPv6 address.
+    // If the advertised host has only IPv6 addresses, listen on the IPv6 wildcard, because 0.0.0.0 would refuse them.
     const advertised = advertise && parseSocketAddress(advertise(options.listen)).host
     const needsIpv6 = host === '0.0.0.0' && advertised !== undefined && (await isOnlyIpv6(advertised))
-    const listen =
-      isLoopbackName || needsIpv6 ? withHost(options.listen, needsIpv6 ? '::' : '0.0.0.0') : options.listen
-    const ownHost = isLoopbackName ? host : advertise ? undefined : await findWildcardHost(options)
+
+    let listen = options.listen
+    if (needsIpv6) listen = withHost(listen, '::')
+    else if (isLoopbackName) listen = withHost(listen, '0.0.0.0')
+
+    // Choose the host to advertise in place of a wildcard, in case there is no `--advertise`.
+    let ownHost: string | undefined
+    if (isLoopbackName) ownHost = host
+    else if (advertise === undefined) ownHost = await findWildcardHost(options)
+
     let bound = listen
     const port = await openPort(
       {
@@ -102,12 +116,15 @@ export function preparePort(
       { ...runtime, transport, logger: log },
     )
     scope.defer(() => port.close())
+
     log.info('internal port opened', { listen: bound, advertise: port.address })
     return {
       ...port,
       localAddress: localAddressOf(bound),
       reportParts: [],
-      divert: (next) => void (divert = next),
+      divert(next) {
+        divert = next
+      },
     }
   }
 }

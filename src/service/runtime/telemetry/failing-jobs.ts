@@ -6,17 +6,24 @@ import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads'
 import { BACKGROUND_JOBS, type BackgroundJob, type JobOutcome } from '#base/io/logger.ts'
 
 const SHARED_KEY = 'drover.failingJobs'
-/** A job that recovers sooner is not reported. */
+/** How long a job must have been failing before it is reported. */
 const GRACE_MS = 15_000
 
-/** When each job began to fail, in Unix milliseconds, or 0. A worker inherits it from the thread that starts it. */
+/**
+ * For each job, the Unix time in milliseconds at which it began to fail, or 0 if it is not failing. All
+ * threads share this array, because a worker inherits it from the thread that starts it.
+ */
 const failingSince = (getEnvironmentData(SHARED_KEY) ??
   new BigInt64Array(new SharedArrayBuffer(8 * BACKGROUND_JOBS.length))) as BigInt64Array
 setEnvironmentData(SHARED_KEY, failingSince)
 
+/** The state that a scheduled job reports to its supervisor. */
 export interface JobState {
   readonly isRunning: boolean
-  /** The Unix time from which the job counts as failing: 0 after a failure, and otherwise when it will be overdue. */
+  /**
+   * The Unix time in milliseconds from which the job counts as failing. After a failure it is 0, which means
+   * at once. Otherwise it is the time at which the next run will be overdue.
+   */
   readonly failingFromMs: number
 }
 
@@ -37,7 +44,7 @@ export function recordJob(job: BackgroundJob, outcome: JobOutcome): void {
   else Atomics.store(failingSince, index, 0n)
 }
 
-/** Returns true if the job failed a while before `wallMs`, and has not succeeded since. */
+/** Returns true if the job began to fail at least `GRACE_MS` before `wallMs`, and has not succeeded since. */
 export function keepsFailing(job: BackgroundJob, wallMs: number): boolean {
   const sinceMs = Number(Atomics.load(failingSince, BACKGROUND_JOBS.indexOf(job)))
   return sinceMs > 0 && wallMs - sinceMs >= GRACE_MS

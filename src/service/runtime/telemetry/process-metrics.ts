@@ -25,20 +25,24 @@ export async function measureProcess(
   const failing = meter.gauge('drover_job_failing', 'Background jobs: 1 while the job keeps failing.', {
     task: BACKGROUND_JOBS,
   })
+
   const release = ownBuild()
   meter
     .gauge('drover_build_info', 'Drover version: always 1, with the version and commit as a label.', {
       version: [release],
     })
     .set(1, { version: release })
+
   let diskMeasuredMs = Number.NEGATIVE_INFINITY
   while (!signal.aborted) {
     memory.set(ownUsage().memoryBytes)
     for (const task of BACKGROUND_JOBS) failing.set(Number(keepsFailing(task, clock.wallMs())), { task })
+
     if (dataPath !== undefined && clock.nowMs() - diskMeasuredMs >= DISK_USAGE_EVERY_MS) {
       diskMeasuredMs = clock.nowMs()
       disk.set(await directoryBytes(dataPath))
     }
+
     await waitForTick(clock, READ_EVERY_MS, signal)
   }
 }

@@ -41,7 +41,10 @@ export function exportSaturation(
 ): void {
   const gauge = GAUGES[role](meter)
   scope.spawn('measure saturation', async (signal) => {
-    for (; ; await waitForTick(clock, MEASURE_EVERY_MS, signal)) gauge.set(saturationOf(pools, meter))
+    for (;;) {
+      gauge.set(saturationOf(pools, meter))
+      await waitForTick(clock, MEASURE_EVERY_MS, signal)
+    }
   })
 }
 
@@ -49,6 +52,6 @@ function saturationOf(pools: PoolSizes, meter: ProcessMeter): number {
   const ratios = Object.entries(pools).map(([kind, size]) =>
     size === 0 ? 0 : meter.busyThreads(kind as ThreadKind) / size,
   )
-  // A pool exceeds its size while a thread is being replaced.
+  // Cap the result at 1, because a pool exceeds its size while a thread is being replaced.
   return Math.min(1, Math.max(meter.busyThreads('main'), ...ratios))
 }

@@ -32,12 +32,13 @@ export async function tracerFor(
   deps: OtlpTracerDeps,
 ): Promise<Tracer | undefined> {
   if (!isTracingEnabled(otlpEndpoint, process.env)) return undefined
+
   const { startOtlpTracer } = await import('#base/telemetry/node/otlp-tracer.ts')
   const resource = { 'service.name': service, 'service.instance.id': id, 'service.version': ownBuild() }
   return startOtlpTracer({ url: otlpEndpoint, sampleRatio: readSampleRatio(process.env), resource }, deps)
 }
 
-/** In the SDK's order of precedence. */
+/** The environment variables that can name the collector, in the SDK's order of precedence. */
 const ENDPOINT_VARIABLES = ['OTEL_EXPORTER_OTLP_TRACES_ENDPOINT', 'OTEL_EXPORTER_OTLP_ENDPOINT']
 
 /**
@@ -50,8 +51,10 @@ export function isTracingEnabled(otlpEndpoint: string | undefined, environment: 
     checkEndpoint(otlpEndpoint, '--otlp-endpoint')
     return true
   }
+
   const read = (name: string): string => environment[name]?.trim().toLowerCase() ?? ''
   if (read('OTEL_SDK_DISABLED') === 'true' || read('OTEL_TRACES_EXPORTER') === 'none') return false
+
   const variable = ENDPOINT_VARIABLES.find((name) => read(name) !== '')
   if (variable !== undefined) checkEndpoint(read(variable), variable)
   return variable !== undefined

@@ -21,6 +21,7 @@ export function createProcessPeers(clock: Clock, scope: Scope): PeerTable {
     const report = (event as { readonly data: Report }).data
     peers.include(`thread ${report.threadId}`, report.rows)
   }
+
   channel.unref()
   scope.defer(() => channel.close())
   return peers
@@ -32,10 +33,13 @@ export function createThreadPeers(clock: Clock, scope: Scope): PeerTable {
   scope.spawn('report peers', async (signal) => {
     const channel = new BroadcastChannel(CHANNEL)
     try {
-      for (let hadRows = false; ; await waitForTick(clock, REPORT_INTERVAL_MS, signal)) {
+      // Send an empty report only after one with rows, to clear those rows in the main thread's table.
+      let hadRows = false
+      for (;;) {
         const rows = peers.list()
         if (hadRows || rows.length > 0) channel.postMessage({ threadId, rows } satisfies Report)
         hadRows = rows.length > 0
+        await waitForTick(clock, REPORT_INTERVAL_MS, signal)
       }
     } finally {
       channel.postMessage({ threadId, rows: [] } satisfies Report)

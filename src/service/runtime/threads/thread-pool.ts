@@ -1,6 +1,6 @@
 /**
- * A pool of identical worker threads, each behind a `Channel`. A thread starts when it is first used. If it fails, its
- * open calls reject with its error, and the next use of its place starts another.
+ * A pool of identical worker threads, each behind a `Channel`. A thread starts when it is first used. If it
+ * fails, its open calls reject with its error, and the next use of its index starts another.
  */
 import { MessageChannel } from 'node:worker_threads'
 import { Channel, type Methods, type NoMethods } from '#base/io/channel.ts'
@@ -18,7 +18,10 @@ export interface PoolSpec extends Pick<ThreadSpec, 'name' | 'entry' | 'resourceL
 export class ThreadPool<Remote extends Methods<Remote>> {
   readonly #spec: PoolSpec
   readonly #threads = new Map<number, { readonly channel: Channel<NoMethods, Remote>; stop(): void }>()
-  /** Threads that have left the pool, but may still hold a store open. */
+  /**
+   * Resolves when all threads that were removed from the pool have exited. Until then, they may hold a store
+   * open.
+   */
   #exited: Promise<unknown> = Promise.resolve()
 
   constructor(spec: PoolSpec) {
@@ -54,6 +57,7 @@ export class ThreadPool<Remote extends Methods<Remote>> {
       data: { ...data?.(), port },
       transfer: [port],
     })
+
     const channel = new Channel<NoMethods, Remote>(createMailbox(port1))
     const stop = (reason?: unknown): void => {
       if (this.#threads.get(index)?.channel === channel) this.#threads.delete(index)
@@ -62,10 +66,12 @@ export class ThreadPool<Remote extends Methods<Remote>> {
       thread.stop()
       this.#exited = this.#exited.then(() => thread.exited)
     }
+
     thread.stopped.catch((error: unknown) => {
       onFailure?.(index, error)
       stop(error)
     })
+
     this.#threads.set(index, { channel, stop })
     return channel
   }

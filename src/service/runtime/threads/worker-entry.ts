@@ -30,15 +30,19 @@ export async function runThread(
   const parent = parentPort
   assert(parent !== null, 'runThread must be called in a worker thread')
   const scope = openScope(name)
+  const post = (message: ThreadMessage): void => parent.postMessage(message)
+
+  // Buffer the commands until the thread's code sets a handler.
   const stopRequested = Promise.withResolvers<void>()
   const buffered: ThreadCommand[] = []
   let handler = (command: ThreadCommand): void => void buffered.push(command)
-  parent.on('message', (command: ThreadCommand) =>
-    command.kind === 'stop' ? stopRequested.resolve() : handler(command),
-  )
-  const post = (message: ThreadMessage): void => parent.postMessage(message)
+  parent.on('message', (command: ThreadCommand) => {
+    if (command.kind === 'stop') stopRequested.resolve()
+    else handler(command)
+  })
+
   try {
-    assertRelease(process.argv[3])
+    assertRelease(process.argv[3]) // `openThread` passes the release of the process
     await start({
       scope,
       stop: () => stopRequested.resolve(),
@@ -49,19 +53,24 @@ export async function runThread(
     })
     collectAfterLoading()
     post({ kind: 'started' })
+
     await Promise.race([stopRequested.promise, scope.failed])
     await scope.close()
   } catch (error) {
-    const code = faultCode(error)
-    const reason =
-      code === undefined && error instanceof Error ? (error.stack ?? error.message) : messageOf(error)
-    const task = scope.failedTask()
-    const message = task === undefined ? reason : `${task}: ${reason}`
-    post({ kind: 'failed', message, ...(code === undefined ? {} : { code }) })
+    post(describeFailure(error, scope.failedTask()))
     await scope.close().catch(() => {})
   } finally {
     parent.close()
   }
+}
+
+/** Builds the message that reports a failure to the parent. An error that is not a Fault keeps its stack trace. */
+function describeFailure(error: unknown, task: string | undefined): ThreadMessage {
+  const code = faultCode(error)
+  const reason =
+    code === undefined && error instanceof Error ? (error.stack ?? error.message) : messageOf(error)
+  const message = task === undefined ? reason : `${task}: ${reason}`
+  return code === undefined ? { kind: 'failed', message } : { kind: 'failed', message, code }
 }
 
 /**
@@ -73,6 +82,7 @@ export async function runThread(
 export function assertRelease(running: string | undefined): void {
   const installed = ownRelease()
   if (installed === running) return
+
   const message = `release ${installed} was installed over the files of this running process (${running}): restart it`
   throw new Fault('thread/release-mismatch', message)
 }

@@ -23,16 +23,19 @@ export interface Thread {
   readonly stopped: Promise<void>
   /** Resolves when the thread has exited, for any reason. */
   readonly exited: Promise<void>
-  send(send: ThreadCommand, transfer?: readonly MessagePort[]): void
+  send(command: ThreadCommand, transfer?: readonly MessagePort[]): void
   /** Requests a graceful stop. */
   stop(): void
   /** Terminates the thread immediately, which counts as a failure. */
   kill(): void
 }
 
+/** A message from a thread to its parent. */
 export type ThreadMessage =
   | { readonly kind: 'started' }
   | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
+
+/** A message from the parent to a thread. */
 export type ThreadCommand =
   | { readonly kind: 'stop' }
   /**
@@ -43,8 +46,12 @@ export type ThreadCommand =
   /** To the applier and the state sync thread: the port of a new RPC thread. */
   | { readonly kind: 'addRpcThread'; readonly port: MessagePort }
 
+/** Every thread starts in the main file, which then imports the entry file that its first argument names. */
 const MAIN_FILE = new URL('../../../cli/main.ts', import.meta.url)
-/** A thread loads whichever files are installed when it starts, and compares their release with this one. */
+/**
+ * The release of this process. A new thread loads whichever files are installed by then, so it checks that
+ * they are of this release.
+ */
 const RELEASE = ownRelease()
 
 /** Starts a worker thread. The caller must watch it and stop it. */
@@ -56,6 +63,7 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     name,
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB, ...resourceLimits },
   })
+
   const started = Promise.withResolvers<void>()
   const stopped = Promise.withResolvers<void>()
   const exited = Promise.withResolvers<void>()
@@ -64,37 +72,29 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     started.reject(error)
     stopped.reject(error)
   }
-  worker.on('message', (msg: ThreadMessage) => {
-    if (msg.kind === 'started') started.resolve()
-    else
-      fail(
-        new Fault(msg.code === undefined ? 'thread/failed' : toFaultCode(msg.code), msg.message, {
-          thread: name,
-        }),
-      )
+
+  worker.on('message', (message: ThreadMessage) => {
+    if (message.kind === 'started') return started.resolve()
+    const code = message.code === undefined ? 'thread/failed' : toFaultCode(message.code)
+    fail(new Fault(code, message.message, { thread: name }))
   })
-  worker.on('error', (error) =>
-    fail(
-      new Fault(
-        'thread/failed',
-        `thread ${name} failed: ${String(error)}`,
-        { thread: name },
-        { cause: error },
-      ),
-    ),
-  )
+  worker.on('error', (cause) => {
+    fail(new Fault('thread/failed', `thread ${name} failed: ${String(cause)}`, { thread: name }, { cause }))
+  })
   worker.on('exit', (code) => {
     exited.resolve()
-    if (stopping) stopped.resolve()
-    else
-      fail(new Fault('thread/failed', `thread ${name} exited unexpectedly (code ${code})`, { thread: name }))
+    if (stopping) return stopped.resolve()
+    fail(new Fault('thread/failed', `thread ${name} exited unexpectedly (code ${code})`, { thread: name }))
   })
-  // Nobody has to await these promises, so suppress unhandled rejections.
-  for (const one of [started, stopped]) one.promise.catch(() => {})
+
+  // The caller need not await these promises, so suppress unhandled rejections.
+  for (const { promise } of [started, stopped]) promise.catch(() => {})
+
   const send: Thread['send'] = (command, ports = []) => {
     if (command.kind === 'stop' || command.kind === 'drain') stopping = true
     worker.postMessage(command, ports as never)
   }
+
   return {
     started: started.promise,
     stopped: stopped.promise,
