@@ -5,7 +5,10 @@ import { type LiveSource, parseOptions } from '#service/options/parse.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { reload, watchChanges } from './watch-files.ts'
 
-/** Returns the current values of the options in `table`. One that was set by a flag or a variable never changes. */
+/**
+ * Watches the cluster file, and returns a function that gives the current values of the options in `table`.
+ * An option that was set by a flag or an environment variable keeps its value from `given`.
+ */
 export async function followOptions<Table extends OptionTable>(
   {
     role,
@@ -24,8 +27,10 @@ export async function followOptions<Table extends OptionTable>(
     )
     current = { ...given, ...Object.fromEntries(fromFile) }
   }
+
   watchChanges([source.path], load, runtime)
-  // A worker that replaces another was given the values with which the gateway started.
+  // Load the file now too, because it may have changed since `given` was parsed. A gateway's worker process
+  // that replaces a failed one is given the values with which the gateway started.
   await reload(load, runtime.log)
   return () => current
 }

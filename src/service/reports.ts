@@ -28,8 +28,12 @@ import { standardSnapshot } from '#base/telemetry/node/prometheus.ts'
 import { type MetricsSnapshot, samplesOf } from '#base/telemetry/metrics/meter-registry.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 
+/** The interval at which the load and the gauges of this file are updated. */
 const MEASURE_EVERY_MS = 2_000
-/** A peer that has not been dialled for this long is no longer needed, so its last failure says nothing. */
+/**
+ * The age at which a failure to reach a peer is no longer reported. A peer that has not been dialled for this
+ * long is no longer needed.
+ */
 const FAILURE_MAX_AGE_MS = 8_000
 /** Pause between two collections for HTTP callers, each of which costs a handshake with every member. */
 const COLLECT_PAUSE_MS = 250
@@ -57,22 +61,11 @@ export async function serveReports(
   runtime: Runtime,
 ): Promise<() => Promise<string>> {
   const { clock, random, transport, log, meter, secret, scope } = runtime
+
   port.reportParts.push(() => ({ ...describe?.(), peers: runtime.peers.list() }))
-  const report = (): MemberReport => {
-    const parts = port.reportParts.map((part) => part())
-    const members = parts.flatMap((part) => part.members ?? []).slice(0, MEMBERS_MAX)
-    const rows = parts.flatMap(({ peers = [] }) => peers)
-    return {
-      ...parts.reduce((all, part) => ({ ...all, ...part })),
-      name,
-      role,
-      address: port.address,
-      conditions: parts.flatMap(({ conditions = [] }) => conditions),
-      members,
-      lowDisk: disk && findLowDisk(disk),
-      peers: describePeers(rows.map(identifyIn(members)), clock.wallMs()),
-    }
-  }
+  const report = (): MemberReport => mergeReportParts(port, { name, role, disk }, clock)
+
+  // The report that other members receive also has the figures that are derived from the metrics.
   const release = ownBuild()
   const readMetrics = (): MetricsSnapshot => [...standardSnapshot(), ...meter.snapshotAll()]
   const load = new RecentLoad(readMetrics)
@@ -87,6 +80,7 @@ export async function serveReports(
       ...report(),
     }
   }
+
   const listener = await listenForServices(
     port,
     {
@@ -98,6 +92,40 @@ export async function serveReports(
   )
   scope.defer(() => listener.close())
 
+  monitorHealth({ report, load, disk }, runtime)
+  return createCollector(fullReport, runtime)
+}
+
+/** Builds this process's report from the parts that its components have registered at the port. */
+function mergeReportParts(
+  port: ProcessPort,
+  { name, role, disk }: Pick<MemberReport, 'name' | 'role'> & { readonly disk: DataDirectory | undefined },
+  clock: Runtime['clock'],
+): MemberReport {
+  const parts = port.reportParts.map((part) => part())
+  const members = parts.flatMap((part) => part.members ?? []).slice(0, MEMBERS_MAX)
+  const rows = parts.flatMap(({ peers = [] }) => peers)
+
+  return {
+    ...parts.reduce((all, part) => ({ ...all, ...part })),
+    name,
+    role,
+    address: port.address,
+    conditions: parts.flatMap(({ conditions = [] }) => conditions),
+    members,
+    lowDisk: disk && findLowDisk(disk),
+    peers: describePeers(rows.map(identifyIn(members)), clock.wallMs()),
+  }
+}
+
+interface HealthSources {
+  readonly report: () => MemberReport
+  readonly load: RecentLoad
+  readonly disk: DataDirectory | undefined
+}
+
+/** Samples the load, and updates the gauges of unreachable peers, free disk space and damage, until the scope closes. */
+function monitorHealth({ report, load, disk }: HealthSources, { clock, meter, scope }: Runtime): void {
   const unreachable = meter.gauge(
     'drover_peers_unreachable',
     'Peers that this process cannot reach, by their role. Kafka brokers count as feed, and members of etcd as control.',
@@ -113,50 +141,75 @@ export async function serveReports(
     'drover_datadir_damaged',
     'Damaged feed or control store: 1 while this process has found damage in their files.',
   )
+
   scope.spawn('count unreachable peers', async (signal) => {
-    for (; ; await waitForTick(clock, MEASURE_EVERY_MS, signal)) {
+    for (;;) {
       load.tick(clock.nowMs())
       if (disk) spare?.set(freeDiskBytes(disk.dataPath) - disk.freeDiskBytesMin)
+
       const { peers, damage } = report()
-      damaged.set(Number(damage !== undefined))
+      damaged.set(damage === undefined ? 0 : 1)
+
+      // Count only the failed connections that this process dials, and that the cluster needs all the time.
       const failed = peers.filter(
         ({ address, service, isConnected }) =>
           address !== undefined && !isConnected && !OCCASIONAL_SERVICES.includes(service),
       )
-      for (const each of REPORTING_ROLES)
-        unreachable.set(failed.filter((peer) => peer.role === each).length, { role: each })
+      for (const role of REPORTING_ROLES)
+        unreachable.set(failed.filter((peer) => peer.role === role).length, { role })
+
+      await waitForTick(clock, MEASURE_EVERY_MS, signal)
     }
   })
+}
 
+/** Returns a function that collects the reports of the whole cluster as JSON. Concurrent calls share one collection. */
+function createCollector(ownReport: () => MemberReport, runtime: Runtime): () => Promise<string> {
+  const { clock, scope } = runtime
   const request = createReportRequester(runtime)
   let collecting: Promise<string> | undefined
   let nextMs = 0
+
   const collect = async (): Promise<string> => {
     await clock.sleep(Math.max(0, nextMs - clock.nowMs()))
     const reports = await collectReports(
-      { seeds: [], own: fullReport() },
+      { seeds: [], own: ownReport() },
       { request, clock, signal: scope.signal },
     )
+
     nextMs = clock.nowMs() + COLLECT_PAUSE_MS
     collecting = undefined
     return JSON.stringify(reports)
   }
-  return () => (collecting ??= collect())
+
+  return () => {
+    collecting ??= collect()
+    return collecting
+  }
 }
 
-/** Reads the gauge, because that also covers a gateway's worker processes. */
+/**
+ * Lists the background jobs that keep failing. It reads them from the gauge, because the gauge also covers a
+ * gateway's worker processes.
+ */
 function failingJobsIn(metrics: MetricsSnapshot): string[] {
   const samples = metrics.filter(({ name }) => name === 'drover_job_failing').flatMap(samplesOf)
-  return [...new Set(samples.flatMap(({ labels, value }) => (value > 0 ? String(labels['task']) : [])))]
+  const failing = samples.filter(({ value }) => value > 0)
+  return [...new Set(failing.map(({ labels }) => String(labels['task'])))]
 }
 
+/** Describes the shortage if the disk has less than `--min-free-disk` free, and otherwise returns undefined. */
 function findLowDisk(disk: DataDirectory): MemberReport['lowDisk'] {
   const freeBytes = freeDiskBytes(disk.dataPath)
   if (freeBytes >= disk.freeDiskBytesMin) return undefined
   return { path: resolve(disk.dataPath), freeBytes, isFull: freeBytes < floorOf('blocks', disk) }
 }
 
-/** Gossip names a peer by its address. Its connection shows that a member is up, even if nobody can dial that. */
+/**
+ * Returns a function that gives a gossip connection the name and role of its member, because gossip
+ * identifies a peer only by its address. Such a connection shows that the member is up, even if its address
+ * cannot be dialled.
+ */
 function identifyIn(members: readonly MemberAddress[]): (row: PeerStatus) => PeerStatus {
   const byAddress = new Map(members.map((member) => [member.address, member]))
   return (row) => {
@@ -165,34 +218,34 @@ function identifyIn(members: readonly MemberAddress[]): (row: PeerStatus) => Pee
   }
 }
 
-/** Converts rows of the table of peers. The threads of one peer count as connected if any of them is. */
+/**
+ * Converts the rows of the peer table into one entry for each peer and service. A peer that has a row for each of its
+ * threads counts as connected if any of them is connected.
+ */
 function describePeers(rows: readonly PeerStatus[], nowMs: number): PeerReport[] {
   const peers = new Map<string, PeerReport>()
-  for (const {
-    service,
-    direction,
-    name,
-    state,
-    sinceMs,
-    roundTripMs,
-    lastError,
-    lastErrorMs = 0,
-    ...row
-  } of rows) {
+
+  for (const row of rows) {
+    const { service, direction, name, state, sinceMs, roundTripMs, lastErrorMs = 0 } = row
     const role = REPORTING_ROLES.find((each) => each === row.role)
     const isConnected = state === 'connected'
-    const isHistory = state === 'unreachable' && nowMs - lastErrorMs > FAILURE_MAX_AGE_MS
-    if (role === undefined || isHistory || (direction === 'inbound' && !isConnected)) continue
+    const isOldFailure = state === 'unreachable' && nowMs - lastErrorMs > FAILURE_MAX_AGE_MS
+    if (role === undefined || isOldFailure || (direction === 'inbound' && !isConnected)) continue
+
     const address = direction === 'outbound' ? splitThread(row.address).address : undefined
     const key = `${service} ${address ?? name}`
     if (peers.get(key)?.isConnected) continue
-    const error = isConnected
-      ? undefined
-      : state === 'silent'
-        ? 'it is connected, but does not respond'
-        : lastError
+
     const forMs = Math.max(0, Math.round(nowMs - sinceMs))
-    peers.set(key, { service, role, name, address, isConnected, forMs, roundTripMs, error })
+    peers.set(key, { service, role, name, address, isConnected, forMs, roundTripMs, error: errorOf(row) })
   }
+
   return [...peers.values()].slice(0, MEMBERS_MAX)
+}
+
+/** Returns why a peer is unavailable, or undefined if it is connected. */
+function errorOf({ state, lastError }: PeerStatus): string | undefined {
+  if (state === 'connected') return undefined
+  if (state === 'silent') return 'it is connected, but does not respond'
+  return lastError
 }

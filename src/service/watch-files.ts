@@ -21,10 +21,12 @@ export function watchFiles(
   runtime: Runtime,
 ): void {
   const attempt = (): void => {
-    runtime.log.recordJob?.(job, 'failed') // unless `load` returns
+    // Record a failure first, so that it remains if `load` throws.
+    runtime.log.recordJob?.(job, 'failed')
     load()
     runtime.log.recordJob?.(job, 'succeeded')
   }
+
   watchChanges(paths, attempt, runtime)
   attempt()
 }
@@ -36,18 +38,20 @@ export function watchChanges(
   { clock, log, scope }: Runtime,
 ): void {
   let seen = fingerprintOf(paths)
+
   scope.spawn(`watch ${paths.join()}`, async (signal) => {
     for (;;) {
       await waitForTick(clock, POLL_INTERVAL_MS, signal)
       const fingerprint = fingerprintOf(paths)
       if (fingerprint === seen) continue
+
       seen = fingerprint
       if (await reload(load, log)) log.info('reloaded changed file', { paths })
     }
   })
 }
 
-/** Calls `load`. Logs a fault, and then returns false. */
+/** Calls `load`, and returns whether it succeeded. A fault is logged instead of thrown. */
 export async function reload(load: () => unknown, log: Runtime['log']): Promise<boolean> {
   try {
     await load()
@@ -62,6 +66,7 @@ export async function reload(load: () => unknown, log: Runtime['log']): Promise<
   }
 }
 
+/** Returns a text that changes whenever one of the files is modified or replaced. */
 function fingerprintOf(paths: readonly string[]): string {
   try {
     return paths
@@ -69,6 +74,7 @@ function fingerprintOf(paths: readonly string[]): string {
       .map(({ ino, ctimeMs, size }) => `${ino} ${ctimeMs} ${size}`)
       .join()
   } catch (error) {
-    return messageOf(error) // `load` fails with the same error and reports it
+    // Use the error as the fingerprint. That counts as a change, so `load` runs into the error and reports it.
+    return messageOf(error)
   }
 }

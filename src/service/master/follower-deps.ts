@@ -1,4 +1,7 @@
-/** What a master's follower gets from its process: its options, the feed, the executor thread and the data directory. */
+/**
+ * Builds the dependencies of a master's follower, which is the part that follows the node and publishes its
+ * blocks: its options, the feed, the executor thread, the data directory and the sources of state.
+ */
 import { MessageChannel } from 'node:worker_threads'
 import type { Invocation } from '#service/cluster-file/machine.ts'
 import { lockDirectory } from '#base/io/node/disk/directory-lock.ts'
@@ -35,6 +38,7 @@ import { previousTraceFormat } from './previous-generation.ts'
 
 type Values = Invocation<typeof masterCommandOptions>['values'] & { readonly id: string }
 
+/** Derives the follower's options from those of the command. */
 export function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions {
   return {
     ...values,
@@ -45,15 +49,15 @@ export function followerOptions(values: MasterOptions & FeedSettings): FollowerO
     outlivesPipeline: true,
     heartbeatMs: HEARTBEAT_MS,
     clientId: resolveClientId(values),
-    ...(values.peerClients && {
-      peering: { clientHost: clientHostOf(values.clientUrl) },
-    }),
+    ...(values.peerClients && { peering: { clientHost: clientHostOf(values.clientUrl) } }),
   }
 }
 
-/** Validates the feed's options, and returns a function that opens it. Its first call restores a snapshot. */
+/**
+ * Validates the feed's options, and returns a function that opens the feed. With `--snapshots`, that function
+ * first restores the master's checkpoint from a snapshot if necessary, once.
+ */
 export function masterFeedOpener(values: Values, runtime: Runtime): FollowerDeps['openLog'] {
-  let openLog: FeedOpener | undefined
   const openerFor = (chainId: bigint): FeedOpener =>
     feedOpener(values.feed, values, {
       chainId,
@@ -62,7 +66,11 @@ export function masterFeedOpener(values: Values, runtime: Runtime): FollowerDeps
       peers: runtime.peers,
       warn: (message) => runtime.log.warn(message),
     })
-  openerFor(0n) // validates the feed options early; the chain ID may only be known from the node
+
+  // Validate the feed's options now. The chain ID is a placeholder, because only the node may know the real one.
+  openerFor(0n)
+
+  let openLog: FeedOpener | undefined
   let isRestored = values.snapshots.length === 0
   return async (chainId) => {
     openLog ??= openerFor(chainId)
@@ -72,11 +80,15 @@ export function masterFeedOpener(values: Values, runtime: Runtime): FollowerDeps
   }
 }
 
-/** Starts the executor thread, whose failure ends only the master's pipeline. */
+/**
+ * Starts the executor thread, and returns a client for it and a promise that rejects if it fails. The thread
+ * has a scope of its own, so that its failure stops the publishing of blocks, but not the process.
+ */
 export async function startExecutor(options: Values, { meter, scope }: Runtime) {
   const { port1, port2: follower } = new MessageChannel()
   const executorScope = openScope('executor')
   scope.defer(() => executorScope.close())
+
   const meterPort = meter.connectThread()
   await startThread(executorScope, {
     name: 'executor',
@@ -85,28 +97,43 @@ export async function startExecutor(options: Values, { meter, scope }: Runtime) 
     transfer: [follower, meterPort],
   })
   scope.defer(() => port1.close())
+
   return { executor: createExecutorClient(createMailbox(port1)), executorFailed: executorScope.failed }
 }
 
-interface ChainInputs extends NodeConnections, Pick<ChainDeps, 'genesis' | 'expected' | 'local'> {
+interface ChainInputs extends Pick<ChainDeps, 'genesis' | 'expected' | 'local'> {
+  readonly node: NodeConnections
   readonly findStateServers: ReturnType<typeof createMasterMember>['findStateServers']
 }
 
-/** Locks the data directory, and collects everything that blocks can be proven from. */
+/**
+ * Locks the data directory, and collects the sources of the state on which blocks are proven: the node, replicas and
+ * the local store. Returns the directory for checkpoints, and a function that identifies the node's chain.
+ */
 export async function openSources(values: Values, inputs: ChainInputs, runtime: Runtime) {
   const { clock, log, secret, scope } = runtime
-  const { client, heavy = client, findStateServers } = inputs
-  const replicas = { ...values, secret, findStateServers }
+  const { node, genesis, expected, local, findStateServers } = inputs
+  const { client, heavy = client } = node
+
   const folder = createDisk(values.dataPath, floorOf('metadata'))
   scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))
   clearSpools(values)
   const spools = openWitnessSpools(values, masterLimits.prefetchedWitnessBytesMax.value)
-  const chainDeps = {
-    ...inputs,
+
+  const replicaOptions = { ...values, secret, findStateServers }
+  const chainDeps: ChainDeps = {
+    genesis,
+    expected,
+    local,
     heavy,
+    bestEffortCalls: node.bestEffortCalls,
+    engine: node.engine,
+    peer: node.peer,
+    notifications: node.notifications,
     prefetcher: new WitnessPrefetcher({ client, heavy, spools, clock, log }),
-    fetchReplicaState: createReplicaStateFetcher(replicas, runtime, scope.signal),
-    readReplicaTrie: createReplicaTrieReader(replicas, runtime, scope.signal),
+    fetchReplicaState: createReplicaStateFetcher(replicaOptions, runtime, scope.signal),
+    readReplicaTrie: createReplicaTrieReader(replicaOptions, runtime, scope.signal),
+    // A checkpoint file, even a damaged one, shows that this master has joined a feed before.
     isMember: (await readOrDamaged(folder, CHECKPOINT_FILE)) !== undefined,
     trustRulesAt: values.trustRulesAt,
     clock,

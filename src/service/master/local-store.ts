@@ -39,11 +39,16 @@ import { damageIn, startRepair } from '#service/repair/repair.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import type { Clock } from '#base/io/clock.ts'
 
-/** A new store must leave this share of its own size free, because the node grows while it is filled. */
+/**
+ * The disk space that must remain free beside a new store, as a share of the store's size. The node's
+ * database grows while the store is filled.
+ */
 const HEADROOM = 0.25
-/** How often the store's threads are told about other members and about free memory. */
+/**
+ * The interval at which the store's threads receive the discovered members and the process's memory usage.
+ */
 const REFRESH_INTERVAL_MS = 1_000
-/** The conditions of a replica that keep its state from being copied or proven. */
+/** Matches the condition codes of a replica that keep its state from being copied or proven. */
 const OBSTACLES = /^(state-sync|snapshot|trie|store)\//
 /** Unit of `blocks` in the result of stat. */
 const BLOCK_BYTES = 512
@@ -69,9 +74,13 @@ export function createLocalStoreHost(
   const path = localStorePath(settings)
   const hasNamedSource = isStateSyncEnabled(options) || options.snapshots.length > 0
   if (settings.localProving === 'off') return undefined
+
   const exists = (): boolean => settings.genesisPath !== undefined || existsSync(path)
+
+  // Finish a removal that was interrupted when an earlier process was killed.
   const discarded = `${path}.deleted`
   runtime.scope.spawn('finish deleting a local store', () => removeDirectory(discarded).catch(() => {}))
+
   return {
     exists,
     isMarkedDamaged: () => damageIn(options) !== undefined,
@@ -85,7 +94,9 @@ export function createLocalStoreHost(
     async remove() {
       const bytes = bytesIn(path)
       await removeDirectory(discarded)
-      renameSync(path, discarded) // so that a kill leaves no half of a store
+
+      // Rename the directory before deleting it, so that a killed process does not leave a partial store.
+      renameSync(path, discarded)
       await removeDirectory(discarded)
       return bytes
     },
@@ -100,7 +111,8 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
     ...settings,
     id: `${settings.id}/store`,
     dataPath: localStorePath(settings),
-    // Engine API catch-up executes the blocks that the node lacks, so it needs a replica's state history.
+    // Keep as little state history as possible, except with `--engine`. A catch-up through the Engine API
+    // executes the blocks that the node lacks, which needs a replica's usual state history.
     ...(settings.engineUrl === undefined && { horizon: SHORTEST_WINDOW }),
     serve: 'state',
     trie: true,
@@ -109,51 +121,62 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
   }
 }
 
+/** Starts the threads that fill and update the store, and returns a handle with which to poll and stop them. */
 function startStore(
   configured: ApplierThreadData['options'],
   member: MasterMember,
   { clock, log, scope: processScope }: Runtime,
 ): RunningStore {
   const scope = openScope('local store')
-  // Its own meter, because a replica's metrics would make dashboards and alerts take this master for one.
+  // Give the store a separate meter, which is not exported, because a replica's metrics would make dashboards
+  // and alerts mistake this master for a replica.
   const meter = createProcessMeter({ clock, log, scope })
   const buffer = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const status = createSharedStatus(buffer)
-  const filled = (): number =>
-    configured.genesisPath === undefined
-      ? (meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0)
-      : 1
+
+  // A store that starts at genesis needs no state from other members, so it is always full.
+  const needsCopy = configured.genesisPath === undefined
+  const filledShare = (): number =>
+    needsCopy ? (meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0) : 1
+  /** Returns the progress of state sync, or undefined while the store needs no state from a replica. */
+  const syncProgress = (): number | undefined => {
+    const needsState = status.isReady() && filledShare() < 1 && !status.baseProgress()
+    return needsState ? filledShare() : undefined
+  }
+
   let hasStarted = false
   scope.spawn('start threads', async () => {
-    const needsState = (): boolean => status.isReady() && filled() < 1 && !status.baseProgress()
-    // A store that starts at genesis needs no state from other members.
-    const found =
-      configured.genesisPath === undefined
-        ? member.findSources(configured, () => (needsState() ? filled() : undefined), scope)
-        : undefined
+    // Discover the members that can fill the store, and keep the threads' list of them current.
+    const found = needsCopy ? member.findSources(configured, syncProgress, scope) : undefined
     const broadcast = createPeerBroadcaster(scope)
-    if (found) every(clock, () => broadcast(found()), scope)
+    if (found) refreshPeriodically(clock, () => broadcast(found()), scope)
     const options = { ...configured, found: found?.() }
-    if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
-      lockLocalChunks(options, scope)
+
+    const needsChunks = options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options)
+    if (needsChunks) lockLocalChunks(options, scope)
+
     const onDamage = (reason: string): never => {
       throw new Fault('store/damaged', reason)
     }
     startRepair(options, { clock, log, meter, scope, status, onDamage })
+
     const data = { options, sharedStatus: buffer, memory: watchMemory(clock, scope) }
     const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
     await Promise.all([applier.started, stateSyncThread?.started])
     hasStarted = true
   })
+
   return {
     poll() {
       scope.signal.throwIfAborted()
+
       const conditions = status.conditions()
       if (conditions.includes('replica/wrong-state'))
         throw new Fault(
           'replica/wrong-state',
           'no copy of the state matches the state root: if this recurs, give this master a correct source and restart it',
         )
+
       return {
         isOpen: hasStarted && status.sequence() > 0,
         isCaughtUp: status.isReady(),
@@ -161,33 +184,41 @@ function startStore(
         isAheadOfFeed: conditions.includes('feed/truncated'),
         rejoin: status.rejoinProgress(),
         problem: conditions.find((code) => OBSTACLES.test(code)),
-        filled: filled(),
+        filled: filledShare(),
         progress: status.applied() + status.sequence(),
       }
     },
     stop() {
-      const closed = scope.close().catch(() => {}) // `poll` has thrown the error already
-      // `process.exit` would wait for a blocked thread for ever, whereas a shutdown that overruns kills the process.
+      // Ignore the error with which the scope failed, because `poll` has already thrown it.
+      const closed = scope.close().catch(() => {})
+      // Make the process's shutdown wait for the threads. If one is blocked, the shutdown times out and kills the
+      // process, whereas `process.exit` would wait for that thread for ever.
       processScope.spawn('stop the local store', () => closed)
       return closed
     },
   }
 }
 
+/** Returns shared memory that holds the process's memory usage, and is refreshed until the scope closes. */
 function watchMemory(clock: Clock, scope: Scope): SharedArrayBuffer {
   const shared = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
   const memory = createProcessMemory({ maxBytes: undefined })
   shareMemory(memory, shared)
-  every(clock, () => shareMemory(memory, shared), scope)
+  refreshPeriodically(clock, () => shareMemory(memory, shared), scope)
   return shared
 }
 
-function every(clock: Clock, task: () => void, scope: Scope): void {
+/** Runs `task` every `REFRESH_INTERVAL_MS`, until the scope closes. */
+function refreshPeriodically(clock: Clock, task: () => void, scope: Scope): void {
   scope.spawn('refresh the local store', async (signal) => {
-    for (; ; task()) await waitForTick(clock, REFRESH_INTERVAL_MS, signal)
+    for (;;) {
+      await waitForTick(clock, REFRESH_INTERVAL_MS, signal)
+      task()
+    }
   })
 }
 
+/** Returns the disk space that the files in a directory occupy. */
 function bytesIn(path: string): number {
   return globSync('**', { cwd: path }).reduce(
     (sum, name) => sum + BLOCK_BYTES * lstatSync(join(path, name)).blocks,

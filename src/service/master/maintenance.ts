@@ -12,7 +12,12 @@ const POLL_INTERVAL_MS = 1_000
 const REQUEST_TIMEOUT_MS = 30_000
 /** How long to keep retrying while the master restarts. */
 const MASTER_RESTART_TIMEOUT_MS = 120_000
+/** A shell reports a process that was ended by a signal as this number plus that of the signal. */
 const SHELL_SIGNAL_CODE = 128
+/** The exit code with which a shell reports a command that it cannot find. */
+const SHELL_NOT_FOUND_CODE = 127
+/** The HTTP status with which a master rejects a maintenance request. */
+const HTTP_CONFLICT = 409
 
 interface MaintenanceClient {
   /** Sends a maintenance request, and returns the master's result or its reason for rejecting it. */
@@ -37,16 +42,22 @@ export async function acquireLease(
   waitMs: number,
 ): Promise<string> {
   const untilMs = performance.now() + waitMs
-  for (let lastMessage = ''; ; ) {
+  let lastMessage = ''
+
+  for (;;) {
+    // Retry if the master is unreachable, because it may be restarting. If it granted a lease and the response was
+    // lost, it revokes that lease, because nobody reports on it.
     const response = await master.post(request).catch((error: unknown) => {
       if (faultCode(error) !== 'maintain/no-master') throw error
-      return error as Fault // the master may be restarting; it revokes a lease whose holder never reports
+      return error as Fault
     })
     const lease = !(response instanceof Fault) && response.ok ? response.value['lease'] : undefined
     if (lease !== undefined) return lease
+
     const fault =
       response instanceof Fault ? response : new Fault('maintain/rejected', rejectionReason(response))
     if (performance.now() >= untilMs) throw fault
+
     if (fault.message !== lastMessage) process.stderr.write(`waiting: ${fault.message}\n`)
     lastMessage = fault.message
     await sleep(POLL_INTERVAL_MS)
@@ -69,12 +80,16 @@ export async function runCommand(
   const { promise, resolve } = Promise.withResolvers<number>()
   child.once('error', (error) => {
     process.stderr.write(`cannot start ${command}: ${error.message}\n`)
-    resolve(SHELL_SIGNAL_CODE - 1)
+    resolve(SHELL_NOT_FOUND_CODE)
   })
   child.once('exit', (code, signal) => resolve(shellExitCode(code, signal)))
-  // Ctrl-C on a terminal also reaches the command. This process must outlive it to release the lease.
+
+  // Ignore Ctrl-C, which a terminal also sends to the command. This process must outlive the command to
+  // release the lease.
   const ignore = (): void => {}
   process.on('SIGINT', ignore)
+
+  // Poll the master while the command runs, which also reports that the lease is still in use.
   let hasExited = false
   let wasAlone = false
   const watch = (async () => {
@@ -86,6 +101,7 @@ export async function runCommand(
       await Promise.race([promise, sleep(POLL_INTERVAL_MS, undefined, { ref: false })])
     }
   })()
+
   const code = await promise
   hasExited = true
   await watch
@@ -100,14 +116,19 @@ export function shellExitCode(code: number | null, signal: NodeJS.Signals | null
 
 /** Ends the maintenance, and waits until the node serves again and the lease is closed. */
 export async function endMaintenance(lease: string, master: MaintenanceClient): Promise<void> {
+  // Wait until the master is ready, because the maintenance may have restarted it.
   await withRetries(() => master.status(lease))
   const ended = await withRetries(() => master.post({ action: 'end', lease }))
   if (!ended.ok)
     process.stderr.write(`${ended.reason}: another operator released the lease, or the master restarted\n`)
-  for (let hasPrinted = false; ; hasPrinted = true) {
+
+  let hasPrinted = false
+  for (;;) {
     const status = await withRetries(() => master.status())
     if (!status.open.some((one) => one.lease === lease)) return
+
     if (!hasPrinted) process.stderr.write('waiting for the node to serve again\n')
+    hasPrinted = true
     await sleep(POLL_INTERVAL_MS)
   }
 }
@@ -118,7 +139,8 @@ export async function endMaintenance(lease: string, master: MaintenanceClient): 
  * @throws Fault maintain/no-master
  */
 async function withRetries<T>(send: () => Promise<T>): Promise<T> {
-  for (const untilMs = performance.now() + MASTER_RESTART_TIMEOUT_MS; ; ) {
+  const untilMs = performance.now() + MASTER_RESTART_TIMEOUT_MS
+  for (;;) {
     try {
       return await send()
     } catch (error) {
@@ -147,10 +169,12 @@ export function createMaintenanceClient(url: string, secret: string | undefined)
         { cause },
       )
     }
+
     if (response.status === 401)
       throw new Fault('maintain/no-master', `the master at ${url} ${describeAuthFailure(secret)}`)
     return response
   }
+
   const bodyOf = ({ text }: TextResponse): unknown => {
     try {
       return JSON.parse(text)
@@ -159,24 +183,26 @@ export function createMaintenanceClient(url: string, secret: string | undefined)
       throw new Fault('maintain/no-master', message, {}, { cause })
     }
   }
+
   return {
     async post(body) {
       const response = await send('', body)
       const { text } = response
-      if (response.status !== 200 && response.status !== 409)
+      if (response.status !== 200 && response.status !== HTTP_CONFLICT)
         throw new Fault(
           'maintain/no-master',
           `${url} responded with HTTP ${response.status}: ${text.slice(0, 200)}`,
         )
+
       const value = bodyOf(response) as Record<string, string>
-      return response.status === 200
-        ? { ok: true, value }
-        : { ok: false, reason: value['error'] ?? 'rejected' }
+      if (response.status === 200) return { ok: true, value }
+      return { ok: false, reason: value['error'] ?? 'rejected' }
     },
     async status(lease) {
       const response = await send(lease === undefined ? '' : `?lease=${lease}`)
       if (response.status !== 200)
         throw new Fault('maintain/no-master', `${url} responded with HTTP ${response.status}`)
+
       const status = bodyOf(response) as MaintenanceStatus
       if (!status.ready)
         throw new Fault(

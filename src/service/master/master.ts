@@ -1,6 +1,7 @@
 /**
- * Runs a master (`src/master/master.ts`) as a process: opens its ports, connects it to its node and its feed, and starts
- * its threads. The main thread is the follower. An executor thread verifies blocks, and two more may keep a local store.
+ * Runs a master (`src/master/master.ts`) as a process: opens its ports, connects it to its node and its feed,
+ * and starts its threads. The main thread follows the node and publishes its blocks. An executor thread
+ * verifies them, and two more threads may maintain a local store.
  */
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
 import type { Invocation } from '#service/cluster-file/machine.ts'
@@ -48,6 +49,8 @@ export async function runMaster({
   const values = { ...given, id: await resolveId('master', given) }
   const runtime = createRuntime(values.id, values)
   const { log, clock, random, transport, secret, scope } = runtime
+
+  // Validate the options before anything is opened, so that a mistake is reported in one plain line.
   const genesis = values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath)
   const expected = readExpectedChain(values)
   for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
@@ -59,6 +62,7 @@ export async function runMaster({
     values,
     runtime,
   )
+
   const member = createMasterMember(values, join, runtime)
   let ownAddress = values.listen
   const genesisConfig = genesis && configText(genesis.config.json)
@@ -67,23 +71,28 @@ export async function runMaster({
     { member, ownAddress: () => ownAddress },
     runtime,
   )
+
   let drainLink = async (): Promise<void> => {}
   const start = async () => {
     const port = await openPort()
     ownAddress = port.localAddress
+
     const metrics = createMasterMetrics(runtime.meter)
     exportSaturation('master', { executor: 1 }, runtime)
     const node = connectClient(values, metrics, runtime)
     const { client, heavy, engine, subscribe } = node
+
+    // Serve status reports and the admin port first, so that both respond while the master is still starting.
     let started: Master | undefined
     const readClientUsage = createUsageReader(values.clientUrl)
     const describe = () => ({
       ...describeMaster(started),
       clientId: resolveClientId(values),
-      // What a dev node needs for a tiny chain says nothing about a real node.
+      // Omit the resource usage of a dev node, because its tiny chain makes the figures unrepresentative.
       clientCounters: started?.statusSource.now()?.isDevNode === false ? readClientUsage() : undefined,
     })
     await serveReports(port, { name: values.id, role: 'master', describe, cluster, disk: values }, runtime)
+
     requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')
     const adminHandler = createAdminHandler(secret, {
       random,
@@ -101,22 +110,35 @@ export async function runMaster({
       adminHandler,
     )
 
-    const executor = await startExecutor(values, runtime)
+    // Assemble the master from its executor, its sources of state and its feed.
+    const { executor, executorFailed } = await startExecutor(values, runtime)
     const local = localHost && { host: localHost, waitMs: values.stateWaitMs }
-    const { findStateServers } = member
-    const sources = await openSources(
+    const { folder, identifyChain } = await openSources(
       values,
-      { ...node, genesis, expected, local, findStateServers },
+      { node, genesis, expected, local, findStateServers: member.findStateServers },
       runtime,
     )
-    const deps = { ...executor, ...sources, client, engine, openLog, clock, random, log, metrics }
-    const master = createMaster(followerOptions(values), deps)
+    const master = createMaster(followerOptions(values), {
+      executor,
+      executorFailed,
+      folder,
+      identifyChain,
+      client,
+      engine,
+      openLog,
+      clock,
+      random,
+      log,
+      metrics,
+    })
     started = master
+
+    // Serve gateways with forwarded calls, subscriptions and pending transactions.
     const pending = createPendingSource(node.listenForPending(), { clock, random, metrics }, (task) =>
       scope.spawn('receive pending transactions', task),
     )
     const source = cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins }
-    const live = source
+    const liveOptions = source
       ? await followOptions({ role: 'master', table: liveMasterOptions, given: values }, source, runtime)
       : () => values
     drainLink = master.serveGateways(
@@ -128,17 +150,22 @@ export async function runMaster({
         transport,
         pending,
         subscribe,
-        allowsPortableCalls: () => live().portableCalls === 'on',
+        allowsPortableCalls: () => liveOptions().portableCalls === 'on',
       },
       scope,
     )
+
     scope.spawn('run gossip member', (signal) => member.run(port, master.statusSource, signal))
     if (heavy !== undefined) scope.spawn('fetch witnesses', (signal) => heavy.run(() => {}, signal))
     scope.spawn('follow the node', (signal) => master.run(signal))
-    limitHeapGrowth() // last, because a V8 flag invalidates the compile cache
+
+    // Do this last, because changing a V8 flag invalidates the compile cache.
+    limitHeapGrowth()
+
     const url = urlOf(listener)
     log.info('master started', { client: redactUrl(values.clientUrl), http: url })
     return { http: url, address: port.address }
   }
+
   await runService(runtime, start, { drain: () => drainLink(), ...(localHost && { stopMs: STOP_MS }) })
 }

@@ -42,15 +42,17 @@ export function connectClient(
   const clientDeps = { clock, random, http, webSocket, log }
   const clientUrls = { url: values.clientUrl }
   const sizeLimits = { responseBytesMax: values.responseBytesMax, hasRoom: createThreadRoomCheck() }
-  const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
-    createExecutionClient({ ...clientUrls, timeoutMs, sizeLimits }, { ...clientDeps, log: to })
+  const connect = (timeoutMs = values.clientTimeoutMs, logger = log): ExecutionClient =>
+    createExecutionClient({ ...clientUrls, timeoutMs, sizeLimits }, { ...clientDeps, log: logger })
+
+  // Over a socket, large responses get their own connection (`heavy`), so that they do not block other calls.
+  // HTTP needs no such connection.
   const client = watchClient(connect(), clock)
-  // Large responses get their own connection, so that they do not block other calls. HTTP does not need
-  // one.
   const heavy = isHttp ? undefined : connect()
   const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
   const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
   const engine = openEngineClient(values, { http, clock })
+
   const listenForPending = () =>
     createPendingListener({ ...clientUrls, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client })
   const subscribe = createClientSubscriptions(
@@ -59,8 +61,10 @@ export function connectClient(
   )
   const notifications = new ChainNotifications(values.clientUrl, clientDeps)
   scope.defer(() => notifications.close())
+
   const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
   const peer = { dialer, clientHost: clientHostOf(values.clientUrl) }
+
   return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe, notifications }
 }
 
@@ -72,6 +76,7 @@ export function connectForForwarding(
 ) {
   const http = createHttpClient()
   scope.defer(() => http.close())
+
   const pool = new ConnectionPool(
     { url: values.clientUrl, timeoutMs: FORWARDED_CALL_MS_MAX, pacer: createResponsePacer(clock) },
     {
@@ -86,7 +91,9 @@ export function connectForForwarding(
 }
 
 /**
- * Creates the Engine API client, or returns undefined without `--engine`. @throws Fault master/engine-secret
+ * Creates the Engine API client, or returns undefined without `--engine`.
+ *
+ * @throws Fault master/engine-secret
  */
 function openEngineClient(
   values: Pick<MasterOptions, 'engineUrl' | 'engineJwtPath' | 'clientTimeoutMs'>,
@@ -94,6 +101,7 @@ function openEngineClient(
 ): EngineClient | undefined {
   const { engineUrl: url, engineJwtPath: path, clientTimeoutMs: timeoutMs } = values
   if (url === undefined) return undefined
+
   const secret = loadJwtSecret(path)
   const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
   return createEngineClient({ url, token, timeoutMs }, deps)

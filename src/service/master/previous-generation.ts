@@ -1,4 +1,4 @@
-/** What a new generation of a cluster file takes over from the previous one. */
+/** Reads the settings that a master carries over from the previous generation when it creates a new feed. */
 import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
@@ -8,10 +8,14 @@ import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 import { fromHex } from '#base/lib/bytes.ts'
 import { CHECKPOINT_FILE, decodeCheckpoint } from '#master/publish/checkpoint.ts'
 
-/** Returns the format of `trace_*` in the previous generation, if this master can still read its checkpoint. */
+/**
+ * Returns the format of `trace_*` responses in the previous generation, or undefined if this master cannot
+ * read its checkpoint of that generation.
+ */
 export function previousTraceFormat(dataPath: string, generation: number): TraceFormat | undefined {
   const path = join(generationPath(dirname(dataPath), generation - 1), CHECKPOINT_FILE)
   const checkpoint = ifPossible(() => decodeCheckpoint(readFileSync(path)))
   const body = checkpoint && decodeRecord(fromHex(checkpoint.state.generation)).body
-  return body?.kind === 'generation' ? (body.settings.traceFormat ?? 'reth') : undefined
+  if (body?.kind !== 'generation') return undefined
+  return body.settings.traceFormat ?? 'reth'
 }

@@ -8,14 +8,26 @@ import { messageOf } from '#base/lib/fault.ts'
 import type { SendersRequest } from '#master/execute/shared-senders.ts'
 
 const entry = new URL('./workers/senders.ts', import.meta.url)
-/** For fewer transactions, waking a thread takes about as long as it saves. */
+/**
+ * The fewest transactions for which the thread is used. For a smaller block, waking it takes about as long as
+ * it saves.
+ */
 const TRANSACTIONS_MIN = 32
-/** A thread with this many unfinished blocks cannot help. */
+/**
+ * The most blocks that may be queued at the thread. With that backlog, it would reach another block too late
+ * to help.
+ */
 const QUEUED_MAX = 2
-/** Its garbage dies with each transaction. V8 would use several times as much. */
+/**
+ * The size of the thread's young generation. V8's default is several times larger, and is not needed because
+ * no object outlives its transaction.
+ */
 const YOUNG_MB = 16
 
-/** Creates the executor's `recoverAhead`. Its thread starts on first use, and only saves time, so it is not replaced. */
+/**
+ * Creates the executor's `recoverAhead`, which hands a block to the thread. The thread starts on first use.
+ * If it fails, it is not replaced, because the executor can recover all senders itself.
+ */
 export function createSenderThread(log: Logger, scope: Scope): (request: SendersRequest) => void {
   let isUseful = availableParallelism() > 1
   const pool = new ThreadPool<SenderMethods>({
@@ -29,10 +41,12 @@ export function createSenderThread(log: Logger, scope: Scope): (request: Senders
     },
   })
   scope.defer(() => pool.stop())
+
   return (request) => {
     if (!isUseful || request.count < TRANSACTIONS_MIN || scope.signal.aborted) return
+
     const thread = pool.at(0)
-    // The executor meets the same malformed block, and reports it.
+    // Ignore the error for a malformed block, because the executor decodes the same block and reports it.
     if (thread.openCalls < QUEUED_MAX) thread.request('recoverShared', request).catch(() => {})
   }
 }

@@ -1,9 +1,10 @@
 /**
- * Opens the stores of a data directory, all of which can be filled again, and acts on damage where it is found.
+ * Opens the LMDB stores of a data directory, and handles damage at the read that finds it. Each of these
+ * stores can be refilled from its sources.
  *
- * Any process marks the store (store/lmdb/set-aside.ts). In a replica, the read that has found the damage also never
- * returns: its thread blocks, and the process ends. No `catch` block or cache can therefore turn damage into a result,
- * and gateways and peers fail over as after any crash.
+ * Any process that finds damage marks the store (store/lmdb/set-aside.ts). In a replica, the read also never
+ * returns: its thread blocks, and the process ends. No `catch` block or cache can therefore turn damage into
+ * a result, and gateways and peers fail over as after any crash.
  */
 import { statSync } from 'node:fs'
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads'
@@ -15,7 +16,10 @@ import { dataFile } from '#store/lmdb/data-file.ts'
 import { type LmdbKeyValue, type LmdbOptions, openLmdb } from '#store/lmdb/key-value.ts'
 import { markDamaged, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
 
-/** Names a shared cell that becomes 1 when a thread has found damage. Threads inherit it from their parent. */
+/**
+ * The key, in the threads' environment data, of a shared cell that becomes 1 when a thread has found damage.
+ * Threads inherit the cell from their parent.
+ */
 const SHARED_KEY = 'drover.damage'
 
 /**
@@ -26,11 +30,14 @@ const SHARED_KEY = 'drover.damage'
 export function openWatched(options: LmdbOptions, isDeferred = (): boolean => false): LmdbKeyValue {
   const inodeNow = (): number | undefined => statSync(dataFile(options.path), { throwIfNoEntry: false })?.ino
   let inode: number | undefined
+
   const onDamage = ({ message }: Fault): void => {
-    // Another process may still read a file that has been replaced.
+    // Mark the store only if the damaged file is still in place. This process may be reading an old file that
+    // a repair has already replaced.
     if (inode === undefined || inode === inodeNow()) markDamaged(options.path, message)
     if (!isDeferred()) exitIfRequested(message)
   }
+
   const kv = openLmdb({ ...options, onDamage })
   inode = inodeNow()
   return kv
@@ -39,11 +46,15 @@ export function openWatched(options: LmdbOptions, isDeferred = (): boolean => fa
 /** Opens a store like `openWatched`. A writer gets an empty store in place of one that is marked or cannot be opened. */
 export function openRefillable(options: LmdbOptions): LmdbKeyValue {
   if (options.mode === 'reader') return openWatched(options)
+
+  // Damage that is found while opening does not end the process. It marks the store, so that a second attempt
+  // sets the file aside.
   let isOpening = true
   const open = (): LmdbKeyValue => {
     setAsideIfDamaged(options.path)
     return openWatched(options, () => isOpening)
   }
+
   try {
     return open()
   } catch (error) {
@@ -55,9 +66,10 @@ export function openRefillable(options: LmdbOptions): LmdbKeyValue {
 }
 
 /**
- * Makes damage end this process. Call it on the main thread, before it starts others.
+ * Makes this process end when any of its threads finds damage. Call it on the main thread, before starting
+ * other threads.
  *
- * @returns the function that ends it, for damage that another process has found
+ * @returns a function that ends the process in the same way, for damage that another process has found
  */
 export function exitOnDamage(): (reason: string) => void {
   const found = new Int32Array(new SharedArrayBuffer(4))
@@ -66,19 +78,26 @@ export function exitOnDamage(): (reason: string) => void {
   return exitIfRequested
 }
 
+/** Reports the damage and ends the process if `exitOnDamage` has been called. Otherwise it does nothing. */
 function exitIfRequested(reason: string): void {
   const found = getEnvironmentData(SHARED_KEY) as Int32Array | undefined
   if (found === undefined) return
+
   reportFatal(
     new Fault('store/damaged', `${reason}. This replica exits, and repairs the store at its next start`),
   )
   if (isMainThread) exit()
+
+  // Wake the main thread, which ends the process, and block this thread until then.
   Atomics.store(found, 0, 1)
   Atomics.notify(found, 0)
   for (;;) Atomics.wait(found, 0, 1)
 }
 
-/** A graceful stop would wait for the blocked thread. */
+/**
+ * Notifies the supervisor, and kills this process. A graceful stop would wait for the blocked thread for
+ * ever.
+ */
 function exit(): void {
   process.send?.(
     { kind: 'failed', code: 'store/damaged' satisfies FaultCode },

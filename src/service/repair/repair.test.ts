@@ -277,8 +277,10 @@ for (const [what, horizon, first] of [
       { log: silent, clock, meter, scope, status, onDamage: assert.fail },
     )
     await Promise.all(stores.map(fill))
-    const stageOf = (path: string): string =>
-      setAsideBytes(path) > 0 ? 'kept' : repairReason(path, 'repaired') ? 'repaired' : 'deleted'
+    const stageOf = (path: string): string => {
+      if (setAsideBytes(path) > 0) return 'kept'
+      return repairReason(path, 'repaired') ? 'repaired' : 'deleted'
+    }
     const expect = async (...stages: string[]): Promise<void> => {
       const expected = (horizon.kind === 'all' && first > 0 ? stages.with(0, 'kept') : stages).join()
       const actual = (): string => stores.map(stageOf).join()

@@ -1,9 +1,11 @@
 /**
- * Repairs the data directory of a replica, or the local store of a master (docs/concepts/failures.md#damaged-files).
+ * Repairs the data directory of a replica, or the local store of a master
+ * (docs/concepts/failures.md#damaged-files).
  *
- * The unit of repair is one store or one chunk, and its ordinary sources fill it again. This module sets damaged stores
- * aside before any thread opens them. It then runs the scrub, passes on the damage that other threads and processes
- * have marked, and reports `store/damaged` until the repair is complete.
+ * The unit of repair is one store or one snapshot chunk, which is refilled from its ordinary sources. This
+ * module sets damaged stores aside before any thread opens them. It then runs the scrub (a slow read of all
+ * files), reacts to the damage that other threads and processes have marked, and reports `store/damaged`
+ * until the repair is complete.
  */
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -33,9 +35,12 @@ import type { ScrubThreadData } from './workers/scrub.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 
 const POLL_INTERVAL_MS = 1_000
-/** The condition outlasts a repair by this long, so that monitoring sees even a quick one. */
+/**
+ * How long `store/damaged` stays active after a repair has ended, so that monitoring sees even a quick
+ * repair.
+ */
 const REPORTED_MS = 30_000
-/** The scrub starts this late, so that it does not slow the start. */
+/** The delay before the scrub begins, so that it does not slow the start of the process. */
 const SCRUB_DELAY_MS = 20_000
 
 type Directory = { readonly dataPath: string }
@@ -61,6 +66,7 @@ export function startRepair(options: RepairOptions, deps: RepairDeps): void {
     markIfCrashing(path)
     setAsideIfDamaged(path)
   }
+
   deps.scope.spawn('watch for damage', (signal) => watch(options, deps, signal))
   deps.scope.spawn('scrub', (signal) => runScrub(directory, deps, signal))
 }
@@ -82,6 +88,7 @@ export function damageIn(directory: Directory): string | undefined {
     .find(Boolean)
 }
 
+/** Polls the directory for damage, advances the repairs in progress, and keeps `store/damaged` current. */
 async function watch(options: RepairOptions, deps: RepairDeps, signal: AbortSignal): Promise<never> {
   const { status, clock, log, meter, scope } = deps
   const conditions = createConditions(['store/damaged'], {
@@ -91,11 +98,16 @@ async function watch(options: RepairOptions, deps: RepairDeps, signal: AbortSign
   })
   const forwardChunks = forwardDamagedChunks(options, scope)
   let wasMarked = false
-  for (let reportedUntilMs = 0; ; await waitForTick(clock, POLL_INTERVAL_MS, signal)) {
+  let reportedUntilMs = 0
+
+  for (;;) {
+    // React only to a marker that two consecutive polls have seen. A writer that finds damage while it opens its
+    // store replaces the store at once, and leaves a marker only briefly.
     const damage = damageIn(options)
-    // A writer that finds damage while it opens its store replaces it at once, so a marker must last to count.
     if (damage !== undefined && wasMarked) deps.onDamage(damage)
     wasMarked = damage !== undefined
+
+    // Collect the reasons of all repairs in progress: first of damaged chunks, and then of stores.
     const reasons = status.isReady() ? (ifPossible(forwardChunks) ?? []) : []
     for (const path of storesIn(options)) {
       const reason = repairReason(path, 'refilling')
@@ -103,10 +115,13 @@ async function watch(options: RepairOptions, deps: RepairDeps, signal: AbortSign
       reasons.push(reason)
       await advanceRepair(path, options, deps)
     }
+
     if (reasons.length > 0) reportedUntilMs = clock.nowMs() + REPORTED_MS
     conditions.set('store/damaged', clock.nowMs() < reportedUntilMs, {
       reason: reasons.join('; ') || undefined,
     })
+
+    await waitForTick(clock, POLL_INTERVAL_MS, signal)
   }
 }
 
@@ -114,36 +129,49 @@ async function watch(options: RepairOptions, deps: RepairDeps, signal: AbortSign
 async function advanceRepair(path: string, options: RepairOptions, deps: RepairDeps): Promise<void> {
   const { status } = deps
   const copied = copiedShare(path, options, deps)
-  // Only a source opens an empty store, or asks for space in it.
+
+  // Keep the damaged files until there is evidence of a source: the new store has opened, or has run out of
+  // disk space. Neither happens to an empty store without a source.
   const hasSource = copied > 0 && (status.sequence() > 0 || status.conditions().includes('store/disk-low'))
-  // Only an untrimmed feed has the state history of an archive, and only an operator may discard it.
+  // Keep those of an archive unless the feed is untrimmed, because nothing else can restore its state history.
+  // Discarding that history is left to the operator.
   const isArchive = options.horizon.kind === 'all' && path === join(options.dataPath, 'store')
-  if (hasSource && (!isArchive || status.feedRetention()?.first === 0))
-    await Promise.allSettled(setAsideFiles(path).map((file) => rm(file)))
+  const canBeRefilled = hasSource && (!isArchive || status.feedRetention()?.first === 0)
+  if (canBeRefilled) await Promise.allSettled(setAsideFiles(path).map((file) => rm(file)))
+
   if (status.isReady() && copied === 1 && setAsideFiles(path).length === 0)
     ifPossible(() => finishRepair(path))
 }
 
-/** Returns the progress of the copy of the state, or 1 if this store is not part of one that the replica wants. */
+/**
+ * Returns how far the store at `path` has been refilled by state sync, from 0 to 1. Returns 1 if there is
+ * nothing to wait for: state sync does not fill this store, is not in use, or has been superseded by a
+ * snapshot.
+ */
 function copiedShare(path: string, directory: Directory, { meter, status }: RepairDeps): number {
   const copy = syncedStatePath(directory)
   if (path !== copy && path !== importPaths(directory).verified) return 1
+
   if (!status.isReady()) return 0
   if (!existsSync(dataFile(copy)) || status.baseProgress() !== undefined) return 1
   return meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
 }
 
+/** Runs the scrub thread until the scope closes. If the thread fails, this logs the error and does not restart it. */
 async function runScrub(data: ScrubThreadData, deps: RepairDeps, signal: AbortSignal): Promise<void> {
   const { status, clock, log, scope } = deps
-  // The writers must open their stores first.
+
+  // Wait until the applier has published a sequence number, because the writers must open their stores first.
   do await clock.sleep(SCRUB_DELAY_MS, signal)
   while (status.sequence() === 0)
+
   const entry = new URL('./workers/scrub.ts', import.meta.url)
   const thread = openThread({ name: 'scrub', entry, data, resourceLimits: { maxYoungGenerationSizeMb: 1 } })
   scope.defer(() => {
     thread.stop()
     return thread.exited
   })
+
   await thread.stopped.catch((error) => {
     log.recordJob?.('scrub', 'failed')
     log.error('the scrub has failed: restart this process to resume it', { reason: messageOf(error) })

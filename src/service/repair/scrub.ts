@@ -1,6 +1,7 @@
 /**
- * The scrub: reads a whole store or chunk directory, so that damage is found even if nobody else reads it. The reads
- * themselves check and report it. A cursor in the same directory lets a pass continue after a restart.
+ * The scrub: reads a whole store or chunk directory, so that damage is found even in data that nothing else
+ * reads. The storage layer checks each read and reports damage. A cursor file in the same directory lets a
+ * pass continue after a restart.
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,11 +14,15 @@ import { dataFile } from '#store/lmdb/data-file.ts'
 import type { LmdbOptions } from '#store/lmdb/key-value.ts'
 import { openWatched } from './open-refillable.ts'
 
-/** The limits of one read transaction, which keeps the writer from reusing pages. */
+/**
+ * The limits of one step. A step is one read transaction, and must be short because it keeps the writer from
+ * reusing pages.
+ */
 const STEP = { bytesMax: 1 << 20, msMax: 200 }
 /** A row counts as at least this many bytes, which bounds the CPU time of a step. */
 const ROW_BYTES_MIN = 128
 const FIRST_KEY = Uint8Array.of(0)
+/** How often the cursor file is written. */
 const SAVE_INTERVAL_MS = 1_000
 
 interface Step {
@@ -36,24 +41,28 @@ export async function scrub(
   pace: (bytes: number) => Promise<void>,
 ): Promise<void> {
   const file = join(directory, 'scrub-cursor')
+  const savedCursor = ifPossible(() => readFileSync(file, 'utf8')) ?? ''
+
   let savedMs = Number.NEGATIVE_INFINITY
-  for await (const { bytes, cursor } of scan(ifPossible(() => readFileSync(file, 'utf8')) ?? '')) {
+  for await (const { bytes, cursor } of scan(savedCursor)) {
     if (performance.now() - savedMs >= SAVE_INTERVAL_MS) {
       ifPossible(() => writeFileSync(file, cursor))
       savedMs = performance.now()
     }
     await pace(bytes)
   }
+
   rmSync(file, { force: true })
 }
 
-/** Opens a store for one `scanStore`, which marks it if it is damaged. */
+/** Opens a store, reads it with `scanStore`, and closes it. A damaged store is marked for repair. */
 export async function* scanStoreAt(options: LmdbOptions, cursor = ''): AsyncGenerator<Step> {
   const kv = openWatched({ floorBytes: 0, ...options })
   try {
     for (const step of scanStore(kv, cursor)) {
       yield step
-      if (!existsSync(dataFile(options.path))) return // a deleted file keeps its space while it is open
+      // Stop if the file has been deleted, because its disk space is not freed while it is open.
+      if (!existsSync(dataFile(options.path))) return
     }
   } finally {
     await kv.close()
@@ -62,13 +71,18 @@ export async function* scanStoreAt(options: LmdbOptions, cursor = ''): AsyncGene
 
 /** Reads every row of every table, which checks all of their pages. @throws Fault store/damaged */
 export function* scanStore(kv: Pick<KeyValue, 'read'>, cursor = ''): Generator<Step> {
-  const [, first, key] = /^(\w+) 0x((?:[0-9a-f]{2}){1,480})$/.exec(cursor) ?? []
-  for (const table of TABLES.slice(Math.max(0, TABLES.indexOf(first as Table))))
-    for (let from: Uint8Array | undefined = table === first ? fromHex(`0x${key}`) : FIRST_KEY; from; ) {
+  // A cursor is a table name and a key in hex, separated by a space.
+  const [, firstTable, firstKey] = /^(\w+) 0x((?:[0-9a-f]{2}){1,480})$/.exec(cursor) ?? []
+  const remainingTables = TABLES.slice(Math.max(0, TABLES.indexOf(firstTable as Table)))
+
+  for (const table of remainingTables) {
+    let from: Uint8Array | undefined = table === firstTable ? fromHex(`0x${firstKey}`) : FIRST_KEY
+    while (from) {
       const { bytes, next } = readRows(kv, table, from)
       yield { bytes, cursor: `${table} ${toHex(next ?? from)}` }
       from = next
     }
+  }
 }
 
 /** Reads every manifest and chunk of a replica's snapshot directory, and collects the faults of the damaged ones. */
@@ -78,6 +92,9 @@ export async function* scanChunks(
   faults: Fault[] = [],
 ): AsyncGenerator<Step> {
   faults.push(...(await local.list()).faults)
+
+  // Read the chunks after the cursor, in the order of their hashes. A file with a dot in its name is not a
+  // chunk.
   const chunks = (await local.first.list('chunks')).filter(({ file }) => file > cursor && !file.includes('.'))
   for (const { file: hash, bytes } of chunks.sort((a, b) => (a.file < b.file ? -1 : 1))) {
     const content = await collectFault(faults, local.get({ hash }))
@@ -86,6 +103,7 @@ export async function* scanChunks(
   }
 }
 
+/** Reads one step's rows, starting at the key `from`. Returns their size, and the next key unless the table has ended. */
 function readRows(
   kv: Pick<KeyValue, 'read'>,
   table: Table,
@@ -95,8 +113,8 @@ function readRows(
   return reading(kv, (tx) => {
     let bytes = 0
     for (let row = tx.seek(table, from); row !== undefined; row = tx.next(table)) {
-      if (bytes >= STEP.bytesMax || (bytes > 0 && performance.now() > untilMs))
-        return { bytes, next: row.key.slice() }
+      const isStepOver = bytes >= STEP.bytesMax || (bytes > 0 && performance.now() > untilMs)
+      if (isStepOver) return { bytes, next: row.key.slice() }
       bytes += Math.max(ROW_BYTES_MIN, row.key.length + row.value.length)
     }
     return { bytes }

@@ -1,8 +1,10 @@
 /**
- * Replaces a replica's store whose own rows do not match the state root, in the same way as a damaged one.
+ * Replaces a replica's store whose own rows do not match the state root, in the same way as a damaged store.
  *
- * The sources may bring the wrong value back. Until its trie has verified the new store, it therefore serves no state,
- * and is not replaced again. The reason in the marker of the repair records that, because it outlives the store.
+ * The sources of the new store may supply the same wrong value. Until the replica's trie has verified the new
+ * store, the replica therefore serves no state from it, and does not replace it again. The repair's marker
+ * file records this unverified status by holding `REASON`, because that file survives the replacement of the
+ * store.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,7 +13,9 @@ import { isTrusted } from '#store/base-state/repair-marker.ts'
 import { markDamaged, repairReason } from '#store/lmdb/set-aside.ts'
 import { withView, type Store, type StoreWriter } from '#store/store.ts'
 
+/** The text of the marker file while the replacement store is unverified. */
 const REASON = 'the store does not match the state root, and no new copy of the state has helped'
+/** The stages of a repair in which the replacement store exists. Each names a marker file. */
 const STAGES = ['refilling', 'repaired'] as const
 
 /** Marks the store in the directory `path` as damaged, unless it is itself an unverified replacement. */
@@ -19,7 +23,10 @@ export function replaceWrongStore(path: string): void {
   if (stagesAwaitingTrie(path).length === 0) markDamaged(path, REASON)
 }
 
-/** Withholds the state of an unverified replacement. Call it before the replica becomes ready. */
+/**
+ * Marks the state of an unverified replacement as untrusted, so that it is not served. Call it before the
+ * replica becomes ready.
+ */
 export function distrustReplacement(
   path: string,
   store: Pick<Store, 'view'>,
@@ -29,12 +36,13 @@ export function distrustReplacement(
     commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: 1 }))
 }
 
-/** Records that the store matches the state root. */
+/** Records that the replacement store matches the state root, by changing the text of its marker file. */
 export function acceptReplacement(path: string): void {
   for (const stage of stagesAwaitingTrie(path))
     ifPossible(() => writeFileSync(join(path, stage), 'the previous store did not match the state root'))
 }
 
+/** Returns the marker files which show that the store is a replacement that the trie has not verified yet. */
 function stagesAwaitingTrie(path: string): string[] {
   return STAGES.filter((stage) => repairReason(path, stage) === REASON)
 }

@@ -12,11 +12,19 @@ import type { Store } from '#store/store.ts'
 import { unlessClosed } from '#base/io/channel.ts'
 import { ThreadPool } from '#service/runtime/threads/thread-pool.ts'
 
-/** The applier needs about a sixth of their time to store the rows, and must keep most of its own for new blocks. */
+/**
+ * The most backfill threads. Storing a range's rows takes the applier about a sixth of the time that a thread
+ * needs to prepare them, and the applier must keep most of its time for new blocks.
+ */
 const THREADS_MAX = 4
-/** With a second range, a thread has work while its first is being stored. */
+/**
+ * The ranges in flight for each thread. With two, a thread has work while its first range is being stored.
+ */
 const RANGES_PER_THREAD = 2
-/** Holds the objects of the blocks in flight, which then need no full collection. */
+/**
+ * The size of a thread's young generation. It holds the objects of the blocks in flight, so that they need no
+ * full garbage collection.
+ */
 const YOUNG_MB = 32
 
 interface ThreadDeps {
@@ -24,7 +32,10 @@ interface ThreadDeps {
   readonly sharedStatus: Pick<SharedStatus, 'forksRevision'>
 }
 
-/** Creates the pool. Closing the scope stops its threads, which fails their ranges. */
+/**
+ * Creates the pool of backfill threads. Closing the scope stops the threads, and their unfinished ranges then
+ * return no blocks.
+ */
 export function createBackfillThreads(
   options: BackfillThreadData['options'],
   { store, sharedStatus }: ThreadDeps,
@@ -38,13 +49,16 @@ export function createBackfillThreads(
     data: (): Omit<BackfillThreadData, 'port'> => ({ options, identity: store.identity() }),
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB },
   })
+
   const release = (): void => void pool.stop()
   scope.signal.addEventListener('abort', release)
+
   return {
     rangesMax: RANGES_PER_THREAD * size,
     release,
     async prepare(job) {
       if (scope.signal.aborted) return { blocks: [] }
+
       const request = { job, revision: sharedStatus.forksRevision(), forks: store.forks() }
       try {
         return (await unlessClosed(pool.leastBusy().request('prepare', request))) ?? { blocks: [] }

@@ -1,6 +1,6 @@
 /**
- * Starts the block backfill (`--block-history`). The applier thread coordinates it, because that is the only
- * writer of the store.
+ * Starts the block backfill (`--block-history`). The applier thread coordinates the backfill, because it is
+ * the only writer of the store.
  */
 import type { FeedSettings } from '#service/runtime/feed.ts'
 import { waitForTick } from '#base/io/ticks.ts'
@@ -34,13 +34,18 @@ export function startBackfill(
   const fillsOnlyGaps = !wantsBackfill(options)
   const hasGap = (): boolean =>
     sharedStatus.isReady() && withView(store, (view) => view.retainedTo() !== undefined)
+
   const window = blockWindowOf(options, deps.store)
   const workers = createBackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
   const commit: BackfillDeps['commit'] = (change) => hasFreeSpace() && deps.commit(change)
+
   scope.spawn('backfill blocks', async (signal) => {
-    if (fillsOnlyGaps) while (!hasGap()) await waitForTick(clock, POLL_INTERVAL_MS, signal)
+    if (fillsOnlyGaps) {
+      while (!hasGap()) await waitForTick(clock, POLL_INTERVAL_MS, signal)
+    }
+
     await runBackfill(
       { window, fillsOnlyGaps, loadPercent: options.syncDutyCyclePercent },
       { ...deps, masters, workers, hasFreeSpace, commit },

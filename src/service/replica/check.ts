@@ -49,12 +49,15 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
       'check/empty',
       `no store in ${values.dataPath}: set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
     )
+
   await checkFiles(values)
+
   await using scope = openScope('check')
   const kv = openWatched({ path, mode: 'writer', durable: true, floorBytes: floorOf('blocks', values) })
   scope.defer(() => kv.close())
   const copy = openSyncedStateReader(values, scope)
   const store = openStore(kv, { compress: createZstd(), copy })
+
   if (store.identity() === undefined)
     throw new Fault('check/empty', `the store in ${values.dataPath} is still empty`)
   if (store.identity()?.holds === 'index')
@@ -62,7 +65,10 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
       'store/part',
       'the files are intact, but there is no state root to check: a replica with --serve index stores no state',
     )
+
+  // The check of a store with the full state reads its tables directly, so all changes must be in them.
   if (!store.hasPartialState()) store.flushDiffLayers()
+
   const progress = startProgress(process.stderr)
   const startedMs = performance.now()
   const deps: CheckDeps = {
@@ -72,23 +78,28 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
         () => `${progressBar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`,
       ),
   }
-  const result = withView(store, (view) => view.baseMarker())
-    ? await checkSnapshotBacked(
-        store,
-        { kv, base: openLocalChunks(values), scratch: deps.scratch() },
-        scope.signal,
-      )
-    : store.hasPartialState()
-      ? withView(store, (storeView) => checkSyncedState(storeView, copy, deps))
-      : reading(kv, (tx) => checkState(tx, deps))
-  const hasTrieToCheck = result.kind === 'equal' && store.hasPartialState()
-  const difference = hasTrieToCheck
-    ? withView(store, (storeView) => checkViewTrie(storeView, result.root, deps))
-    : undefined
-  return difference ?? result
+
+  // Recompute the state root from wherever the store keeps its state: a snapshot, synced state or its own tables.
+  let result: CheckResult
+  if (withView(store, (view) => view.baseMarker())) {
+    const stateDeps = { kv, base: openLocalChunks(values), scratch: deps.scratch() }
+    result = await checkSnapshotBacked(store, stateDeps, scope.signal)
+  } else if (store.hasPartialState()) {
+    result = withView(store, (storeView) => checkSyncedState(storeView, copy, deps))
+  } else {
+    result = reading(kv, (tx) => checkState(tx, deps))
+  }
+  if (result.kind !== 'equal' || !store.hasPartialState()) return result
+
+  // The checks of a snapshot and of synced state do not cover the store's trie, so compare it with the root too.
+  const { root } = result
+  return withView(store, (storeView) => checkViewTrie(storeView, root, deps)) ?? result
 }
 
-/** Reads all stores and chunks, even after one has failed. @throws the first Fault */
+/**
+ * Reads all stores and chunks, and continues after a fault so that all damage gets marked. @throws the first
+ * Fault
+ */
 async function checkFiles(values: OptionValues<typeof checkOptions>): Promise<void> {
   const faults: Fault[] = []
   const progress = startProgress(process.stderr)
@@ -99,10 +110,12 @@ async function checkFiles(values: OptionValues<typeof checkOptions>): Promise<vo
       progress.show(() => `checking the files: ${Math.floor(total / 2 ** 20)} MiB`)
     }
   }
+
   for (const path of storesIn(values).filter((one) => existsSync(dataFile(one)))) {
     await collectFault(faults, read(scanStoreAt({ path, mode: 'writer', durable: true })))
     if (faults[0]?.code === 'store/locked') throw faults[0]
   }
+
   await read(scanChunks(openLocalChunks(values), '', faults))
   if (faults[0] !== undefined) throw faults[0]
 }
@@ -120,6 +133,7 @@ async function checkSnapshotBacked(
     copy: undefined,
     step,
   })
+
   const prover = new Prover({ stateRoot: toHex(stateRoot), hasPlainKeys: false })
   const counts = await prover.prove(withProgress('checking', state.rows(), step))
   return { kind: 'equal', block: number, root: stateRoot, ...counts }

@@ -14,7 +14,10 @@ import { replaceFile } from '#base/io/node/disk/small-file.ts'
 
 const COMMAND = 'drain'
 const SIGNAL = 'SIGUSR2'
-/** Longer than the drain notice, the drain itself and the shutdown. */
+/**
+ * How long the sender waits for the replica to exit. It is longer than the drain notice, the drain and the
+ * shutdown together.
+ */
 const COMMAND_TIMEOUT_MS = 120_000
 const POLL_INTERVAL_MS = 50
 /** If a command fails, the replica overwrites the command file with this prefix and the error. */
@@ -23,10 +26,10 @@ const FAILED = 'failed: '
 /** Calls `drain` for each request, one at a time, until the process exits. The data directory must exist. */
 export function listenForDrain(dataPath: string, drain: () => Promise<void>, log: Logger): void {
   const file = commandFile(dataPath)
-  let last = Promise.resolve()
   const handlePending = async (): Promise<void> => {
     if (ifPossible(() => readCommand(file)) !== COMMAND)
       return log.warn('ignoring signal: no drain was requested', { signal: SIGNAL, file })
+
     log.info('drain requested')
     try {
       await drain()
@@ -36,9 +39,17 @@ export function listenForDrain(dataPath: string, drain: () => Promise<void>, log
       ifPossible(() => replaceFile(file, FAILED + messageOf(error)))
     }
   }
-  rmSync(file, { force: true }) // discards a command that was meant for an earlier process
-  // The handler is never removed, because the signal would otherwise terminate the process.
-  process.on(SIGNAL, () => void (last = last.then(handlePending)))
+
+  // Discard a command that was meant for an earlier process.
+  rmSync(file, { force: true })
+
+  // Never remove this handler, because the signal would then terminate the process.
+  let lastRequest = Promise.resolve()
+  process.on(SIGNAL, () => {
+    lastRequest = lastRequest.then(handlePending)
+  })
+
+  // Publish the pid only now that the signal is handled.
   const release = lockFile(lockPath(dataPath))
   process.once('exit', release)
 }
@@ -56,6 +67,7 @@ export async function requestDrain(dataPath: string): Promise<void> {
       `no replica is running on ${dataPath}: use the --datadir that the replica was started with`,
       { dataPath },
     )
+
   const file = commandFile(dataPath)
   try {
     replaceFile(file, COMMAND)
@@ -64,11 +76,10 @@ export async function requestDrain(dataPath: string): Promise<void> {
     const message = `cannot signal the replica (pid ${pid}): ${messageOf(cause)}; run this command as the replica's user`
     throw new Fault('drain/failed', message, { pid }, { cause })
   }
-  for (
-    const end = performance.now() + COMMAND_TIMEOUT_MS;
-    performance.now() < end;
-    await sleep(POLL_INTERVAL_MS)
-  ) {
+
+  const untilMs = performance.now() + COMMAND_TIMEOUT_MS
+  while (performance.now() < untilMs) {
+    // Check for the exit before reading the file, so that an error written just before the exit is not missed.
     const hasExited = lockHolderPid(lockPath(dataPath)) !== pid
     const content = readCommand(file)
     if (content?.startsWith(FAILED)) {
@@ -78,7 +89,10 @@ export async function requestDrain(dataPath: string): Promise<void> {
       })
     }
     if (hasExited) return
+
+    await sleep(POLL_INTERVAL_MS)
   }
+
   throw new Fault('drain/timeout', `timed out waiting for the replica (pid ${pid}) to exit; see its log`, {
     pid,
   })

@@ -1,7 +1,8 @@
 /**
  * Fetches missing state on demand, for a replica whose feed was attached to a running node and so lacks the
- * state from before the start block. The main thread requests the keys that other threads missed from
- * complete replicas, or from masters if there is none. It is the only writer of the base store (`base` in the data directory).
+ * state from before the start block. Other threads report the keys that they lack, and the main thread
+ * requests those keys from complete replicas or, if there are none, from masters. The main thread is the only
+ * writer of the base store (`base` in the data directory), which caches the fetched values.
  */
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -39,7 +40,8 @@ export interface MissingStateFetcher {
 /**
  * Opens the base store and starts fetching missing keys into it.
  *
- * @returns undefined without `--masters`. Gateways then forward every such call to a master.
+ * @returns undefined if the replica has no source to fetch from. Gateways then forward each call that needs
+ * missing state to a master.
  */
 export function startMissingStateFetcher(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters' | 'freeDiskBytesMin' | 'memoryMaxBytes'> &
@@ -51,9 +53,12 @@ export function startMissingStateFetcher(
   }: { readonly currentMasters: () => readonly string[]; readonly status: SharedStatus },
 ): MissingStateFetcher | undefined {
   const { clock, log, meter, scope } = runtime
-  // The masters of a dev node are no source of state, but on a feed from genesis the complete replicas are.
+
+  // An on-demand replica on a feed from genesis can fetch from complete replicas even if it has no masters.
+  // That is the case with a dev node, whose masters are never a source of state.
   const hasPeers = replica.isOnDemand && replica.genesisPath !== undefined
   if (replica.masters.length === 0 && !hasPeers) return undefined
+
   const path = basePath(replica)
   const floorBytes = floorOf('fetchedState', replica)
   const kv = openRefillable({
@@ -65,6 +70,7 @@ export function startMissingStateFetcher(
     floorBytes,
   })
   scope.defer(() => kv.close())
+
   const request = connectToMasters(replica, runtime, currentMasters)
   const kept = meter.counter(
     'drover_replica_state_keys_fetched_total',
@@ -75,30 +81,37 @@ export function startMissingStateFetcher(
     'drover_replica_state_peer_requests_total',
     'Requests to complete replicas: each fetches state keys that this replica lacks.',
   )
+
   const isDiskLow = (): boolean => freeDiskBytes(path) < floorBytes
   const fetcher = createStateFetcher({
     base: openBaseStore(kv, replicaRpcLimits.fetchedStateBytesMax.value),
-    // State that cannot be stored is not worth a request to the node.
+    // Send no request while the disk is low, because the fetched state could not be stored.
     request: async (...call) => (isDiskLow() ? undefined : request(...call)),
     log,
     kept,
   })
   const fromNode = createStateSupplierFactory({ request, fetcher, isDiskLow, clock })
+
   const peers = new StatePeers({
-    ...runtime,
+    clock,
+    random: runtime.random,
+    log,
     connect: (address, signal) =>
       callMember({ id: replica.id, secret: runtime.secret, address }, runtime, signal),
     onChange: status.setHasStatePeer,
     onRequest: () => peerRequests.add(1),
     signal: scope.signal,
   })
+
   return {
     supply: createPeerSupplierFactory({ peers, fetcher, fromNode, isDiskLow, clock }),
     setPeers: (addresses) => peers.update(addresses),
     connect() {
       const { port1, port2 } = new MessageChannel()
       port1.on('message', (keys: MissingKeys) => {
-        if (!peers.isAvailable) fetcher.enqueue(keys) // otherwise the call itself waits for them
+        // Fetch the keys from the node only if no complete replica is available. If one is, the call requests the
+        // keys from that replica itself.
+        if (!peers.isAvailable) fetcher.enqueue(keys)
       })
       port1.unref()
       return port2
@@ -122,6 +135,7 @@ export function connectToMasters(
   }
   const hasRoom = createThreadRoomCheck(replica.memoryMaxBytes)
   const chunks = createBufferPool(POOLED_BYTES_MAX)
+
   return createMasterClient(options, {
     transport,
     peers,

@@ -9,7 +9,10 @@ import { privateTempDir } from '#base/io/node/disk/private-temp-dir.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 
-/** These replace the configured values, which a cluster file shares with the complete replicas. */
+/**
+ * The options that an on-demand replica always uses. They override the configured values, because a cluster
+ * file shares those with the complete replicas.
+ */
 export const ON_DEMAND_OPTIONS = {
   isOnDemand: true,
   trie: false,
@@ -20,8 +23,9 @@ export const ON_DEMAND_OPTIONS = {
 } as const
 
 /**
- * Returns `--datadir` or, with `--state on-demand`, a new directory that is removed when the process exits. It also
- * removes those of killed processes, whose locks are stale.
+ * Returns the data directory: `--datadir` or, with `--state on-demand`, a new temporary directory that is
+ * removed when the process exits. In that case, it also removes the temporary directories that killed
+ * processes have left.
  *
  * @throws Fault options/missing
  */
@@ -30,6 +34,7 @@ export function resolveDataPath(
   temporary = tmpdir(),
 ): string {
   if (dataPath !== undefined) return dataPath
+
   const parent = stateMode === 'on-demand' ? privateTempDir('drover-replicas', temporary) : undefined
   if (parent === undefined) {
     const why = stateMode === 'on-demand' ? `, because ${temporary} has no room for a private directory` : ''
@@ -38,16 +43,28 @@ export function resolveDataPath(
       `--datadir is required${why}: set it with --datadir <dir> or DROVER_DATADIR`,
     )
   }
-  for (const entry of readdirSync(parent, { withFileTypes: true }))
+
+  removeAbandoned(parent)
+
+  const path = join(parent, randomBytes(6).toString('hex'))
+  const remove = claim(path)
+  process.once('exit', remove)
+  mkdirSync(path)
+  return path
+}
+
+/** Removes each directory in `parent` that no running process has locked. */
+function removeAbandoned(parent: string): void {
+  for (const entry of readdirSync(parent, { withFileTypes: true })) {
+    if (!entry.isDirectory()) continue
+
     try {
-      if (entry.isDirectory()) claim(join(parent, entry.name))()
+      const remove = claim(join(parent, entry.name))
+      remove()
     } catch (error) {
       if (!(error instanceof LockHeldError)) throw error
     }
-  const path = join(parent, randomBytes(6).toString('hex'))
-  process.once('exit', claim(path))
-  mkdirSync(path)
-  return path
+  }
 }
 
 /** Locks a directory, which need not exist yet. Returns a function that removes it. @throws LockHeldError */

@@ -14,8 +14,8 @@ import { openBaseReader } from './missing-state.ts'
 import { openSyncedStateReader } from './synced-state.ts'
 
 /**
- * Returns a function that opens the store. Call it once the applier has created the store, which is then
- * closed with the scope.
+ * Returns a function that opens the store, which must not be called before the applier has created the store.
+ * The store is closed with the scope.
  *
  * @param hasBase whether the replica fetches missing state from masters into a base store
  */
@@ -28,9 +28,11 @@ export function storeOpener(
 ): () => ReturnType<typeof openStore> {
   const copy = openSyncedStateReader(options, scope)
   const chunks = openChunkReader(options, scope)
+
   return () => {
     const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
     scope.defer(() => kv.close())
+
     const base = hasBase ? openBaseReader(options, scope.defer) : undefined
     const cachedSlotsMax = options.cacheBytes === 0 ? 0 : undefined
     return openStore(kv, { compress: createZstd(), copy, chunks, base, cachedSlotsMax })

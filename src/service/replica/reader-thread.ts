@@ -17,11 +17,14 @@ import { type RestartDeps, withRestarts } from '#replica/sync/read-ahead/restart
 import { openThread } from '#service/runtime/threads/worker.ts'
 
 /**
- * Two readers are enough: while they work, the applier needs only a quarter of a CPU core, and while the
- * applier writes state, they fill the read-ahead buffer.
+ * The most reader threads. Two are enough: while they decode records, the applier needs only a quarter of a
+ * CPU core, and while the applier writes state, they fill the read-ahead buffer.
  */
 const READERS_MAX = 2
-/** Minimum read-ahead bytes per thread, about the size of its heap. With less, one thread is enough. */
+/**
+ * The smallest share of the read-ahead buffer that justifies a thread, which is about the size of a thread's
+ * heap.
+ */
 const READER_BYTES_MIN = 24_000_000
 /**
  * Bounds on the size of V8's young generation. If it is too small, a frame's objects survive two minor
@@ -29,9 +32,12 @@ const READER_BYTES_MIN = 24_000_000
  * are freed only when it is collected.
  */
 const YOUNG_MB = { min: 8, max: 48 }
-/** Total read-ahead bytes per MB of young generation. */
+/** The size of the read-ahead buffer, in bytes, for which a thread gets one MB of young generation. */
 const READ_AHEAD_BYTES_PER_YOUNG_MB = 5_000_000
-/** Consecutive records that each thread reads in its turn: a few MB on a busy chain. */
+/**
+ * The number of consecutive records that one thread reads before the next thread continues. They are a few MB
+ * on a busy chain.
+ */
 const RUN_RECORDS = 128
 
 /**
@@ -44,24 +50,29 @@ export function readerStarter(
   deps: Omit<RestartDeps, 'reason'>,
 ): StartReader {
   let reason: string | undefined
-  const ended = (error: unknown): void => void (reason = messageOf(error))
+  const onFailure = (error: unknown): void => {
+    reason = messageOf(error)
+  }
+
   const startAll: StartReader = async (range, signal) => {
     const readers = Math.min(READERS_MAX, Math.max(1, Math.floor(range.aheadBytesMax / READER_BYTES_MIN)))
     const start = (index: number): Reader => {
       const share = { index, of: readers, runRecords: RUN_RECORDS }
-      return startOne({ options, chainId, range: { ...range, share } }, ended, signal)
+      return startOne({ options, chainId, range: { ...range, share } }, onFailure, signal)
     }
     return interleaveReaders(
       Array.from({ length: readers }, (_, index) => start(index)),
       RUN_RECORDS,
     )
   }
+
   return withRestarts(startAll, { ...deps, reason: () => reason })
 }
 
+/** Starts one reader thread, and returns the reader that receives its records. */
 function startOne(
   data: Omit<ReaderThreadData, 'box'>,
-  ended: (error: unknown) => void,
+  onFailure: (error: unknown) => void,
   signal: AbortSignal,
 ): Reader {
   const youngMb = Math.floor(data.range.aheadBytesMax / READ_AHEAD_BYTES_PER_YOUNG_MB)
@@ -73,12 +84,14 @@ function startOne(
     transfer: [port2],
     resourceLimits: { maxYoungGenerationSizeMb: Math.min(YOUNG_MB.max, Math.max(YOUNG_MB.min, youngMb)) },
   })
-  void thread.stopped.catch(ended)
+  void thread.stopped.catch(onFailure)
+
   const end = async (): Promise<void> => {
     port1.close()
     thread.kill()
     await thread.exited
   }
-  // Batches that the thread sent before it exited have arrived by then, or else their records are read again.
+  // The reader ends when the thread exits. If a batch is still in transit then, it is dropped, and the
+  // restarted reader reads its records again.
   return connectReader(createMailbox<ReaderAck, ReaderBatch>(port1), { ended: thread.exited, end }, signal)
 }

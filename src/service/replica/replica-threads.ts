@@ -40,20 +40,27 @@ import { exportSaturation } from '#service/runtime/telemetry/saturation.ts'
 
 const RPC_THREADS_MAX = 8
 const COMPUTE_THREADS_MAX = 64
+/** The heap limit of a compute thread. */
 const COMPUTE_HEAP_MB = 512
 /**
- * V8 would grow the young generation to 64 MB during large responses, and keep the buffers of dead objects
- * until it is full.
+ * The size of a compute thread's young generation. By default, V8 would grow it to 64 MB during large
+ * responses, and keep the buffers of dead objects until it is full.
  */
 const COMPUTE_YOUNG_MB = 3
-/** An RPC thread's young generation, and its share of a small memory. A larger one saves no CPU. */
+/**
+ * The limits of an RPC thread's young generation: a size in MB, and a share of the process's memory, which
+ * applies if that is small. A larger young generation saves no CPU.
+ */
 const RPC_YOUNG = { mbMax: YOUNG_GENERATION_MB, share: 0.02 }
 
 export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & TraceSettings
   readonly clientVersion: string
+  /** The public JSON-RPC port. */
   readonly port: Pick<PortClaim, 'port' | 'canShare'>
+  /** The port for gateways and other members. */
   readonly internalPort: ProcessPort
+  /** The process's memory usage, which the main thread keeps current. */
   readonly memory: SharedArrayBuffer
   readonly sharedStatus: SharedArrayBuffer
   readonly missingState: MissingStateFetcher | undefined
@@ -76,13 +83,15 @@ export async function startReplicaThreads(
     restarts: new RestartPolicy(THREAD_RESTART),
     restartsMax,
   })
-  const deps = slotDeps(replicaRpcLimits.threadRestartsMax.value)
+  const rpcDeps = slotDeps(replicaRpcLimits.threadRestartsMax.value)
   // Compute threads are restarted indefinitely. They run callers' heavy calls, and a call that runs out of
   // memory must not bring down the process, however often it is repeated.
   const computeDeps = slotDeps(Number.POSITIVE_INFINITY)
+
   const { replica, sharedStatus } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
   exportSaturation('replica', { rpc: streams, compute: computeThreads(replica) }, { clock, meter, scope })
+
   const threads = trackThreads(scope)
   const startComputeThread = (kind: ComputeThreadKind): Promise<Thread> =>
     threads.start(() => computeThreadSpec(options, { queue, kind }, meter.connectThread()))
@@ -96,7 +105,7 @@ export async function startReplicaThreads(
       max: computeThreads(replica) - 1,
       async run() {
         const thread = await startComputeThread('extra')
-        // The queue starts another one if it needs it.
+        // Only log a failure, because the queue starts another extra thread when it needs one.
         await thread.stopped.catch((error) =>
           log.error('compute thread failed', { reason: messageOf(error) }),
         )
@@ -106,11 +115,12 @@ export async function startReplicaThreads(
   })
   clearSpools(replica)
 
-  // All threads start in parallel, which cuts the startup time to a third. LMDB's writer must open the store
-  // first (store/lmdb), so the other threads wait for its message.
+  // Start the threads in parallel, which cuts the startup time to a third. LMDB's writer must open the store
+  // first (store/lmdb), so the other threads wait for a message from the applier.
   const data = { options: replica, sharedStatus, memory: options.memory }
   const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
-  await stateSyncThread?.started // it is the writer of the synced state, and must open it first
+  // Wait for the state sync thread, because it is the writer of the synced state and must open it first.
+  await stateSyncThread?.started
 
   const { address, localAddress } = options.internalPort
   const channels = new WeakMap<Thread, ThreadChannel>()
@@ -127,19 +137,24 @@ export async function startReplicaThreads(
       })
       return { ...spec, onStart: (thread) => channels.set(thread, channel) }
     })
+
+  // Hand each incoming link connection to the RPC thread that it names. If that thread cannot take the socket, the
+  // main thread responds that the service is unavailable.
   const slots: ThreadSlot[] = []
-  // If the thread cannot take a socket, the main thread tells the caller that the service is not available.
   options.internalPort.divert((arrival) => {
     const slot = PORT_OF[arrival.service as ServiceName] === 'link' ? slots[arrival.thread] : undefined
     return slot !== undefined && channels.get(slot.thread())?.send(arrival) === true
   })
+
   const rpcSlots = Array.from({ length: streams }, async (_, index) => {
-    slots[index] = await openThreadSlot(`rpc ${index}`, () => startRpcThread(index), deps, scope)
+    slots[index] = await openThreadSlot(`rpc ${index}`, () => startRpcThread(index), rpcDeps, scope)
   })
   const computeSlot =
-    computeThreads(replica) > 0 &&
-    openThreadSlot('compute', () => startComputeThread('permanent'), computeDeps, scope)
+    computeThreads(replica) > 0
+      ? openThreadSlot('compute', () => startComputeThread('permanent'), computeDeps, scope)
+      : undefined
   await Promise.all([...rpcSlots, applier.started, computeSlot])
+
   return {
     async drain(noticeMs) {
       for (const slot of slots) slot.detach()
@@ -163,9 +178,12 @@ function trackThreads(scope: Scope) {
     for (const thread of alive) thread.stop()
     await Promise.all([...alive].map(({ exited }) => exited))
   })
+
   return {
     async start(createSpec: () => TrackedThreadSpec): Promise<Thread> {
-      scope.signal.throwIfAborted() // a scope that is already closing would not stop a new thread
+      // Start no thread once the scope is closing, because nothing would stop it.
+      scope.signal.throwIfAborted()
+
       const spec = createSpec()
       const thread = openThread(spec)
       alive.add(thread)
@@ -173,6 +191,7 @@ function trackThreads(scope: Scope) {
         alive.delete(thread)
         spec.onExit()
       })
+
       await thread.started
       spec.onStart?.(thread)
       return thread
@@ -185,13 +204,16 @@ interface RpcThreadLinks extends Pick<RpcThreadData, 'meterPort' | 'link' | 'app
   readonly channel: ThreadChannel
 }
 
+/** Creates the message ports of a new RPC thread, and returns the specification with which to start it. */
 function rpcThreadSpec(options: ReplicaThreadsOptions, links: RpcThreadLinks): TrackedThreadSpec {
   const { queue, channel, meterPort, link, applier, stateSyncPort } = links
   const { replica, clientVersion, sharedStatus, memory, port } = options
-  const heavy = computeThreads(replica) > 0 ? new MessageChannel() : undefined
+
+  const computeChannel = computeThreads(replica) > 0 ? new MessageChannel() : undefined
   const missingKeysPort = options.missingState?.connect()
   const evidencePort = connectEvidence(options.confirmer)
-  const remove = heavy && queue.addRpcThread(createMailbox(heavy.port1))
+  const removeFromQueue = computeChannel && queue.addRpcThread(createMailbox(computeChannel.port1))
+
   const data = {
     options: { ...replica, port: port.port },
     clientVersion,
@@ -201,12 +223,13 @@ function rpcThreadSpec(options: ReplicaThreadsOptions, links: RpcThreadLinks): T
     applier,
     link,
     sockets: channel.end,
-    compute: heavy?.port2,
+    compute: computeChannel?.port2,
     missingKeysPort,
     evidencePort,
     stateSyncPort,
     sharesPort: port.canShare,
   } satisfies RpcThreadData
+
   return {
     name: `rpc ${link.slot}`,
     entry: threadFile('rpc'),
@@ -218,31 +241,34 @@ function rpcThreadSpec(options: ReplicaThreadsOptions, links: RpcThreadLinks): T
       meterPort,
       applier,
       stateSyncPort,
-      heavy?.port2,
+      computeChannel?.port2,
       missingKeysPort,
       evidencePort,
       channel.end,
     ].filter((one) => typeof one === 'object'),
     onExit() {
-      remove?.()
-      heavy?.port1.close()
+      removeFromQueue?.()
+      computeChannel?.port1.close()
       channel.close()
     },
   }
 }
 
+/** The `permanent` compute thread always runs. The queue starts `extra` threads under load, and stops them again. */
 type ComputeThreadKind = 'permanent' | 'extra'
 
+/** Creates the message ports of a new compute thread, and returns the specification with which to start it. */
 function computeThreadSpec(
-  { replica, clientVersion, sharedStatus, missingState: state, confirmer }: ReplicaThreadsOptions,
+  { replica, clientVersion, sharedStatus, missingState, confirmer }: ReplicaThreadsOptions,
   { queue, kind }: { readonly queue: ComputeQueue; readonly kind: ComputeThreadKind },
   meterPort: MessagePort,
 ): TrackedThreadSpec {
   const { port1, port2 } = new MessageChannel()
   const cancelled = new SharedArrayBuffer(CANCELLED_BYTES)
-  const missingKeysPort = state?.connect()
+  const missingKeysPort = missingState?.connect()
   const evidencePort = connectEvidence(confirmer)
-  let remove: (() => void) | undefined
+  let removeFromQueue: (() => void) | undefined
+
   return {
     name: 'compute',
     entry: threadFile('compute'),
@@ -256,11 +282,11 @@ function computeThreadSpec(
       missingKeysPort,
       evidencePort,
     } satisfies ComputeThreadData,
-    transfer: [meterPort, port2, evidencePort, ...(missingKeysPort ? [missingKeysPort] : [])],
+    transfer: [meterPort, port2, evidencePort, missingKeysPort].filter((port) => port !== undefined),
     resourceLimits: { maxOldGenerationSizeMb: COMPUTE_HEAP_MB, maxYoungGenerationSizeMb: COMPUTE_YOUNG_MB },
     onStart(thread) {
       const box = createMailbox<ComputeJob, ComputeJobResult>(port1)
-      remove = queue.addWorker({
+      removeFromQueue = queue.addWorker({
         box,
         cancelled: createCancelFlag(cancelled),
         kill: () => thread.kill(),
@@ -268,32 +294,41 @@ function computeThreadSpec(
       })
     },
     onExit() {
-      remove?.()
+      removeFromQueue?.()
       port1.close()
     },
   }
 }
 
-/** Creates a thread's port to the evidence for portable calls. The port closes when that thread exits. */
+/**
+ * Creates the port through which a thread exchanges the node's confirmations of portable calls with the main
+ * thread. The port closes when that thread exits.
+ */
 function connectEvidence(confirmer: Confirmer): MessagePort {
   const { port1, port2 } = new MessageChannel()
-  port1.once('close', confirmer.addThread(createMailbox(port1))).unref()
+  const removeThread = confirmer.addThread(createMailbox(port1))
+  port1.once('close', removeThread).unref()
   return port2
 }
 
 type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'computeThreads' | 'memoryMaxBytes'>
 
+/** Returns the number of RPC threads: the configured one, or by default one for every two cores. */
 function rpcThreads(replica: ThreadCounts): number {
   if (replica.rpcThreads > 0) return replica.rpcThreads
   return Math.max(1, Math.min(RPC_THREADS_MAX, Math.floor(availableParallelism() / 2)))
 }
 
-/** Both the cores and the memory are those that the process's cgroup allows. */
+/**
+ * Returns the most compute threads: the configured number, or by default one for each core, as far as their
+ * heaps fit into memory. Both the cores and the memory are those that the process's cgroup allows.
+ */
 function computeThreads(replica: ThreadCounts): number {
   const heaps = Math.floor(memoryMb(replica) / COMPUTE_HEAP_MB)
   return replica.computeThreads ?? Math.max(1, Math.min(COMPUTE_THREADS_MAX, availableParallelism(), heaps))
 }
 
+/** Returns the memory that the process may use: the lowest of its configured limit, its cgroup's limit and the machine's RAM. */
 function memoryMb({ memoryMaxBytes = Infinity }: ThreadCounts): number {
   return Math.min(memoryMaxBytes, process.constrainedMemory() || Infinity, totalmem()) / (1024 * 1024)
 }

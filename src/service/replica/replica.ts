@@ -6,7 +6,7 @@ import { type GenesisSettings, readChainConfig } from '#service/runtime/genesis-
 import { waitForTick } from '#base/io/ticks.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
 import { resolveChainId, feedOpener, type FeedSettings } from '#service/runtime/feed.ts'
-import { createRuntime } from '#service/runtime/runtime.ts'
+import { createRuntime, type Runtime } from '#service/runtime/runtime.ts'
 import { resolveId } from '#service/runtime/datadir/member-id.ts'
 import { ownRelease } from '#service/runtime/release.ts'
 import { runService } from '#service/runtime/lifecycle/service.ts'
@@ -57,36 +57,48 @@ export async function runReplica({
   values: given,
   cluster,
 }: Invocation<typeof replicaCommandOptions>): Promise<void> {
+  // With `--serve none`, the replica stores everything as usual, but gateways do not route to it.
   const isUnlisted = given.serve === 'none'
   checkServeMode(given)
   const dataPath = resolveDataPath(given)
   const id = await resolveId('replica', { ...given, dataPath })
   const values = { ...given, serve: isUnlisted ? 'all' : given.serve, id, dataPath }
+
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const runtime = createRuntime(values.id, values)
   const { log, scope } = runtime
   if (given.dataPath === undefined) log.info('using a temporary directory', { path: dataPath })
+
+  // Accept the outcomes of this machine's scheduled jobs from the supervisor, because the replica reports
+  // them in its status.
   if (process.connected)
     new Channel<JobReporterMethods>(createProcessMailbox(process)).serve({
       recordJob: (result) => recordJob(...result),
     })
+
+  // Validate the options now. With `--join`, gossip may supply the feed, so the checks that need it must wait.
   const join = prepareJoin(values, runtime)
-  const validated = values.join.length === 0 ? validateOptions(values) : undefined
+  const usesGossip = values.join.length > 0
+  const validated = usesGossip ? undefined : validateOptions(values)
   if (validated === undefined) readChainConfig(values)
   for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
   for (const address of values.masters) checkLinkAddress(address, '--masters')
-  for (const location of values.snapshots)
-    if (location !== GOSSIP_LOCATION || values.join.length === 0) locationKind(location)
+  for (const location of values.snapshots) {
+    if (location !== GOSSIP_LOCATION || !usesGossip) locationKind(location)
+  }
   const openPort = preparePort(
     { kind: 'link', name: values.id, services: ['link', 'state'] },
     values,
     runtime,
   )
+
   const start = async () => {
+    // Claim the JSON-RPC port, on which the RPC threads will listen, and open the internal port.
     const wanted = values.port || (await reservePort(scope, { host: values.host, kind: 'replica' }))
     const claim = await claimPort(values.host, wanted)
     scope.defer(() => claim.release())
     const port = await openPort()
+
     const status = createSharedStatus(sharedStatus)
     let draining = false
     const describe = () => ({
@@ -98,6 +110,8 @@ export async function runReplica({
       log.warn('this platform cannot share a port between threads: using a single RPC thread', {
         port: claim.port,
       })
+
+    // Join the cluster, which supplies the options that were left unset.
     const { options, found, isOnDemand, watchStatePeers } = await joinAsReplica(
       { ...values, isUnlisted, isTemporary: given.dataPath === undefined },
       { join, port, sharedStatus },
@@ -112,29 +126,25 @@ export async function runReplica({
       log.warn(
         'the feed starts at genesis, so --state on-demand has no effect with --datadir: keeping the full state',
       )
-    if (
-      replica.snapshots.length > 0 ||
-      replica.found?.snapshots ||
-      replica.basePath ||
-      usesSnapshots(replica)
-    )
-      lockLocalChunks(replica, scope)
+
+    // Prepare the data directory before any thread opens it.
+    const needsChunks =
+      replica.snapshots.length > 0 || replica.found?.snapshots || replica.basePath || usesSnapshots(replica)
+    if (needsChunks) lockLocalChunks(replica, scope)
     startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
-    const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
-    const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
-    shareMemory(processMemory, memory)
-    scope.spawn('sample memory', async (signal) => {
-      for (; ; shareMemory(processMemory, memory))
-        await waitForTick(runtime.clock, sampleIntervalMs(readShared(memory)), signal)
-    })
+
+    const { memory, processMemory } = startMemorySampling(values.memoryMaxBytes, runtime)
+
     const masters = (): readonly string[] => found?.().masters ?? replica.masters
     const connect = (address: string) => connectToMasters(replica, runtime, () => [address])
     const hasNoRules = (): boolean => status.conditions().includes('fork/no-rules')
     const missingState = startMissingStateFetcher(replica, runtime, { currentMasters: masters, status })
-    // A replica with a trie checks all of its state, so it takes keys only with a node's proofs.
-    // A call waits for a peer only on a compute thread.
+    // Fetch missing keys from complete replicas, with two exceptions. A replica with a trie verifies all of
+    // its state, so it accepts only keys that come with a node's proofs. A replica without compute threads
+    // has no thread on which a call could wait for a peer.
     const usesPeers = !replica.trie && replica.computeThreads !== 0
     if (missingState !== undefined && usesPeers) watchStatePeers(missingState.setPeers)
+
     const threads = await startReplicaThreads(
       {
         replica,
@@ -148,17 +158,40 @@ export async function runReplica({
       },
       runtime,
     )
-    reduceGcFrequency(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
+
+    // Do this only after the threads have loaded, because changing a V8 flag invalidates the compile cache.
+    reduceGcFrequency(processMemory)
     void lowerPriority(V8_HELPERS, HELPERS_NICE)
+
     const drain = async (): Promise<void> => {
       draining = true
       await threads.drain(values.drainNoticeMs)
-      void scope.close().catch(() => {}) // the caller that awaits the service gets the error
+      // Ignore an error here, because `runService` reports it.
+      void scope.close().catch(() => {})
     }
     listenForDrain(values.dataPath, drain, log)
     return { address: port.address }
   }
+
   await runService(runtime, start, { stopMs: STOP_MS })
+}
+
+/**
+ * Samples the process's memory usage until the scope closes. Returns the sampler, and the shared buffer from which the
+ * other threads read the latest sample.
+ */
+function startMemorySampling(maxBytes: number | undefined, { clock, scope }: Runtime) {
+  const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
+  const processMemory = createProcessMemory({ maxBytes })
+  shareMemory(processMemory, memory)
+
+  scope.spawn('sample memory', async (signal) => {
+    for (;;) {
+      await waitForTick(clock, sampleIntervalMs(readShared(memory)), signal)
+      shareMemory(processMemory, memory)
+    }
+  })
+  return { memory, processMemory }
 }
 
 /**
@@ -176,9 +209,13 @@ function validateOptions<V extends ReplicaOptions & StateSyncOptions & FeedSetti
       'options/missing',
       '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the cluster file, or find it with --join',
     )
+
   const config = readChainConfig(values)
   const chainId = config?.chainId ?? resolveChainId({ ...values, feed })
+
+  // These two calls are made only because they throw for invalid options.
   feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
   isStateSyncEnabled(values)
+
   return { ...values, feed, genesisConfig: config && configText(config.json) }
 }

@@ -7,13 +7,15 @@ import { tryReadText } from '#base/io/node/memory/cgroup.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { RethFiles } from '#replica/state-sync/reth/find-database.ts'
 
+/** The path of the database file within reth's data directory. */
 const IN_DATADIR = 'db/mdbx.dat'
-/** The path at the end of a line of /proc/PID/maps. */
+/** Matches a line of /proc/PID/maps that maps reth's database, and captures the file's path. */
 const MAPPED_FILE = /^[^/\n]*(\/.*\/db\/mdbx\.dat)$/m
 
 /**
- * Returns the file in `--reth-datadir` or, without that option, those of the running processes. An operator who names
- * nodes with `--state-sync-enode` has chosen the source, so nothing is searched then.
+ * Creates the access to reth's database files. It lists the file in `--reth-datadir` or, without that option,
+ * the files of all running reth processes. With `--state-sync-enode` it does not search the processes,
+ * because the operator has chosen another source.
  */
 export function createRethFiles({
   rethDataPath,
@@ -25,54 +27,73 @@ export function createRethFiles({
     list() {
       if (rethDataPath !== undefined) return [join(rethDataPath, IN_DATADIR)]
       if (stateSyncEnodes.length > 0 || !existsSync('/proc')) return []
+
       const processes = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
       return [...new Set(processes.flatMap(databasesOf))]
     },
-    open(path) {
-      const cached = explained(() => openFile(path, 0))
-      let direct: number | undefined
-      try {
-        direct = openFile(path, constants.O_DIRECT)
-      } catch {
-        // The file system has no direct I/O, so reads go through the page cache.
-      }
-      return {
-        read: (offset, length, cache) =>
-          explained(() => {
-            const isDirect = cache === 'uncached' && direct !== undefined
-            const uncached = isDirect ? readUncached(direct as number, offset, length) : undefined
-            if (uncached !== undefined) return uncached
-            const bytes = new Uint8Array(length)
-            return bytes.subarray(0, readSync(cached, bytes, 0, length, offset))
-          }),
-        [Symbol.dispose]() {
-          closeSync(cached)
-          if (direct !== undefined) closeSync(direct)
-        },
-      }
+    open: (path) => openDatabase(path, readUncached),
+  }
+}
+
+/** Opens a database file twice: for reads through the page cache, and if possible for direct I/O. */
+function openDatabase(
+  path: string,
+  readUncached: ReturnType<typeof createUncachedReader>,
+): ReturnType<RethFiles['open']> {
+  const cached = withReadFault(() => openFile(path, 0))
+  let direct: number | undefined
+  try {
+    direct = openFile(path, constants.O_DIRECT)
+  } catch {
+    // The file system has no direct I/O, so reads go through the page cache.
+  }
+
+  return {
+    read: (offset, length, cache) =>
+      withReadFault(() => {
+        if (cache === 'uncached' && direct !== undefined) {
+          const uncached = readUncached(direct, offset, length)
+          if (uncached !== undefined) return uncached
+        }
+
+        const bytes = new Uint8Array(length)
+        return bytes.subarray(0, readSync(cached, bytes, 0, length, offset))
+      }),
+    [Symbol.dispose]() {
+      closeSync(cached)
+      if (direct !== undefined) closeSync(direct)
     },
   }
 }
 
-/** Returns the database that a process has mapped or, if it belongs to another user, the one in its `--datadir`. */
+/**
+ * Returns the database that a process has mapped. If its mappings are unreadable because it belongs to
+ * another user, returns the database in its `--datadir`.
+ */
 function databasesOf(pid: string): string[] {
   const maps = tryReadText(`/proc/${pid}/maps`)
   if (maps) {
     const path = maps.includes(IN_DATADIR) ? MAPPED_FILE.exec(maps)?.[1] : undefined
     if (path === undefined) return []
-    // A process in a container has other mounts.
+    // If the path does not exist here, the process runs in a container, so reach the file through that
+    // process's root.
     return [existsSync(path) ? path : `/proc/${pid}/root${path}`]
   }
 
   const [program = '', ...args] = (tryReadText(`/proc/${pid}/cmdline`) ?? '').split('\0')
   const datadir = /(?:^|\0)--datadir[=\0]([^\0]+)/.exec(args.join('\0'))?.[1]
   if (datadir === undefined || !isAbsolute(datadir)) return []
-  // reth is listed even if its directory is closed to this user, so that the error can say so.
+
+  // List the database of a program named reth even if this user cannot see the file, so that opening it
+  // reports the missing permission.
   const path = join(datadir, IN_DATADIR)
   return /reth[^/]*$/.test(program) || existsSync(path) ? [path] : []
 }
 
-/** Opens a regular file read-only. A named pipe in its place must not block the thread. */
+/**
+ * Opens a regular file read-only. It uses `O_NONBLOCK`, so that a named pipe at this path cannot block the
+ * thread.
+ */
 function openFile(path: string, flags: number): number {
   const file = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK | flags)
   if (fstatSync(file).isFile()) return file
@@ -80,7 +101,8 @@ function openFile(path: string, flags: number): number {
   throw new Error(`${path} is not a regular file`)
 }
 
-function explained<T>(access: () => T): T {
+/** Calls `access`, and converts any error into a fault that tells the operator how to grant access. */
+function withReadFault<T>(access: () => T): T {
   try {
     return access()
   } catch (cause) {

@@ -15,12 +15,14 @@ export function acceptRpcThreads(
   scope: Scope,
 ): (command: ThreadCommand) => void {
   const ports = new Set<MessagePort>()
-  // Open message ports would keep the thread alive.
+  // Close the message ports with the scope, because open ports would keep the thread alive.
   scope.defer(() => {
     for (const port of ports) port.close()
   })
+
   return (command) => {
     if (command.kind !== 'addRpcThread') return
+
     const { port } = command
     ports.add(port)
     port.on('close', () => ports.delete(port))

@@ -43,9 +43,15 @@ import { replaceFile } from '#base/io/node/disk/small-file.ts'
 import { syncDirectory } from '#base/io/node/disk/make-directory.ts'
 
 const POLL_INTERVAL_MS = 250
-/** Longer than loading the largest contract takes, during which the loaded share does not grow. */
+/**
+ * How long loading may make no progress before the command gives up. It is longer than loading the largest
+ * contract takes, during which the reported progress does not change.
+ */
 const LOADING_STALL_MS = 30 * 60_000
-/** Lists the files from which a staging database was made, so that only the same dump resumes it. */
+/**
+ * The file that records a staging database's origin: the names, sizes and times of the dump's files. Only the
+ * same dump may resume that database.
+ */
 const ORIGIN_FILE = 'origin.json'
 
 export const stateImportOptions = {
@@ -66,13 +72,16 @@ type Values = OptionValues<typeof stateImportOptions>
 export async function importState(directory: string, values: Values): Promise<void> {
   installCommittedWasm()
   await using scope = openScope('state import')
+
   const store = openReplicaStore(values, scope)
   if (loadedShare(store) === 1) return printLine('nothing to import: this replica already has the full state')
+
   const { dump, origin } = await openDump(directory, scope)
   if (originOf(importPaths(values).verified) !== origin) await verify(dump, { values, store, origin })
   await waitUntilLoaded(store, values)
 }
 
+/** Opens the replica's store read-only, and checks that it can receive state. */
 function openReplicaStore({ dataPath }: Values, scope: Scope): Store {
   const path = join(dataPath, 'store')
   if (!existsSync(path))
@@ -80,9 +89,11 @@ function openReplicaStore({ dataPath }: Values, scope: Scope): Store {
       'state-import/no-replica',
       `no store in ${dataPath}: set --datadir to the data directory of a replica that has followed the feed (drover dev uses r1, r2, … inside its own)`,
     )
+
   const kv = openRefillable({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
   const store = openStore(kv, { compress: createZstd(), copy: openSyncedStateReader({ dataPath }, scope) })
+
   if (store.identity() === undefined)
     throw new Fault(
       'state-import/no-replica',
@@ -90,6 +101,7 @@ function openReplicaStore({ dataPath }: Values, scope: Scope): Store {
     )
   if (store.identity()?.holds === 'index')
     throw new Fault('store/part', 'a replica with --serve index stores no state: import into another replica')
+
   return store
 }
 
@@ -102,7 +114,10 @@ function loadedShare(store: Store): number {
   })
 }
 
-/** Opens the files of each table: `TABLE.json`, or `TABLE.0.json`, `TABLE.1.json` and so on. */
+/**
+ * Opens the files of each table: `TABLE.json`, or `TABLE.0.json`, `TABLE.1.json` and so on. Returns them with
+ * their origin, a text that identifies this dump.
+ */
 async function openDump(directory: string, scope: Scope): Promise<{ dump: Dump; origin: string }> {
   let names: string[]
   try {
@@ -110,38 +125,47 @@ async function openDump(directory: string, scope: Scope): Promise<{ dump: Dump; 
   } catch (cause) {
     throw new Fault('disk/not-readable', `cannot list the dump directory: ${messageOf(cause)}`, {}, { cause })
   }
+
   const dump: Record<DumpTable, DumpFile[]> = { HashedAccounts: [], HashedStorages: [], Bytecodes: [] }
   const origin: unknown[] = []
   for (const table of DUMP_TABLES) {
-    for (const name of names.filter((one) => new RegExp(`^${table}(\\.\\d+)?\\.json$`).test(one))) {
+    const tableFile = new RegExp(`^${table}(\\.\\d+)?\\.json$`)
+    for (const name of names.filter((one) => tableFile.test(one))) {
       const path = join(directory, name)
       if (statSync(path, { throwIfNoEntry: false })?.isFile() !== true)
         throw new Fault(
           'disk/not-readable',
           `${path} is not a regular file: a dump cannot be read from a pipe`,
         )
+
       const file = await openReadable(path)
       scope.defer(() => file.close())
       const { size, mtimeMs } = statSync(path)
       dump[table].push({ name: path, size, read: file.read })
       origin.push([name, size, mtimeMs])
     }
+
     if (dump[table].length === 0)
       throw new Fault(
         'state-import/malformed',
         `${directory} has no ${table}.json: write it with \`reth db list ${table} --json --len N\`, as docs/reference/state-dump.md describes`,
       )
   }
+
   return { dump, origin: JSON.stringify(origin) }
 }
 
+/** Returns the origin of the dump in a database, or undefined if the database is missing, damaged or has none. */
 function originOf(database: string): string | undefined {
   const path = join(database, ORIGIN_FILE)
   const isIntact = existsSync(dataFile(database)) && repairReason(database, 'damaged') === undefined
   return isIntact && existsSync(path) ? readFileSync(path, 'utf8') : undefined
 }
 
-/** Stages and verifies the dump, and leaves it where the replica looks for it. A rejected dump leaves nothing. */
+/**
+ * Stages and verifies the dump, and moves it to where the replica looks for it. If the dump is malformed or
+ * matches no block, the staged data is deleted.
+ */
 async function verify(
   dump: Dump,
   { values, store, origin }: { readonly values: Values; readonly store: Store; readonly origin: string },
@@ -154,19 +178,25 @@ async function verify(
     floorBytes: floorOf('stateCopy', values),
   })
   const show = createPhaseDisplay()
+
   try {
-    if (originOf(paths.staging) === origin) printLine('resuming an earlier import of this dump')
-    else {
+    if (originOf(paths.staging) === origin) {
+      printLine('resuming an earlier import of this dump')
+    } else {
       rmSync(join(paths.staging, ORIGIN_FILE), { force: true })
       resetStaging(staging)
-      // The replica copies the staged state, so for a while it is stored twice. Both databases reuse their files.
+
+      // Check that the state fits twice, because the replica copies it from the staging database. The
+      // existing files of both databases count towards that space, because they are reused.
       const { stateBytes } = estimateStore(store.identity()?.genesisHash ?? '')
       let bytes = 0
       for (const path of [paths.staging, syncedStatePath(values)])
         bytes += await bytesToReach(path, stateBytes)
       createSpaceClaim(paths.staging, floorOf('stateCopy', values)).check(bytes)
+
       replaceFile(join(paths.staging, ORIGIN_FILE), origin)
     }
+
     const state = await stageDump(dump, { staging, onProgress: show })
     const header = await waitUntilFinalized(store, state, values)
     markVerified(staging, header)
@@ -181,22 +211,28 @@ async function verify(
     }
     throw error
   }
+
   await staging.close()
   rmSync(paths.verified, { recursive: true, force: true })
   renameSync(paths.staging, paths.verified)
   syncDirectory(paths.root)
 }
 
+/** Finds the block whose state root matches the dump, waits until that block is finalized, and returns its header. */
 async function waitUntilFinalized(store: Store, state: StateRoot, values: Values): Promise<Header> {
   const untilMs = performance.now() + values.waitMs
   let header = findDumpBlock(store, state)
-  for (let isFirst = true; ; isFirst = false) {
+  let hasPrinted = false
+
+  for (;;) {
     const { hash, settled } = withView(store, (storeView) => ({
       hash: storeView.hashAt(header.number),
       settled: settledNumber(storeView),
     }))
+    // Search again if a reorg has removed the block.
     if (hash !== header.hash) header = findDumpBlock(store, state)
     else if (header.number <= settled) return header
+
     const status = `the dump is the state of block ${header.number}, but the chain is finalized only up to block ${settled}`
     const isRunning = hasWriter(join(values.dataPath, 'store'))
     if (!isRunning || performance.now() >= untilMs)
@@ -204,46 +240,57 @@ async function waitUntilFinalized(store: Store, state: StateRoot, values: Values
         'state-import/not-finalized',
         `${status}: ${isRunning ? 'wait' : 'start the replica'}, and run the command again. It will not read the dump a second time`,
       )
-    if (isFirst) printLine(`${status}: waiting`)
+
+    if (!hasPrinted) printLine(`${status}: waiting`)
+    hasPrinted = true
     await sleep(POLL_INTERVAL_MS)
   }
 }
 
+/** Shows the progress until the replica has loaded the verified dump. Returns at once if no replica is syncing state. */
 async function waitUntilLoaded(store: Store, values: Values): Promise<void> {
   const show = createPhaseDisplay()
   const synced = syncedStatePath(values)
-  for (let moved = { share: -1, atMs: 0 }; ; await sleep(POLL_INTERVAL_MS)) {
-    // The replica removes the dump after loading it, so this is read first.
-    const isWaiting = existsSync(importPaths(values).verified)
+  let lastProgress = { share: -1, atMs: 0 }
+
+  for (;;) {
+    // Check for the dump before reading the progress, because the replica removes the dump after loading it.
+    const hasDump = existsSync(importPaths(values).verified)
     const share = loadedShare(store)
     if (share === 1) return printLine('the replica has the full state')
     if (!hasWriter(synced))
       return printLine(
         'the dump is verified. The replica is stopped or runs without state sync, and loads it at its next start',
       )
-    // A store in the middle of a large commit reports no synced state.
-    if (
-      !isWaiting &&
-      withView(store, (storeView) => storeView.catchingUpTo === undefined && loadedShare(store) < 1)
-    )
+
+    // If the dump is gone but the state is incomplete, the replica has discarded the dump. Draw no such conclusion
+    // during a commit of several transactions, in which the store reports no synced state.
+    const wasDiscarded =
+      !hasDump && withView(store, (view) => view.catchingUpTo === undefined && loadedShare(store) < 1)
+    if (wasDiscarded)
       throw new Fault(
         'state-import/not-loaded',
         'the replica has discarded the dump: see its log, and import a new one',
       )
-    if (share > moved.share) moved = { share, atMs: performance.now() }
-    if (performance.now() - moved.atMs > LOADING_STALL_MS)
+
+    if (share > lastProgress.share) lastProgress = { share, atMs: performance.now() }
+    if (performance.now() - lastProgress.atMs > LOADING_STALL_MS)
       throw new Fault(
         'state-import/not-loaded',
         'the dump is verified, but the replica is not loading it: see its log for the reason. It keeps trying by itself',
       )
+
     show('loading into the replica', share)
+    await sleep(POLL_INTERVAL_MS)
   }
 }
 
+/** Reports whether a running process has the database open for writing. */
 function hasWriter(database: string): boolean {
   return lockHolderPid(join(database, 'writer.lock')) !== undefined
 }
 
+/** Returns a function that draws a progress bar. The time left is estimated anew for each phase, which `what` names. */
 function createPhaseDisplay(): (what: string, share: number) => void {
   const progress = startProgress(process.stderr)
   let phase = { what: '', share: 0, atMs: 0 }

@@ -1,6 +1,6 @@
 /**
- * The `synced-state` directory of a replica, with the full state from before its feed, and the `state-import`
- * directory, through which a dump reaches it.
+ * Opens two directories in a replica's data directory: `synced-state`, which holds the full state from before
+ * the feed began, and `state-import`, through which a dump reaches the replica.
  */
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -32,10 +32,12 @@ export function importPaths({ dataPath }: DataDirOptions) {
   return { root, staging: join(root, 'staging'), verified: join(root, 'verified') }
 }
 
+/** Reports whether a dump is being imported into this data directory, or ever was. */
 export function hasImported(options: DataDirOptions): boolean {
   return existsSync(importPaths(options).root)
 }
 
+/** Returns the handle with which state sync finds, opens and removes a verified dump. */
 export function verifiedDump(options: DataDirOptions): VerifiedDump {
   const path = importPaths(options).verified
   return {
@@ -71,11 +73,13 @@ export function isStateSyncEnabled(options: StateSyncOptions & ReplicaOptions): 
   const usesNode = syncsFromNode(options)
   checkEnodes(options)
   checkRethDatadir(options)
+
   if (usesNode && stateSyncEnodes.length === 0 && rethDataPath === undefined && masters.length === 0)
     throw new Fault(
       'options/invalid',
       `--state ${stateMode} needs to reach a node: add --masters or --state-sync-enode`,
     )
+
   return usesNode || stateFrom.length > 0
 }
 
@@ -99,6 +103,8 @@ export function openSyncedState(
     floorBytes: floorOf('stateCopy', options),
   })
   scope.defer(() => kv.close())
+
+  // Read the marker, only because that throws if the database has an unsupported format.
   reading(kv, readSyncMarker)
   return kv
 }
@@ -113,7 +119,6 @@ export function openSyncedStateReader(
   options: DataDirOptions,
   scope: Pick<Scope, 'defer'>,
 ): KeyValue | undefined {
-  return existsSync(dataFile(syncedStatePath(options)))
-    ? openSyncedState(options, 'reader', scope)
-    : undefined
+  if (!existsSync(dataFile(syncedStatePath(options)))) return undefined
+  return openSyncedState(options, 'reader', scope)
 }

@@ -15,9 +15,12 @@ import type { RestartPolicy } from '#base/lib/restart-policy.ts'
 
 /** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */
 const CRASH_CODE: FaultCode = 'thread/failed'
+/** The backoff between restarts of a thread, and how long a thread must run before its earlier failures are forgotten. */
 export const THREAD_RESTART = { minMs: 50, maxMs: 1_600, stableMs: 30_000 }
 
+/** A supervised thread, which is replaced if it crashes. */
 export interface ThreadSlot {
+  /** Returns the current thread. */
   thread(): Thread
   /** Stops supervising, so that the thread is not restarted when it exits. */
   detach(): void
@@ -26,8 +29,11 @@ export interface ThreadSlot {
 export interface ThreadSlotDeps {
   readonly clock: Clock
   readonly log: Logger
-  /** Shared by threads that fail for the same reasons. */
+  /**
+   * The backoff and the count of failures. Threads that tend to fail for the same reasons share one policy.
+   */
   readonly restarts: RestartPolicy
+  /** The most consecutive failures after which a thread is still restarted. */
   readonly restartsMax: number
 }
 
@@ -45,14 +51,19 @@ export async function openThreadSlot(
   let current = await start()
   let isDetached = false
 
+  /** Starts a successor of the failed thread, and retries until one runs. Throws if a restart cannot help. */
   const replaceFailed = async (cause: unknown): Promise<void> => {
-    for (let reason = cause; ; ) {
-      if ((faultCode(reason) ?? CRASH_CODE) !== CRASH_CODE) throw reason
+    let reason = cause
+    for (;;) {
+      const isCrash = (faultCode(reason) ?? CRASH_CODE) === CRASH_CODE
+      if (!isCrash) throw reason
+
       const { failures, pauseMs } = restarts.failed(clock.nowMs())
       if (failures > restartsMax) {
         const message = `${failures} threads failed in a row; last error: ${messageOf(reason)}`
         throw new Fault('thread/failed', message, {}, { cause: reason })
       }
+
       log.error('thread failed: restarting it', { thread: name, reason: messageOf(reason), pauseMs })
       await clock.sleep(pauseMs, scope.signal)
       try {
@@ -63,6 +74,7 @@ export async function openThreadSlot(
       }
     }
   }
+
   scope.spawn(name, async (signal) => {
     while (!isDetached && !signal.aborted) {
       const thread = current
@@ -73,11 +85,16 @@ export async function openThreadSlot(
         await thread.exited
         if (!isDetached && !signal.aborted) await replaceFailed(error)
       }
-      if (current === thread) return // it was stopped on purpose and has no successor
+
+      // A thread without a successor was stopped on purpose, which ends the supervision.
+      if (current === thread) return
     }
   })
+
   return {
     thread: () => current,
-    detach: () => void (isDetached = true),
+    detach() {
+      isDetached = true
+    },
   }
 }

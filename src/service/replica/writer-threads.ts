@@ -28,19 +28,20 @@ export function spawnWriterThreads(
       transfer: [meterPort, backfillPort, stateSyncPort].filter((port) => port !== undefined),
     })
   }
+
+  // The state sync thread is needed to download state, to fetch old blocks, or to serve old blocks to other
+  // replicas.
   const servesBlocks =
     options.found !== undefined && options.genesisPath === undefined && !options.isLocalStore
-  const backfill =
-    downloadsState(options) || wantsBackfill(options) || servesBlocks ? new MessageChannel() : undefined
-  const stateSyncThread = backfill
-    ? spawnWriter(
-        {
-          name: 'state-sync',
-          entry: new URL('./workers/state-sync.ts', import.meta.url),
-        },
-        backfill.port1,
-      )
-    : undefined
+  const needsStateSyncThread = downloadsState(options) || wantsBackfill(options) || servesBlocks
+  const backfill = needsStateSyncThread ? new MessageChannel() : undefined
+  const stateSyncThread =
+    backfill &&
+    spawnWriter(
+      { name: 'state-sync', entry: new URL('./workers/state-sync.ts', import.meta.url) },
+      backfill.port1,
+    )
+
   const applier = spawnWriter(
     { name: 'applier', entry: new URL('./workers/applier.ts', import.meta.url) },
     backfill?.port2,
@@ -54,6 +55,7 @@ export function downloadsState(options: ApplierThreadData['options']): boolean {
   return syncsState(options) || (usesSnapshots(options) && !options.isOnDemand)
 }
 
+/** Checks whether the replica gets the full state through state sync: from a node, another replica or a dump. */
 function syncsState(options: ApplierThreadData['options']): boolean {
   if (options.isOnDemand) return false
   return isStateSyncEnabled(options) || options.found?.state !== undefined || hasImported(options)

@@ -17,7 +17,7 @@ import {
 import { join } from 'node:path'
 import { makeDirectory, syncDirectory } from '#base/io/node/disk/make-directory.ts'
 
-/** What a replica itself creates in its chunk directory. */
+/** Matches the names that a replica itself creates in its chunk directory. */
 const OWN_ENTRY = /^(chunks|manifests|damaged|scrub-cursor|owned-by-replica|writer\.lock)$/
 
 /** Reports whether a directory exists on a file system that is mounted read-only. */
@@ -30,13 +30,20 @@ export function isReadOnly(path: string): boolean {
   }
 }
 
-/** Makes `local` a link to a writable volume. @throws Error if that would discard a snapshot */
+/**
+ * Replaces the directory `local` with a link to a writable volume. @throws Error if that would delete a
+ * snapshot, or files that are not the replica's
+ */
 export function linkDirectory(volume: string, local: string): void {
   if (existsSync(local) && realpathSync(local) === realpathSync(volume)) return
-  if (!isLink(local) && entriesOf(join(local, 'chunks')).some((entry) => entry.isFile()))
-    throw new Error(`${local} already has a snapshot: move its contents there, or delete it`)
-  const foreign = isLink(local) ? undefined : entriesOf(local).find(({ name }) => !OWN_ENTRY.test(name))
-  if (foreign !== undefined) throw new Error(`${local} must become a link: move ${foreign.name} out of it`)
+
+  if (!isLink(local)) {
+    if (entriesOf(join(local, 'chunks')).some((entry) => entry.isFile()))
+      throw new Error(`${local} already has a snapshot: move its contents there, or delete it`)
+    const foreign = entriesOf(local).find(({ name }) => !OWN_ENTRY.test(name))
+    if (foreign !== undefined) throw new Error(`${local} must become a link: move ${foreign.name} out of it`)
+  }
+
   unlinkDirectory(local)
   rmSync(local, { recursive: true, force: true })
   symlinkSync(volume, local)
@@ -56,22 +63,26 @@ export function unlinkDirectory(local: string): void {
 export function linkObjects(volume: string, local: string): void {
   if (entriesOf(join(volume, 'manifests')).length === 0)
     throw new Error('it is read-only, and has no snapshot')
-  // Manifests come last, because each says that its chunks are present.
-  for (const folder of ['chunks', 'manifests']) {
-    const from = join(volume, folder)
-    const to = join(local, folder)
-    makeDirectory(to)
-    const names = new Set(entriesOf(from).map(({ name }) => name))
-    for (const entry of entriesOf(to)) {
-      const path = join(to, entry.name)
-      const isStale =
-        entry.isSymbolicLink() && !(names.has(entry.name) && readlinkSync(path) === join(from, entry.name))
-      if (isStale) unlinkSync(path)
-      else names.delete(entry.name)
-    }
-    for (const name of names) symlinkSync(join(from, name), join(to, name))
-    syncDirectory(to)
+
+  // Link the manifests last, because the presence of a manifest implies that its chunks are present.
+  for (const folder of ['chunks', 'manifests']) linkEntries(join(volume, folder), join(local, folder))
+}
+
+/** Links each entry of `from` into `to`, and removes all other links there. Regular files in `to` are kept. */
+function linkEntries(from: string, to: string): void {
+  makeDirectory(to)
+
+  const missing = new Set(entriesOf(from).map(({ name }) => name))
+  for (const entry of entriesOf(to)) {
+    const path = join(to, entry.name)
+    const isStale =
+      entry.isSymbolicLink() && !(missing.has(entry.name) && readlinkSync(path) === join(from, entry.name))
+    if (isStale) unlinkSync(path)
+    else missing.delete(entry.name)
   }
+
+  for (const name of missing) symlinkSync(join(from, name), join(to, name))
+  syncDirectory(to)
 }
 
 function isLink(path: string): boolean {

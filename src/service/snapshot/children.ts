@@ -21,14 +21,12 @@ export function toEnvironment<T extends OptionTable>(
   table: T,
   values: Readonly<Record<keyof T, unknown>>,
 ): Record<string, string> {
-  return Object.fromEntries(
-    Object.entries(table)
-      .map(([name, { flag }]) => [
-        `DROVER_${flag.toUpperCase().replaceAll('-', '_')}`,
-        String(values[name] || ''),
-      ])
-      .filter(([, value]) => value !== ''),
-  )
+  const variables: Record<string, string> = {}
+  for (const [name, { flag }] of Object.entries(table)) {
+    const value = String(values[name] || '')
+    if (value !== '') variables[`DROVER_${flag.toUpperCase().replaceAll('-', '_')}`] = value
+  }
+  return variables
 }
 
 /**
@@ -46,8 +44,11 @@ export function startRole(
 ): { readonly ready: Promise<unknown>; check(): void } {
   const { variables, log, scope } = deps
   let failure: Fault | undefined
-  const onExit = (reason: string): Fault =>
-    (failure = new Fault('dev/role-failed', `${name} exited (${reason}): see its output above`))
+  const onExit = (reason: string): Fault => {
+    failure = new Fault('dev/role-failed', `${name} exited (${reason}): see its output above`)
+    return failure
+  }
+
   const child = superviseChild(name, [MAIN, ...args], {
     log,
     restart: () => false,
@@ -55,6 +56,7 @@ export function startRole(
     variables: () => variables,
   })
   scope.defer(() => child.stop())
+
   return {
     ready: child.ready,
     check() {
@@ -65,24 +67,31 @@ export function startRole(
 
 /** Waits until the replica at an HTTP address is ready and has finished state sync. */
 export async function waitUntilSynced(url: string, step: ProgressCallback): Promise<void> {
-  // Require two successes in a row, because state sync starts shortly after the replica becomes ready.
-  for (let successes = 0; ; await sleep(POLL_INTERVAL_MS)) {
+  let successes = 0
+  for (;;) {
+    // `ready` is the response, or the error message if the request has failed.
     const ready = await httpRequest(new URL('/ready', url), { timeoutMs: REQUEST_TIMEOUT_MS }).catch(
       messageOf,
     )
     const isReady = typeof ready !== 'string' && ready.status === 200
     const metrics = isReady ? await fetchText(url, '/metrics') : undefined
-    const share =
-      metrics === undefined
-        ? 0
-        : Number(/^drover_replica_state_sync_progress_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
+    const share = metrics === undefined ? 0 : syncProgressIn(metrics)
+
+    // Require two successes in a row, because state sync starts shortly after the replica becomes ready.
     successes = share === 1 ? successes + 1 : 0
     if (successes === 2) return
+
     await step(`waiting for the replica at ${url}${typeof ready === 'string' ? `: ${ready}` : ''}`, share)
+    await sleep(POLL_INTERVAL_MS)
   }
 }
 
-/** Returns undefined unless the request succeeds. */
+/** Returns the progress of state sync in a replica's metrics, from 0 to 1. A replica that syncs no state counts as 1. */
+function syncProgressIn(metrics: string): number {
+  return Number(/^drover_replica_state_sync_progress_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
+}
+
+/** Fetches the body at a path of the replica. Returns undefined unless the request succeeds. */
 async function fetchText(url: string, path: string): Promise<string | undefined> {
   const response = await httpRequest(new URL(path, url), { timeoutMs: REQUEST_TIMEOUT_MS }).catch(
     () => undefined,

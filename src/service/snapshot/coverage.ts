@@ -1,4 +1,7 @@
-/** Says what the checks of snapshots have covered, and what several snapshots have in common. */
+/**
+ * Builds the messages that describe how much of a snapshot was verified, and which snapshots share a base
+ * layer.
+ */
 import { isChecked, lastCheckMs, type Manifest } from '#store/chunks/manifest.ts'
 import { formatDuration } from './progress.ts'
 import { shortId } from './task.ts'
@@ -11,7 +14,10 @@ export function describeVerified(snapshot: Manifest, nowMs: number): string {
   return `only its new layer and blocks were read back. The older layers were last checked ${age} ago: drover snapshot verify reads them again`
 }
 
-/** Returns a line for each base that several snapshots share, because they are not independent copies. */
+/**
+ * Returns a warning for each base layer that several snapshots share, because those snapshots are not
+ * independent copies.
+ */
 export function describeSharedBases(snapshots: readonly Manifest[]): string[] {
   const byBase = Map.groupBy(snapshots, ({ layers: [base = []] }) => base.map(({ hash }) => hash).join())
   return [...byBase.values()]

@@ -30,7 +30,7 @@ import { collectFault } from '#cluster/snapshot/repository/repository.ts'
 import { openWithReadRetries } from '#cluster/snapshot/repository/retry.ts'
 import { notReady } from '#cluster/snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#cluster/snapshot/create/take.ts'
-import { allBlobsOf, bytesOf, isChecked } from '#store/chunks/manifest.ts'
+import { allBlobsOf, bytesOf, isChecked, type Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { withView, type Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
@@ -44,7 +44,10 @@ import {
 } from './task.ts'
 import { lastCommon } from '#cluster/feed/codec/truncation.ts'
 
-/** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
+/**
+ * The pause before this command places its hold (hold.ts) on the replica. In a series of runs, it lets the
+ * replica rebase onto the previous snapshot.
+ */
 const REBASE_PAUSE_MS = 2_000
 
 export const createOptions = {
@@ -90,26 +93,34 @@ export async function createAndPrune(
 ): Promise<void> {
   if (values.sync) await syncReplica(values, values.replicaArgs, task)
   else lowerOwnPriority()
+
   const faults: Fault[] = []
   await collectFault(faults, create(values, task))
-  // Prune even after a failure, because its chunks may have filled the disk.
-  if (values.keep !== undefined && faults[0]?.code !== 'snapshot/stopped' && !task.scope.signal.aborted)
+
+  // Prune even after a failed run, because the chunks that it wrote may have filled the disk.
+  const wasStopped = faults[0]?.code === 'snapshot/stopped' || task.scope.signal.aborted
+  if (values.keep !== undefined && !wasStopped)
     await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
+      // Only print the error if the repository is busy, or if it would hide the failure of the run.
       if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
       printLine(`skipped pruning: ${messageOf(error)}`)
     })
+
   if (faults[0] !== undefined) throw faults[0]
 }
 
-/** Returns when the newest snapshot was taken. */
+/** Returns when the newest snapshot was taken, in Unix milliseconds, or undefined if there is none. */
 export async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
   const { found } = await repository.list()
   return found.length === 0 ? undefined : Math.max(...found.map(({ takenAtMs }) => takenAtMs))
 }
 
+/** Takes one snapshot of the store in `--datadir`, and prints a summary. */
 async function create(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope, clock } = task
   const startedMs = clock.nowMs()
+
+  // Open the replica's store read-only.
   const path = join(values.dataPath, 'store')
   if (!existsSync(path))
     throw notReady(
@@ -121,6 +132,8 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
   const store = openStore(kv, { compress: task.compress, copy })
   const identity = store.identity()
   if (identity === undefined) throw notReady('the store is still empty')
+
+  // Open the feed if one is given, and check that the replica follows it.
   const { feed: address } = values
   const feed =
     address === undefined
@@ -128,6 +141,7 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
       : await openWithReadRetries(() => openFeed({ ...values, feed: address }, identity, scope), task.retry)
   if (feed !== undefined && (await feed.identity()) !== identity.feed)
     throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
+
   await using lock = await lockForWriting(repository, task)
   if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
   const existedBefore = await repository.inventory()
@@ -144,6 +158,22 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     feed,
     checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
   })
+
+  const elapsedMs = clock.nowMs() - startedMs
+  printCreated(snapshot, { existedBefore, elapsedMs, nowMs: clock.wallMs() })
+  if (feed === undefined)
+    printLine('without --feed, this snapshot can only start replicas, and does not count for retention')
+}
+
+interface RunSummary {
+  /** Reports whether the repository had an object before the run. */
+  readonly existedBefore: Awaited<ReturnType<SnapshotTask['repository']['inventory']>>
+  readonly elapsedMs: number
+  readonly nowMs: number
+}
+
+/** Prints the size of a new snapshot, how much of it is new, and how much was verified. */
+function printCreated(snapshot: Manifest, { existedBefore, elapsedMs, nowMs }: RunSummary): void {
   const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)
   const added = [
@@ -151,13 +181,12 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     ...history.filter(({ index }) => !existedBefore(index)),
   ]
   const sizes = `${formatSize(bytesOf([...blobs, ...history]))}, of which ${formatSize(bytesOf(added))} are new`
+
   printLine(
-    `${isChecked(snapshot) ? 'created and verified' : 'created'} snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,
+    `${isChecked(snapshot) ? 'created and verified' : 'created'} snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(elapsedMs)})`,
   )
-  printLine(describeVerified(snapshot, clock.wallMs()))
+  printLine(describeVerified(snapshot, nowMs))
   if (history.length > 0) printLine(`it includes ${countBlocks(history)} blocks from before the feed`)
-  if (feed === undefined)
-    printLine('without --feed, this snapshot can only start replicas, and does not count for retention')
 }
 
 /**
@@ -179,24 +208,25 @@ async function prepareCheckpoint(
   const { first } = await feed.bounds()
   const { checkpointPath: path } = values
   const { found } = await repository.list()
-  const sources = [
-    ...found
-      .filter((one) => one.feed === identity.feed && one.position <= position)
-      .map(
-        ({ checkpoint }) =>
-          async () =>
-            checkpoint && collectFault([], repository.get(checkpoint)),
-      ),
-    async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
-  ]
-  const startFrom =
-    (from: Checkpoint | undefined): TakeDeps['checkpointAt'] =>
-    ({ joined }) =>
-      replayAsMaster({ from, end: joined.position }, { feed, step })
+
+  const startFrom = (from: Checkpoint | undefined): TakeDeps['checkpointAt'] => {
+    return ({ joined }) => replayAsMaster({ from, end: joined.position }, { feed, step })
+  }
+
+  // Try the checkpoints of earlier snapshots, newest first, and then the file in `--checkpoint`. Use the first one
+  // that is readable, and whose records the feed still has.
+  const readCheckpointOf = async ({ checkpoint }: Manifest) =>
+    checkpoint && collectFault([], repository.get(checkpoint))
+  const readCheckpointFile = async () =>
+    path === undefined ? undefined : readFile(path).catch(() => undefined)
+  const earlier = found.filter((one) => one.feed === identity.feed && one.position <= position)
+  const sources = [...earlier.map((snapshot) => () => readCheckpointOf(snapshot)), readCheckpointFile]
   for (const read of sources) {
     const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
     if (from?.identity === identity.feed && (await lastCommon(feed, [from]))) return startFrom(from)
   }
+
+  // Without a checkpoint, only an untrimmed feed can be replayed.
   if (first === 0) return startFrom(undefined)
   const reason = path === undefined ? '' : `, and ${path} is unreadable, too old or from another feed`
   throw notReady(
@@ -211,6 +241,7 @@ async function prepareCheckpoint(
 async function syncReplica(values: Values, extraArgs: readonly string[], task: SnapshotTask): Promise<void> {
   const port = await reservePort(task.scope)
   const link = await reservePort(task.scope)
+
   const baseArgs = [
     '--id',
     'snapshotter',
@@ -224,13 +255,16 @@ async function syncReplica(values: Values, extraArgs: readonly string[], task: S
     `127.0.0.1:${link}`,
   ]
   const variables = {
-    // It serves no callers. As a variable, this gives way to a flag in `extraArgs`.
+    // Keep as little state history as possible, because this replica serves no callers. Pass that as a
+    // variable, so that a flag in `extraArgs` can override it.
     DROVER_STATE_HISTORY: process.env['DROVER_STATE_HISTORY'] ?? String(SHORTEST_WINDOW.blocks),
     ...toEnvironment({ ...commonOptions, ...floorOptions, feed: feedAndScheduleOptions.feed }, values),
   }
+
   const child = startRole('snapshotter', ['replica', ...baseArgs, '--rpc-threads', '1', ...extraArgs], {
-    ...task,
     variables,
+    log: task.log,
+    scope: task.scope,
   })
   await child.ready
   await waitUntilSynced(`http://127.0.0.1:${port}`, (what, share) => task.step(what, share).then(child.check))

@@ -11,15 +11,18 @@ import type { Job } from '#cluster/snapshot/repository/lock.ts'
 
 const ENTRY = new URL('./scheduled-run.ts', import.meta.url)
 
-/** The first message to the child. Any later one asks it to stop. */
+/** The first message to the child. The only later message is `stop`. */
 export interface RunRequest<Values> {
   readonly release: string
   readonly job: Job
-  /** As the scheduler has parsed them, because the cluster file may have been edited since. */
+  /**
+   * The job's options as the scheduler parsed them. The child does not parse them again, because the cluster
+   * file may have been edited since.
+   */
   readonly values: Values
 }
 
-/** The child's only message. */
+/** The fault with which a run failed. It is the only message that the child sends. */
 export type RunFailure = Pick<Fault, 'code' | 'message'>
 
 /**
@@ -30,11 +33,13 @@ export type RunFailure = Pick<Fault, 'code' | 'message'>
  */
 export async function forkRun(job: Job, values: object, stop: AbortSignal): Promise<void> {
   if (stop.aborted) return
+
   const request = { release: ownRelease(), job, values }
   const failure = await runChild(request, stop).catch((error: unknown) => exited(messageOf(error)))
   if (failure !== undefined) throw new Fault(failure.code, failure.message)
 }
 
+/** Forks the child and sends it the request. Returns its failure, or undefined if it succeeded. */
 async function runChild(request: RunRequest<object>, stop: AbortSignal): Promise<RunFailure | undefined> {
   const cache = compileCacheDir()
   const child = fork(ENTRY, [], {
@@ -42,18 +47,28 @@ async function runChild(request: RunRequest<object>, stop: AbortSignal): Promise
     env: { ...process.env, ...(cache !== undefined && { NODE_COMPILE_CACHE: cache }) },
   })
   await once(child, 'spawn')
+
   let failure: RunFailure | undefined
-  child.on('message', (message) => void (failure = message as RunFailure))
+  child.on('message', (message) => {
+    failure = message as RunFailure
+  })
   child.send(request, () => {})
-  // Not a signal: the child may have had one from the terminal, and a second would end it at once.
-  const askToStop = (): void => void child.send('stop', () => {})
+
+  // Ask the child to stop with a message, not a signal. It may already have received a signal from the terminal, and
+  // a second one would end it at once.
+  const askToStop = (): void => {
+    child.send('stop', () => {})
+  }
   stop.addEventListener('abort', askToStop)
   const [code, signal] = await once(child, 'close').finally(() =>
     stop.removeEventListener('abort', askToStop),
   )
-  return failure ?? (code === 0 ? undefined : exited(signal ?? `exit code ${code}`))
+
+  if (failure !== undefined) return failure
+  return code === 0 ? undefined : exited(signal ?? `exit code ${code}`)
 }
 
+/** Creates the failure of a child that ended without reporting a fault. */
 function exited(reason: string): RunFailure {
   return new Fault(
     'snapshot/run-exited',

@@ -1,8 +1,10 @@
 /**
  * The hold file, with which `drover snapshot create` stops a replica from rebasing while a snapshot is taken.
- * While the command reads the local layer, the file also names the oldest block whose state history it needs.
- * Afterwards the replica prunes no blocks, because the command reads them.
- * The command keeps renewing the file, so the hold expires if the command is killed.
+ *
+ * While the command reads the replica's local layer (the state changes since its base), the file holds the
+ * number of the oldest block whose state history the command needs. Afterwards the file's text is empty, and
+ * the replica prunes no blocks, because the command is reading them. The command keeps renewing the file, so
+ * the hold expires if the command is killed.
  */
 import { existsSync, rmSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
@@ -20,7 +22,10 @@ import { writeCheckedFile } from '#base/io/node/disk/small-file.ts'
 import { decodeChecked } from '#base/io/storage/checked-file.ts'
 import { untilTickMs } from '#base/io/ticks.ts'
 
+/** The age at which a hold file that has not been renewed expires. */
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
+const RENEW_INTERVAL_MS = TTL_MS / 12
+/** The interval at which the replica reads the hold file. */
 const POLL_INTERVAL_MS = 500
 
 const holdFile = (dataPath: string): string => join(dataPath, 'snapshot.hold')
@@ -41,10 +46,13 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
       throw new Fault('disk/not-writable', `cannot write ${file}: ${messageOf(cause)}`, {}, { cause })
     }
   }
+
   scope.spawn('renew the hold', async (signal) => {
-    for (;;) await sleep(TTL_MS / 12, undefined, { signal }).then(() => collectFault([], write())) // an expired hold is detected later
+    // Ignore a failed renewal. If the hold expires as a result, the snapshot detects that later.
+    for (;;) await sleep(RENEW_INTERVAL_MS, undefined, { signal }).then(() => collectFault([], write()))
   })
   scope.defer(() => rmSync(file, { force: true }))
+
   return async (from) => {
     text = String(from ?? '')
     await write()
@@ -71,27 +79,41 @@ export function watchHolds(
   },
   scope: Scope,
 ): RebaseDeps['held'] {
+  /** The current hold. `bytesMax` limits the state history while it lasts, and becomes 0 once that is exceeded. */
   let hold: { readonly text: string; bytesMax: number } | undefined
+
+  /** Updates the hold from the text of the file, which is undefined if there is no valid file. */
+  const update = (text: string | undefined): void => {
+    const bytes = text ? store.historyBytes() : 0
+    if (text === undefined) hold = undefined
+    else if (text !== hold?.text)
+      hold = { text, bytesMax: bytes + snapshotLimits.snapshotHistoryBytesMax.value }
+
+    if (hold?.bytesMax && bytes > hold.bytesMax) {
+      log.warn(
+        'snapshot creation is holding too much state history: pruning it; raise --duty-cycle of drover snapshot create',
+      )
+      hold.bytesMax = 0
+    }
+
+    sharedStatus.setPinnedFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)
+  }
+
   scope.spawn('watch snapshot holds', async (signal) => {
-    for (; ; await sleep(untilTickMs(Date.now(), POLL_INTERVAL_MS), undefined, { signal })) {
-      const text = await readHold(holdFile(dataPath)).catch(() => undefined) // just removed
+    for (;;) {
+      // Treat a failed read as no hold, because the command may just have removed the file.
+      const text = await readHold(holdFile(dataPath)).catch(() => undefined)
       signal.throwIfAborted()
-      const bytes = text ? store.historyBytes() : 0
-      if (text !== hold?.text)
-        hold =
-          text === undefined
-            ? undefined
-            : { text, bytesMax: bytes + snapshotLimits.snapshotHistoryBytesMax.value }
-      if (hold?.bytesMax && bytes > hold.bytesMax) {
-        log.warn(
-          'snapshot creation is holding too much state history: pruning it; raise --duty-cycle of drover snapshot create',
-        )
-        hold.bytesMax = 0
-      }
-      sharedStatus.setPinnedFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)
+      update(text)
+
+      await sleep(untilTickMs(Date.now(), POLL_INTERVAL_MS), undefined, { signal })
     }
   })
-  return () => hold && (hold.text === '' ? 'base' : 'localLayer')
+
+  return () => {
+    if (hold === undefined) return undefined
+    return hold.text === '' ? 'base' : 'localLayer'
+  }
 }
 
 /** Returns the text of a hold file, or undefined if it is missing, expired or damaged. */

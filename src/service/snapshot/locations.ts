@@ -36,6 +36,7 @@ import { isReadOnly, linkDirectory, linkObjects, unlinkDirectory } from './base-
 const OWNER_MARKER = 'owned-by-replica'
 /** The folder in which any thread or process leaves an empty file for each damaged object that it has found. */
 const DAMAGE_REPORTS = 'damaged'
+/** The broadcast channel on which threads report missing or damaged objects to the chunk fetcher. */
 const MISSING_CHUNKS_CHANNEL = 'missing chunks'
 const REPORT_INTERVAL_MS = 1_000
 
@@ -43,16 +44,24 @@ export type LocationSettings = RepositoryOptions &
   Partial<FloorOptions> &
   SecretSettings &
   TlsSettings & {
-    /** Lets a long job outlast an outage of S3, if it has no other location to fall back on. */
+    /**
+     * Retries failed S3 requests, so that a long job outlasts an outage. Used only if S3 is the only
+     * location.
+     */
     readonly retry?: Retry
-    /** Set for a member of the cluster, which turns to other sources instead of waiting for S3. */
+    /**
+     * Makes requests to an unavailable S3 fail at once. Set by members of the cluster, which have other
+     * sources to try.
+     */
     readonly failsFast?: boolean
   }
+/** A replica, or a master's local store, that owns a local chunk directory. */
 type Owner = { readonly dataPath: string }
 
 /**
- * Opens a repository over all `--snapshots` locations. The signal closes its connections. @throws Fault
- * options/*
+ * Opens a repository over all `--snapshots` locations. The signal closes its connections.
+ *
+ * @throws Fault options/*
  */
 export async function openRepository(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
   const locations = await Promise.all(
@@ -72,8 +81,10 @@ export async function openLocation(
   const kind = locationKind(location)
   if (kind === 'folder') return openDirectoryStorage(location, floorOf('snapshot', settings))
   if (kind === 'peer') return openPeer(location, settings, signal)
+
   const { retry, snapshots, s3Endpoint } = settings
-  const bucket = (await import('#cluster/snapshot/storage/s3.ts')).openS3(location, s3Endpoint, signal)
+  const { openS3 } = await import('#cluster/snapshot/storage/s3.ts')
+  const bucket = openS3(location, s3Endpoint, signal)
   if (retry && snapshots.length === 1) return withChunkRetries(bucket, retry)
   return settings.failsFast ? failingFast(bucket, createClock()) : bucket
 }
@@ -88,14 +99,17 @@ export function openPeer(location: string, settings: OpenSettings, signal: Abort
   const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
   const dial = (until: AbortSignal) =>
     openExchange({ ...call, role: 'replica' }, deps, until).then(createStateRequester)
+
   return peerObjects(location, { dial, clock: deps.clock, callerName: settings.callerName }, signal)
 }
 
+/** Returns the name by which this process introduces itself to a peer. */
 export const processName = (): string => `${hostname()}/${process.pid}`
 
 /**
- * Opens a repository with exactly one location, for commands that modify or verify it. @throws Fault
- * options/*
+ * Opens a repository with exactly one location, for commands that modify or verify it.
+ *
+ * @throws Fault options/*
  */
 export function openSingleLocation(settings: LocationSettings, signal: AbortSignal): Promise<Repository> {
   const [location, other] = settings.snapshots
@@ -104,14 +118,17 @@ export function openSingleLocation(settings: LocationSettings, signal: AbortSign
       'options/missing',
       '--snapshots must name exactly one location: a directory, s3://BUCKET/PREFIX or peer:ADDRESS',
     )
+
   if (existsSync(join(location, OWNER_MARKER)))
     throw new Fault(
       'options/invalid',
       `--snapshots: ${location} belongs to a replica, which would delete other snapshots in it; choose another directory`,
     )
+
   return openRepository(settings, signal)
 }
 
+/** Returns the path of the replica's local chunk directory. */
 export const localChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'snapshot')
 
 /**
@@ -132,17 +149,24 @@ export function openLocalChunks(
   return new Repository([{ ...storage, reportDamage }], { sha256, checksum })
 }
 
-/** Creates a function that passes the reports of damaged objects to the chunk fetcher, and describes them. */
+/**
+ * Creates a function that consumes the reports of damaged objects: it asks the chunk fetcher to download each
+ * object again, and returns a message for each.
+ */
 export function forwardDamagedChunks(owner: Owner, scope: Pick<Scope, 'defer'>): () => string[] {
   const reports = join(localChunksPath(owner), DAMAGE_REPORTS)
   const request = createMissingChunkReporter(scope)
-  return () =>
-    (existsSync(reports) ? readdirSync(reports) : []).map((file) => {
+
+  return () => {
+    if (!existsSync(reports)) return []
+
+    return readdirSync(reports).map((file) => {
       const name = file.replace('-', '/')
       rmSync(join(reports, file))
       request(name)
       return `${join(localChunksPath(owner), name)} is damaged`
     })
+  }
 }
 
 /**
@@ -156,18 +180,26 @@ export function lockLocalChunks(
 ): void {
   const local = resolve(localChunksPath(owner))
   const volume = resolve(owner.basePath ?? local)
+  /** The directory that the replica writes to. */
   const path = isReadOnly(volume) ? local : volume
+
   try {
     if (volume.startsWith(local + sep)) throw new Error(`it is inside ${local}`)
     if (path !== volume) unlinkDirectory(local)
     for (const dir of [owner.dataPath, path]) makeDirectory(dir)
+
+    // Refuse a directory that is a snapshot repository, because the replica would delete the other snapshots
+    // in it.
     const isShared = owner.snapshots.some((location) => resolve(location) === path)
     const hasObjects = readdirSync(path).some((name) => name === 'chunks' || name === 'manifests')
     if (isShared || (hasObjects && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')
+
     ifPossible(() => makeDirectory(join(path, DAMAGE_REPORTS)))
     if (!existsSync(join(path, OWNER_MARKER))) replaceFile(join(path, OWNER_MARKER), '')
     scope.defer(lockDirectory(path, { code: 'store/locked', what: 'snapshot' }))
+
+    // Link the whole volume if it is writable, and otherwise each of its objects.
     if (path === volume) linkDirectory(volume, local)
     else linkObjects(volume, local)
   } catch (cause) {
@@ -195,6 +227,7 @@ export function openChunkReader(
       (location) => location !== GOSSIP_LOCATION && locationKind(location) === 'folder',
     ),
   ]
+
   const locations = dirs.map((dir) => openDirectoryFiles(dir, 'for a while'))
   for (const location of locations) scope.defer(location.close)
   return openLookups({ locations, checksum, onMissing: createMissingChunkReporter(scope) })
@@ -210,6 +243,7 @@ function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string)
     channel?.close()
     channel = undefined
   })
+
   let reported = { names: new Set<string>(), untilMs: 0 }
   return (name) => {
     if (performance.now() > reported.untilMs)

@@ -27,8 +27,9 @@ import { openRepository, type LocationSettings } from './locations.ts'
 type Settings = MasterOptions & LocationSettings
 
 /**
- * Restores a master's feed checkpoint from a snapshot, if it needs one to join the feed. If none can be read, it
- * reads an untrimmed feed from its start instead.
+ * Restores a master's feed checkpoint from a snapshot, if the master needs one to join the feed. If no
+ * snapshot can be read and the feed is untrimmed, it only logs a warning, because the master can read that
+ * feed from its start.
  *
  * @throws Fault snapshot/*
  */
@@ -42,9 +43,13 @@ export async function restoreMaster(
   feedScope.defer(() => feed.close())
   const disk = createDisk(options.dataPath, floorOf('metadata'))
   const repository = await openRepository({ ...options, failsFast: true }, scope.signal)
+
+  // Find the master's saved checkpoint. If it is of this feed, use the newest one that the feed still agrees
+  // with.
   const newest = await readCheckpoint(disk)
-  const isOwn = newest?.identity === (await feed.identity())
-  const saved = newest && isOwn ? await commonCheckpoint(newest, { folder: disk, feed }) : newest
+  const isOfThisFeed = newest?.identity === (await feed.identity())
+  const saved = newest && isOfThisFeed ? await commonCheckpoint(newest, { folder: disk, feed }) : newest
+
   const restore = async ({ checkpoint }: Manifest): Promise<void> =>
     disk.replace(CHECKPOINT_FILE, await repository.get(checkpoint as Blob))
   const cursor = saved && { feed: saved.identity, position: saved.position + 1 }
@@ -69,11 +74,13 @@ export async function replayAsMaster(
 ): Promise<Uint8Array> {
   const readBack = new ReadBack('', createRandom(), { onAlarm() {}, onLease() {} })
   if (from !== undefined) readBack.restore(from.state)
+
   const first = from === undefined ? 0 : from.position + 1
   for await (const record of recordsBetween(feed, first, end)) {
     await step('reading the feed', (record.position - first) / (end - first))
     readBack.apply(record)
   }
+
   const checkpoint = createCheckpoint(await feed.identity(), readBack) ?? from
   if (checkpoint === undefined) throw new Fault('feed/foreign', 'the feed is empty: check --feed')
   return encodeCheckpoint(checkpoint)

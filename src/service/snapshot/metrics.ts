@@ -19,6 +19,7 @@ export async function serveMetrics(
   { meter, log, scope }: { readonly meter: ScrapableMeter; readonly log: Logger; readonly scope: Scope },
 ): Promise<void> {
   if (port === undefined) return
+
   const listener = await httpServerFor({ vhosts }).listen(
     { kind: 'metrics', host, port, bodyBytesMax: 0 },
     createMetricsHandler(() => meter.render()),
@@ -47,6 +48,7 @@ export function createRunMetrics(meter: Meter) {
     'Last success of the scheduled job, on any machine, as a Unix timestamp. Until there is one, the start of this process.',
     { task: ['create', 'retain'] },
   )
+
   return {
     runs,
     /** Updates the gauges from which an alert can tell that a job is overdue, even while a run hangs. */
@@ -61,7 +63,9 @@ export function createRunMetrics(meter: Meter) {
     async measureNewest(repository: Repository): Promise<void> {
       const { found, faults } = await repository.list()
       const [newest] = found
-      if (newest === undefined && faults.length > 0) return // the run itself reports the faults
+      // Leave the gauges as they are if no manifest is readable. The run itself reports those faults.
+      if (newest === undefined && faults.length > 0) return
+
       block.set(newest?.block.number ?? 0)
       time.set(Math.floor((newest?.takenAtMs ?? 0) / 1_000))
     },

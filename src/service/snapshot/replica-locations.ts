@@ -14,6 +14,7 @@ import { GOSSIP_LOCATION } from '#cluster/snapshot/options.ts'
 import { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { openPeer, openLocation, type LocationSettings, processName } from './locations.ts'
 
+/** The shortest pause before busy peers are asked for a download slot again. Jitter makes it up to twice as long. */
 const SLOT_PAUSE_MS = 1_000
 const WAIT_LOG_INTERVAL_MS = 60_000
 
@@ -35,22 +36,31 @@ export async function openReplicaRepository(
   signal: AbortSignal,
 ): Promise<Repository> {
   const random = createRandom()
-  const own = { ...settings, callerName: `${processName()} ${settings.id}`, failsFast: true }
+  const openSettings = { ...settings, callerName: `${processName()} ${settings.id}`, failsFast: true }
+
+  // Open the configured locations. The gossip location stays undefined, because its members change over time.
   const fallback = found?.().snapshots === undefined ? [] : [GOSSIP_LOCATION]
   const configured = await Promise.all(
     [...new Set([...settings.snapshots, ...fallback])].map(async (location) =>
-      location === GOSSIP_LOCATION ? undefined : openLocation(location, own, signal),
+      location === GOSSIP_LOCATION ? undefined : openLocation(location, openSettings, signal),
     ),
   )
-  const open = (link: string): ObjectStore => asMember(openPeer(`peer:${link}`, own, signal), log)
+
+  const openMember = (link: string): ObjectStore =>
+    asMember(openPeer(`peer:${link}`, openSettings, signal), log)
   let members = new Map<string, ObjectStore>()
+  /** Returns the members that serve snapshots now, or a placeholder if the repository would have no location at all. */
   const currentMembers = (): ObjectStore[] => {
-    members = new Map(found?.().snapshots?.map((link) => [link, members.get(link) ?? open(link)]))
-    return members.size > 0 || configured.length > 1 ? [...members.values()] : [NO_MEMBER]
+    members = new Map(found?.().snapshots?.map((link) => [link, members.get(link) ?? openMember(link)]))
+    const hasLocation = members.size > 0 || configured.length > 1
+    return hasLocation ? [...members.values()] : [NO_MEMBER]
   }
+
   let loggedMs = Number.NEGATIVE_INFINITY
+  /** Waits before the next request to busy peers. Returns false instead if the read has waited too often. */
   const pause = async (pauses: number): Promise<boolean> => {
     if (pauses >= settings.pausesMax) return false
+
     if (clock.nowMs() - loggedMs > WAIT_LOG_INTERVAL_MS) {
       loggedMs = clock.nowMs()
       log.info('all peers with this snapshot are busy serving other replicas: waiting for a slot')
@@ -58,6 +68,7 @@ export async function openReplicaRepository(
     await clock.sleep(SLOT_PAUSE_MS * (1 + random.unit()), signal)
     return true
   }
+
   const now = (): ObjectStore[] => configured.flatMap((location) => location ?? currentMembers())
   return new Repository({ now, pause }, { sha256, checksum })
 }
@@ -68,8 +79,8 @@ export function defaultsToGossip({ snapshots }: LocationSettings, found: Locatio
 }
 
 /**
- * Treats an unreachable member as having no snapshots, so that it does not block the replica from using the
- * others.
+ * Wraps a member so that it lists no snapshots while it is unreachable. One such member then does not keep
+ * the replica from using the other locations.
  */
 function asMember(peer: ObjectStore, log: Logger): ObjectStore {
   const none = (error: unknown): [] => {
@@ -82,6 +93,7 @@ function asMember(peer: ObjectStore, log: Logger): ObjectStore {
 
 const rejectNoMember = (): Promise<never> =>
   Promise.reject(new Fault('snapshot/storage', 'no gossip member currently serves a snapshot'))
+/** The placeholder location while gossip knows no member with a snapshot. It lists nothing, and rejects all other requests. */
 const NO_MEMBER: ObjectStore = {
   address: GOSSIP_LOCATION,
   list: async () => [],

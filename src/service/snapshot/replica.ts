@@ -19,7 +19,7 @@ import { createRetry } from '#cluster/snapshot/repository/retry.ts'
 import { type RebaseDeps, runRebaseLoop } from '#cluster/snapshot/restore/rebase.ts'
 import { type ChunkFetcherDeps, runChunkFetcher } from '#cluster/snapshot/restore/chunk-fetcher.ts'
 import { importTrie, type TrieImportDeps } from '#cluster/snapshot/restore/import-trie.ts'
-import { restoreIfNeeded, restoreStore } from '#cluster/snapshot/restore/restore.ts'
+import { type RestoreDeps, restoreIfNeeded, restoreStore } from '#cluster/snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { hasWrongBase, type SharedStatus } from '#store/progress/shared-status.ts'
 import { withView, type Store } from '#store/store.ts'
@@ -37,7 +37,10 @@ import {
 import { openReplicaRepository, type LocationDeps, defaultsToGossip } from './replica-locations.ts'
 import { createProgressCallback } from './progress.ts'
 
-/** Requests for one chunk while all peers are busy (about a minute), before `state-sync/stalled` is reported. */
+/**
+ * How often a chunk is requested while all peers are busy, before `state-sync/stalled` is reported. That
+ * takes about a minute.
+ */
 const BUSY_RETRIES_MAX = 40
 const POLL_INTERVAL_MS = 50
 
@@ -45,6 +48,11 @@ type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettin
 
 interface Deps extends LocationDeps {
   readonly sharedStatus: SharedStatus
+}
+
+interface SyncDeps extends Deps, Pick<RebaseDeps, 'commit' | 'held'> {
+  readonly kv: KeyValue
+  readonly store: Store
 }
 
 /**
@@ -55,58 +63,96 @@ interface Deps extends LocationDeps {
  */
 export function startSnapshotSync(
   options: Settings & { readonly window: Horizon },
-  deps: Deps & Pick<RebaseDeps, 'commit' | 'held'> & { readonly kv: KeyValue; readonly store: Store },
+  deps: SyncDeps,
   scope: Scope,
 ): ((feed: RecordLog) => Promise<void>) | undefined {
-  const { store, sharedStatus, clock, log } = deps
+  const { kv, store, sharedStatus, commit, held, clock, log } = deps
   if (!usesSnapshots(options)) return undefined
+
   const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
-  const all = { ...deps, hasFreeSpace, base: openLocalChunks(options), compress: createZstd() }
+  const base = openLocalChunks(options)
+  const compress = createZstd()
   const chunks = openChunkReader(options, scope)
+
   scope.spawn('rebase onto snapshots', async (signal) => {
     while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
     if (!store.hasPartialState()) return
+
     const repository = await openReplicaRepository({ ...options, pausesMax: BUSY_RETRIES_MAX }, deps, signal)
     const oldest = () => withView(store, (view) => oldestWanted(options.window, view, store))
-    await runRebaseLoop({ ...all, chunks, repository, oldest }, signal)
+    await runRebaseLoop(
+      {
+        store,
+        sharedStatus,
+        commit,
+        held,
+        hasFreeSpace,
+        base,
+        chunks,
+        repository,
+        oldest,
+        compress,
+        clock,
+        log,
+      },
+      signal,
+    )
   })
+
   return async (feed) => {
+    // Never restore into a store that readers may already have opened.
     if (sharedStatus.sequence() > 0) return
-    if (options.horizon.kind === 'all')
-      return log.info(
+    if (options.horizon.kind === 'all') {
+      log.info(
         'archive replica skips automatic restore because snapshots have no state history: see drover snapshot restore',
       )
+      return
+    }
+
+    // Wait for a download slot indefinitely, because a restore that gave up would have to start over.
     const done = new AbortController()
-    // Wait for a slot indefinitely, because a restore that gave up would have to start over.
     const withoutWaitLimit = { ...options, pausesMax: Number.POSITIVE_INFINITY }
     const remote = await openReplicaRepository(withoutWaitLimit, deps, anySignal(scope.signal, done.signal))
-    const repository = all.base.withFallback(remote)
+    const repository = base.withFallback(remote)
+
     const identity = store.identity()
     const cursor = identity && {
       feed: identity.feed,
       position: withView(store, ({ position }) => position),
     }
-    const report = createProgressCallback(scope.signal, { log })
-    const space = createSpaceClaim(options.dataPath, floorOf('snapshot', options))
-    const step: typeof report = (...progress) => {
-      space.check(0)
-      return report(...progress)
-    }
-    const restore = (snapshot: Manifest) => {
-      // A base layer needs only its manifest to start. The replica fetches state on demand until the chunks fit.
-      const base = openLocalChunks(options, 'blocks')
-      return restoreStore(
-        snapshot,
-        { ...options, holds: options.serve as Part },
-        { ...all, base, repository, space, step },
-      )
-    }
+    const restore = createRestorer(options, { kv, repository, compress, log }, scope)
     const isOptional = defaultsToGossip(options, deps.found)
-    const local = options.basePath === undefined ? undefined : all.base
+    const local = options.basePath === undefined ? undefined : base
     await restoreIfNeeded(
       { cursor, local, restore, isOptional, needs: 'state' },
       { feed, repository, log },
     ).finally(() => done.abort())
+  }
+}
+
+/** Returns a function that restores the store from a snapshot. It logs its progress, and fails if the disk runs low. */
+function createRestorer(
+  options: Settings,
+  deps: Pick<RestoreDeps, 'kv' | 'repository' | 'compress'> & Pick<Deps, 'log'>,
+  scope: Scope,
+) {
+  const { kv, repository, compress, log } = deps
+  const report = createProgressCallback(scope.signal, { log })
+  const space = createSpaceClaim(options.dataPath, floorOf('snapshot', options))
+  const step: typeof report = (...progress) => {
+    space.check(0)
+    return report(...progress)
+  }
+
+  return (snapshot: Manifest) => {
+    // Write the manifest under the lower disk floor of blocks, because a base layer needs nothing else to start.
+    // The replica then fetches state on demand until there is space for the chunks.
+    const base = openLocalChunks(options, 'blocks')
+    return restoreStore(
+      snapshot,
+      { ...options, holds: options.serve as Part },
+      { kv, base, repository, space, compress, step },
+    )
   }
 }
 
@@ -117,6 +163,7 @@ export async function importSnapshotTrie(
   signal: AbortSignal,
 ): Promise<void> {
   if (!usesSnapshots(options)) return
+
   const done = new AbortController()
   const until = anySignal(signal, done.signal)
   try {
@@ -137,23 +184,32 @@ export function startChunkService(
   deps: Deps & Pick<ChunkFetcherDeps, 'onStalled'> & { readonly openStore: () => Store },
   scope: Scope,
 ): StateHandlers {
+  const { sharedStatus, onStalled, clock, log } = deps
   const base = openLocalChunks(options)
   const files = openDirectoryFiles(localChunksPath(options), 'briefly')
   scope.defer(files.close)
+
   if (usesSnapshots(options))
     scope.spawn('fetch snapshot chunks', async (signal) => {
       const wanted = collectMissingChunks(scope)
-      const pausesMax = BUSY_RETRIES_MAX
-      const repository = await openReplicaRepository({ ...options, pausesMax }, deps, signal)
-      do await deps.clock.sleep(POLL_INTERVAL_MS, signal)
-      while (deps.sharedStatus.sequence() === 0)
+      const repository = await openReplicaRepository(
+        { ...options, pausesMax: BUSY_RETRIES_MAX },
+        deps,
+        signal,
+      )
+
+      // Wait until the applier has opened the store, which it shows by publishing a sequence number.
+      do await clock.sleep(POLL_INTERVAL_MS, signal)
+      while (sharedStatus.sequence() === 0)
       const store = deps.openStore()
-      if (store.hasPartialState())
-        await runChunkFetcher(
-          { keepsCopy: options.snapshots.length === 0 },
-          { ...deps, store, base, repository, wanted },
-          signal,
-        )
+      if (!store.hasPartialState()) return
+
+      await runChunkFetcher(
+        { keepsCopy: options.snapshots.length === 0 },
+        { store, base, repository, wanted, sharedStatus, onStalled, clock, log },
+        signal,
+      )
     })
-  return objectReadHandlers(base.first, files, { ...deps, isWithheld: () => hasWrongBase(deps.sharedStatus) })
+
+  return objectReadHandlers(base.first, files, { clock, isWithheld: () => hasWrongBase(sharedStatus) })
 }

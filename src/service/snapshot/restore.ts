@@ -31,10 +31,14 @@ export async function restoreReplica(
   const floorBytes = floorOf('snapshot', values)
   const kv = openRefillable({ path, mode: 'writer', durable: false, floorBytes })
   task.scope.defer(() => kv.close())
+
+  // A snapshot without plain keys becomes the store's base layer, so its chunks are kept in the data
+  // directory.
   if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
   const base = openLocalChunks(values)
   const space = createSpaceClaim(path, floorBytes)
   const store = await restoreFully(snapshot, values, { ...task, kv, base, space })
+
   if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
     printLine('a peer serves blocks from before the feed only to a running replica with --block-history')
   else await restoreHistory(snapshot, { ...task, store, signal: task.scope.signal })
@@ -52,20 +56,25 @@ export async function restoreFully(
 ): Promise<Store> {
   const store = openStore(task.kv, { compress: task.compress })
   const feed = store.identity()?.feed
-  if (
+
+  // Accept only an empty store, or one that an interrupted restore of this snapshot has left.
+  const holdsOtherData =
     feed !== undefined &&
     (feed !== snapshot.feed || withView(store, ({ position }) => position) !== snapshot.position)
-  )
+  if (holdsOtherData)
     throw new Fault(
       'snapshot/not-empty',
       'the data directory already contains a different store: delete it, or choose another --datadir',
     )
+
   if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, task)
   if (feed === undefined) await restoreStore(snapshot, options, task)
+
   const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0
   for (const [i, chunk] of snapshot.blocks.toReversed().entries()) {
     await task.step('restoring blocks', i / snapshot.blocks.length)
     await storeBlocks({ blocks: [chunk] }, { ...task, store, commit }, task.scope.signal)
   }
+
   return store
 }

@@ -1,6 +1,7 @@
 /**
- * Trims an embedded or Kafka feed safely. It deletes only records that precede the newest snapshot with a full check,
- * which it first test-restores on this machine. Any failure leaves the feed untouched.
+ * Trims an embedded or Kafka feed safely. It deletes only records that precede the newest snapshot whose
+ * state root has been verified in full, and it first test-restores that snapshot on this machine. Any failure
+ * leaves the feed untouched.
  */
 import { join } from 'node:path'
 import { datadirOption } from '#service/options/datadir.ts'
@@ -47,7 +48,10 @@ import {
   type SnapshotTask,
 } from './task.ts'
 
-/** Some hundred blocks, with the heartbeats between them. */
+/**
+ * The number of feed records that a test restore applies: a few hundred blocks, with the heartbeats between
+ * them.
+ */
 const TEST_RECORDS = 5_000
 
 export const retainOptions = {
@@ -64,7 +68,7 @@ export const retainOptions = {
 
 type Values = OptionValues<typeof retainOptions>
 
-/** Returns when a snapshot was last test-restored. */
+/** Returns when a snapshot was last test-restored, in Unix milliseconds, or undefined if none was. */
 export async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
   return (await lastTestRestore(repository))?.atMs
 }
@@ -76,26 +80,35 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   const { chainId } = await chooseSnapshot(repository)
   await using lock = await lockForWriting(repository, task)
   const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
+
+  // Rely on the newest snapshot that has had a full check. Later snapshots may yet fail their check, and the
+  // cluster would then have to recover from this one.
   const usable = await usableSnapshots((await repository.list()).found, feed)
   const [newest] = usable
-  // The later ones may yet fail a full check, and the cluster would then recover from this one.
   const checked = usable.find(isChecked) ?? newest
+
+  // Test-restore that snapshot. A test reads the whole state, so skip it if newer snapshots exist, this one has
+  // passed the last test, and all of its objects are still there.
   const last = await lastTestRestore(repository)
-  // A test restore reads the whole state, so it is repeated only as often as the full check.
   const isTested =
     checked !== newest && last?.id === checked.id && blobsOf(checked).every(await repository.inventory())
+  const verifyInPlace = async (error: Error): Promise<undefined> => {
+    if (!isDiskShortage(error)) throw error
+
+    // Verify the snapshot in its repository instead. Trimming frees disk space, so it must not require space for a copy.
+    task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
+      reason: error.message,
+    })
+    await verifySnapshot(checked, task)
+    return undefined
+  }
   const restoreMs = isTested
     ? last.restoreMs
-    : await testRestore(checked, values, { ...task, feed }).catch(async (error: Error) => {
-        if (!isDiskShortage(error)) throw error
-        // Trimming frees space, so it must not depend on room for a copy.
-        task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
-          reason: error.message,
-        })
-        await verifySnapshot(checked, task)
-        return undefined
-      })
+    : await testRestore(checked, values, { ...task, feed }).catch(verifyInPlace)
   await testCheckpoint(checked, { ...task, feed })
+
+  // Record the test. Renew its time even if the test was skipped, because the next run is scheduled from that
+  // time.
   if (restoreMs !== undefined) {
     const result: TestRestore = { id: checked.id, atMs: Date.now(), restoreMs }
     await retry(() => repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result))))
@@ -104,13 +117,21 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
         `restored and verified snapshot ${shortId(checked)} of block ${checked.block.number} (restored in ${formatDuration(restoreMs)})`,
       )
   }
+
+  // Check again that the snapshot can join the feed, because the tests may have taken hours.
   await usableSnapshots([checked], feed)
-  const needs = [...usable.slice(0, values.keep), checked].map((one): [string, number] => [
-    `snapshot ${shortId(one)}`,
-    one.position,
-  ])
-  needs.push(['--retention-time', await positionAt(feed, Date.now() - values.retainAgeMs)])
-  const [reason, before] = needs.reduce((a, b) => (b[1] < a[1] ? b : a))
+
+  // Trim up to the oldest position that a kept snapshot or `--retention-time` needs.
+  const needs = [...usable.slice(0, values.keep), checked].map((one) => ({
+    reason: `snapshot ${shortId(one)}`,
+    position: one.position,
+  }))
+  needs.push({
+    reason: '--retention-time',
+    position: await positionAt(feed, Date.now() - values.retainAgeMs),
+  })
+  const { reason, position: before } = needs.reduce((a, b) => (b.position < a.position ? b : a))
+
   const previous = await feed.bounds()
   const { first } = await lock.confirm(
     () => blobsOf(checked),
@@ -130,10 +151,13 @@ async function usableSnapshots(
   all: readonly Manifest[],
   feed: RecordLog,
 ): Promise<[Manifest, ...Manifest[]]> {
-  const reason = await joinCheckFromRecords(feed, all)
-  const [newest, ...older] = all.filter((one) => one.checkpoint !== undefined && reason(one) === undefined)
+  const whyUnusable = await joinCheckFromRecords(feed, all)
+  const [newest, ...older] = all.filter(
+    (one) => one.checkpoint !== undefined && whyUnusable(one) === undefined,
+  )
   if (newest !== undefined) return [newest, ...older]
-  const cause = (all[0] && reason(all[0])) ?? 'it was created without --feed'
+
+  const cause = (all[0] && whyUnusable(all[0])) ?? 'it was created without --feed'
   throw new Fault(
     'snapshot/none',
     `feed not trimmed because the newest snapshot is not usable: ${cause}; create a new snapshot`,
@@ -155,9 +179,11 @@ async function testRestore(
   const dataPath = join(values.dataPath, 'retain-scratch')
   const kv = openScratch(dataPath, scope, floorOf('scratch', values))
   const base = openLocalChunks({ ...values, dataPath })
+
   const startedMs = clock.nowMs()
   const store = await restoreFully(snapshot, { trie: false }, { ...task, kv, base })
   const restoreMs = Math.ceil(clock.nowMs() - startedMs)
+
   await verifySnapshot(snapshot, { ...task, repository: base.withFallback(repository) }, snapshot.blocks)
   await applyTestRecords(store, feed, task)
   return restoreMs
@@ -174,9 +200,11 @@ async function testCheckpoint(
       'snapshot/schema',
       "the snapshot's master checkpoint was written by another release: create a new snapshot",
     )
+
   await replayAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
 }
 
+/** Applies the next records of the feed to a restored store. @throws Fault snapshot/unproven if the applier halts */
 async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTask): Promise<void> {
   const start = await prepareStore(store, undefined, feed, task.scope.signal)
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
@@ -186,11 +214,13 @@ async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTas
     { ...task, store, sharedStatus, metrics, log: silent, moved() {} },
     start,
   )
+
   const end = Math.min(start.position + TEST_RECORDS, (await feed.bounds()).next)
   for await (const record of recordsBetween(feed, start.position, end)) {
     await task.step('applying the feed', (record.position - start.position) / TEST_RECORDS)
     applier.apply([record])
   }
+
   const reason = applier.halted()
   if (reason !== undefined)
     throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${reason}`)

@@ -11,14 +11,23 @@ import { runOnce } from './task.ts'
 
 const JOBS = { create: createAndPrune, retain }
 type Request = RunRequest<Parameters<typeof createAndPrune>[0] & Parameters<typeof retain>[0]>
-/** Time to release the locks after the scheduler was killed. A stuck run would otherwise renew them for ever. */
+/**
+ * How long this process has to release its locks after its scheduler was killed. It then kills itself,
+ * because a stuck run would renew the locks for ever.
+ */
 const ORPHAN_GRACE_MS = 10_000
 
 const request = Promise.withResolvers<Request>()
 const stop = new AbortController()
-process.on('message', (message) => (message === 'stop' ? stop.abort() : request.resolve(message as Request)))
+process.on('message', (message) => {
+  if (message === 'stop') stop.abort()
+  else request.resolve(message as Request)
+})
+
+// Do not outlive the scheduler, which may even have died before this file was loaded.
 process.on('disconnect', () => setTimeout(() => raiseSignal('SIGKILL'), ORPHAN_GRACE_MS).unref())
 if (!process.connected) raiseSignal('SIGKILL')
+
 process.on('uncaughtException', (error) => {
   reportFatal(error)
   process.exit(1)
@@ -32,8 +41,11 @@ try {
   await runOnce(values, (task) => JOBS[job](values, task), stop.signal)
 } catch (error) {
   if (!(error instanceof Fault)) throw error
+
+  // Send the fault to the scheduler, which logs it.
   const failure: RunFailure = { code: error.code, message: error.message }
   await new Promise((sent) => process.send?.(failure, undefined, undefined, sent))
   process.exitCode = 1
 }
+
 exitWhenIdle()

@@ -40,14 +40,24 @@ import { Channel, type NoMethods } from '#base/io/channel.ts'
 import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 import type { JobState, JobSupervisorMethods } from '#service/runtime/telemetry/failing-jobs.ts'
 
+/** The pause after a scheduled run has failed. */
 const RETRY_MS = 600_000
-/** A probe costs little, unlike a run. */
+/**
+ * The pause after a failed probe of write access to the repository. It is shorter, because a probe costs
+ * little.
+ */
 const PROBE_RETRY_MS = 60_000
-/** On mainnet. After two intervals and this time without a success, a job that hangs or is postponed counts as failing. */
+/**
+ * The time that two runs take on mainnet. A job that hangs or is postponed counts as failing once it has not
+ * succeeded for two intervals plus this time.
+ */
 const TWO_RUNS_MS = 36 * 3_600_000
-/** A new cluster has neither the state nor a snapshot for hours. */
+/**
+ * Matches the faults that only postpone a run. They are normal in a new cluster, which has neither the full
+ * state nor a snapshot for hours.
+ */
 const NOT_YET = /^(snapshot\/(not-ready|none)|store\/not-found)$/
-/** Faults that every later run of this scheduler would repeat. */
+/** Matches the faults that end the scheduler, because every later run would repeat them. */
 const FATAL = /^(options\/|thread\/release-mismatch$)/
 
 export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
@@ -58,6 +68,7 @@ export const feedAndScheduleOptions = {
   ...metricsOptions,
 } as const satisfies OptionTable
 
+/** The repository and the services that one run of a snapshot command uses. */
 export interface SnapshotTask {
   readonly repository: Repository
   /** Closes at the end of each run. */
@@ -78,7 +89,10 @@ type Settings = LocationSettings &
     readonly logName?: string
   }
 
-/** A command with `--interval`. Machines that share its repository take turns. */
+/**
+ * A command that `--interval` can repeat. Machines that share its repository also share its schedule, so that
+ * only one of them performs each run.
+ */
 interface ScheduledJob<Values> {
   readonly job: Schedule['job']
   run(values: Values, task: SnapshotTask): Promise<void>
@@ -87,9 +101,10 @@ interface ScheduledJob<Values> {
 }
 
 /**
- * Opens the repository and calls `run`.
+ * Opens the repository and calls `run` once.
  *
- * @param schedulerStop set in the process of a scheduled run, which logs its progress and leaves metrics to the scheduler
+ * @param schedulerStop the signal with which the scheduler stops this run. It is set only in the child
+ * process of a scheduled run, which logs its progress instead of drawing it, and serves no metrics
  */
 export function runOnce(
   values: Settings,
@@ -98,9 +113,10 @@ export function runOnce(
 ): Promise<void> {
   return runTask('snapshot', async (processScope, signalled) => {
     const stop = schedulerStop === undefined ? signalled : anySignal(signalled, schedulerStop)
-    const own = schedulerStop === undefined ? values : { ...values, metricsPort: undefined }
-    const { metrics: _, ...deps } = await setUp(own, processScope, stop)
+    const settings = schedulerStop === undefined ? values : { ...values, metricsPort: undefined }
+    const { metrics: _, ...deps } = await setUp(settings, processScope, stop)
     if (stop.aborted) throw new Fault('snapshot/stopped', 'interrupted while opening the repository')
+
     const { loadPercent = 100 } = values
     const step = createProgressCallback(stop, { loadPercent, log: schedulerStop && deps.log })
     await using scope = openScope('round')
@@ -119,60 +135,80 @@ export function runScheduled<Values extends Settings>(
   const { everyMs } = values
   const { job } = scheduled
   if (everyMs === undefined) return runOnce(values, (task) => scheduled.run(values, task))
+
   return runTask('snapshot', async (scope, stop) => {
-    const { repository, metrics, ...deps } = await setUp(values, scope, stop)
+    const { repository, metrics, clock, random, log } = await setUp(values, scope, stop)
     const supervisor = new Channel<NoMethods, JobSupervisorMethods>(createProcessMailbox(process))
     const ageMs = () => scheduled.lastAtMs(repository).then((atMs) => atMs && Date.now() - atMs)
+
+    // Until the job has succeeded once, count from the start of this process, so that a new cluster is not overdue.
     const startedAtMs = Date.now()
-    let lastAtMs = startedAtMs // a new cluster has no snapshot for hours
+    let lastAtMs = startedAtMs
     let health: 'unknown' | 'failing' | 'working' = 'unknown'
+
     const report = ({ isRunning }: Pick<JobState, 'isRunning'>): void => {
       const overdueAtMs = Math.max(lastAtMs, startedAtMs) + 2 * everyMs + TWO_RUNS_MS
       supervisor.notify('setState', { isRunning, failingFromMs: health === 'failing' ? 0 : overdueAtMs })
     }
     const measureSchedule = async (): Promise<void> => {
-      lastAtMs = (await scheduled.lastAtMs(repository)) ?? lastAtMs // the repository may be unreachable
+      // Keep the last known time if the repository is unreachable.
+      lastAtMs = (await scheduled.lastAtMs(repository)) ?? lastAtMs
       metrics?.setSchedule(job, { everyMs, lastAtMs })
       report({ isRunning: false })
     }
     await measureSchedule()
+
     while (!stop.aborted) {
       let nextMs = performance.now() + everyMs
       let retryMs = PROBE_RETRY_MS
       let outcome: JobOutcome | undefined
+
       try {
-        // While the other machines do all runs, nothing else would show that this one cannot.
-        if (health !== 'working') await probeWrites(repository.first, deps.random)
+        // Probe whether this machine can write to the repository. While other machines perform all runs, nothing
+        // else would reveal that it cannot.
+        if (health !== 'working') await probeWrites(repository.first, random)
         retryMs = RETRY_MS
-        const claim = await claimRun(repository.first, { job, everyMs, ageMs }, deps)
-        if ('waitMs' in claim) nextMs = performance.now() + claim.waitMs
-        else {
+
+        const claim = await claimRun(repository.first, { job, everyMs, ageMs }, { clock, random })
+        if ('waitMs' in claim) {
+          nextMs = performance.now() + claim.waitMs
+        } else {
           await using _lock = claim
           report({ isRunning: true })
           await forkRun(job, values, stop)
           outcome = 'succeeded'
         }
-        // Machines whose runs all fail take turns, so another one's attempt is no recovery.
-        if (health !== 'failing' || outcome || ((await ageMs()) ?? Infinity) < everyMs) health = 'working'
+
+        // A failing job has recovered only once a run has succeeded, here or on another machine. It is not enough
+        // that another machine holds the lock, because its runs may fail too.
+        if (health !== 'failing' || outcome === 'succeeded' || ((await ageMs()) ?? Infinity) < everyMs)
+          health = 'working'
       } catch (error) {
         if (!(error instanceof Fault) || FATAL.test(error.code)) throw error
+
         health = NOT_YET.test(error.code) ? 'working' : 'failing'
-        const [level, message] =
-          health === 'working'
-            ? (['warn', 'scheduled run postponed'] as const)
-            : (['error', 'scheduled run failed'] as const)
         const pauseMs = Math.min(everyMs, retryMs)
-        if (!stop.aborted) deps.log[level](message, { code: error.code, error: error.message, pauseMs })
+        if (!stop.aborted) logFailedRun(error, pauseMs, log)
         nextMs = performance.now() + pauseMs
         outcome = 'failed'
       }
       if (stop.aborted) return
+
       await metrics?.measureNewest(repository)
       await measureSchedule()
       if (outcome !== undefined) metrics?.runs.add(1, { outcome })
-      await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
+
+      // The sleep rejects only if the process is stopping, which also ends the loop.
+      await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {})
     }
   })
+}
+
+/** Logs the fault of a scheduled run: as a warning if it only postpones the run, and otherwise as an error. */
+function logFailedRun({ code, message }: Fault, pauseMs: number, log: Logger): void {
+  const fields = { code, error: message, pauseMs }
+  if (NOT_YET.test(code)) log.warn('scheduled run postponed', fields)
+  else log.error('scheduled run failed', fields)
 }
 
 /** Opens the repository, and serves metrics if `--metrics-port` is set. */
@@ -181,12 +217,15 @@ async function setUp(values: Settings, scope: Scope, stop: AbortSignal) {
   const log = loggerFor(values.logName ?? 'snapshot', values)
   installCommittedWasm()
   const deps = { compress: createZstd(), clock, random: createRandom(), log }
+
   const retry = createRetry(deps, anySignal(stop, scope.signal))
   const repository = await openSingleLocation({ ...values, retry }, scope.signal)
+
   const meter = createProcessMeter({ clock, log, scope })
   const metrics = values.metricsPort === undefined ? undefined : createRunMetrics(meter)
   await metrics?.measureNewest(repository)
   await serveMetrics(values, { meter, log, scope })
+
   return { ...deps, retry, repository, metrics }
 }
 
@@ -205,9 +244,12 @@ export async function openFeed(
 export async function chooseSnapshot(repository: Repository, id = ''): Promise<Manifest> {
   const { found, faults } = await repository.list()
   const chosen = found.find((one) => one.id.startsWith(id))
-  // An unreadable manifest might be the newest one.
+
+  // Throw the fault of an unreadable manifest if it may be the one that was asked for: the newest, or one
+  // whose ID was not found.
   if (faults[0] !== undefined && (id === '' || chosen === undefined)) throw faults[0]
   if (chosen !== undefined) return chosen
+
   throw new Fault(
     'snapshot/none',
     `${repository.first.address} has no snapshot${id && ` ${id}`}: see drover snapshot list, or create one`,

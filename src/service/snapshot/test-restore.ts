@@ -4,7 +4,10 @@ import { collectFault, type Repository } from '#cluster/snapshot/repository/repo
 /** Name of the repository object that records the last test restore. */
 export const TEST_RESTORE_KEY = 'trials/last'
 
-/** The last test restore by `drover snapshot retain`. The next scheduled one is timed from it. */
+/**
+ * The result of the last test restore by `drover snapshot retain`. The next scheduled run is timed from
+ * `atMs`.
+ */
 export interface TestRestore {
   readonly id: string
   readonly atMs: number
@@ -14,7 +17,6 @@ export interface TestRestore {
 /** Reads the record of the last test restore. Returns undefined if it is missing or malformed. */
 export async function lastTestRestore({ first }: Repository): Promise<TestRestore | undefined> {
   const text = new TextDecoder().decode(await collectFault([], first.get(TEST_RESTORE_KEY)))
-  return /^\{"id":"\w+","atMs":[1-9]\d*,"restoreMs":[1-9]\d*\}$/.test(text)
-    ? (JSON.parse(text) as TestRestore)
-    : undefined
+  const isWellFormed = /^\{"id":"\w+","atMs":[1-9]\d*,"restoreMs":[1-9]\d*\}$/.test(text)
+  return isWellFormed ? (JSON.parse(text) as TestRestore) : undefined
 }

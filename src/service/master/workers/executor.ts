@@ -1,4 +1,7 @@
-/** Entry file of a master's executor thread. It executes blocks on the local store, or on the state that comes with them. */
+/**
+ * Entry file of a master's executor thread. It executes blocks on the local store, or on state that is sent
+ * with each block.
+ */
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#service/runtime/wasm.ts'
 import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
@@ -27,8 +30,9 @@ const { options, follower, meterPort } = workerData as ExecutorThreadData
 
 await runThread('executor', async ({ scope }) => {
   installCommittedWasm()
-  // An open message port would keep the thread alive.
+  // Close the message port with the scope, because an open port would keep the thread alive.
   scope.defer(() => follower.close())
+
   const mailbox: ChannelMailbox = createMailbox(follower)
   const log = loggerFor(options.id, options)
   createExecutor(mailbox, {
@@ -44,14 +48,15 @@ await runThread('executor', async ({ scope }) => {
 /** Returns a function that opens the local store for reading. The last one opened is closed with `scope`. */
 function localStoreOpener(scope: Scope) {
   const location = { dataPath: localStorePath(options), snapshots: options.snapshots }
-  let files: Scope | undefined
-  // A store that cannot be closed is being replaced anyway.
-  const close = async (): Promise<void> => files?.close().catch(() => {})
+  let storeScope: Scope | undefined
+  // Ignore an error while closing, because the store is then being replaced anyway.
+  const close = async (): Promise<void> => storeScope?.close().catch(() => {})
   scope.defer(close)
+
   return () => {
-    files = openScope('local store')
+    storeScope = openScope('local store')
     try {
-      const store = storeOpener(location, { hasBase: false }, files)()
+      const store = storeOpener(location, { hasBase: false }, storeScope)()
       return { store, close: () => void close() }
     } catch (error) {
       void close()

@@ -1,6 +1,7 @@
 /**
- * Entry file of the scrub thread, which reads a data directory over and over. It pauses between steps instead of running
- * at a low priority, at which a busy machine would stall it inside a read transaction.
+ * Entry file of the scrub thread, which reads a data directory over and over to find damage. The thread
+ * pauses between steps instead of running at a low priority, because a busy machine could stall a
+ * low-priority thread inside a read transaction.
  */
 import { workerData } from 'node:worker_threads'
 import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
@@ -22,6 +23,7 @@ const data = workerData as ScrubThreadData
 
 await runThread('scrub', async ({ scope }) => {
   if (usesSnapshots(data)) installCommittedWasm() // manifests are named by keccak-256
+
   const stores = data.stores.map(
     (path): Pass =>
       async (pace) => {
@@ -32,5 +34,6 @@ await runThread('scrub', async ({ scope }) => {
   )
   const chunks: Pass = (pace) =>
     scrub(localChunksPath(data), (cursor) => scanChunks(openLocalChunks(data), cursor), pace)
+
   repeatPasses([...stores, chunks], { clock: createClock(), log: loggerFor(data.id, data), scope })
 })

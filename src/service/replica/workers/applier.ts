@@ -36,9 +36,11 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { connectBlockSource } from '#replica/backfill/block-source.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
-import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
+import { type CallDeps, type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
 import { type BackfillOptions, blockWindowOf } from '#replica/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
+import type { Store } from '#store/store.ts'
+import type { Horizon } from '#base/lib/options.ts'
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
@@ -71,10 +73,14 @@ export interface ApplierThreadData {
    * Port to the state sync thread. Undefined if the replica syncs no state, and in that thread's own data.
    */
   readonly stateSyncPort?: MessagePort | undefined
-  /** Connects the applier's backfill with its source in the state sync thread. Undefined without that thread. */
+  /**
+   * Connects the applier's backfill to its source of blocks in the state sync thread. Undefined without that
+   * thread.
+   */
   readonly backfillPort?: MessagePort | undefined
 }
 
+/** The interval between calls of the database's `maintain`. */
 const MAINTAIN_EVERY_MS = 60_000
 /** The replica warns if the feed's retention would not cover an outage of this length. */
 const FEED_RETENTION_MIN_MS = 3_600_000
@@ -83,20 +89,25 @@ const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } 
   workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onCommand }) => {
-  // No block waits for a master's store, so its upkeep yields to the node, the executor and any replica beside them.
-  // One that starts at genesis sets the pace of the catch-up.
+  // Run a master's local store at low priority, because no new block waits for it, unlike for the node, the
+  // executor and any replica on the machine. A store that starts at genesis is the exception: it limits the
+  // speed of the master's catch-up.
   if (options.isLocalStore && options.genesisPath === undefined) lowerOwnPriority()
+
   installCommittedWasm()
   scope.defer(() => stateSyncPort?.close())
   scope.defer(() => backfillPort?.close())
   const log = loggerFor(options.id, options)
   const genesis = genesisSource(options)
   const chainId = genesis?.config.chainId ?? resolveChainId(options)
+
+  // Open the database, and keep it maintained and flushed.
   const path = join(options.dataPath, 'store')
   const kv = openWriter(path, log)
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
+
   const compress = createZstd()
   const meter = createThreadMeter(meterPort, 'applier', scope)
   const rpcThreads = createRpcThreadMux()
@@ -104,55 +115,66 @@ await runThread('applier', async ({ scope, onCommand }) => {
 
   const clock = createClock()
   const processMemory = { read: () => readShared(memory) }
-  // The store reports a failing disk itself, and the kernel writes the pages later in any case.
+  // A failed flush is harmless: the store reports a failing disk itself, and the kernel writes the pages
+  // later in any case.
   const flush = () => flushDataFile(path).catch((error) => log.debug('cannot flush the store', { error }))
   scope.spawn('flush the store', (signal) =>
     flushUnderPressure(flush, { memory: processMemory, clock }, signal),
   )
+
+  // Open the store on top of its base state.
   const peers = createThreadPeers(clock, scope)
-  const progress = createSharedStatus(sharedStatus)
+  const status = createSharedStatus(sharedStatus)
   const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
-  const sources = await openBaseSources(trieOptions, { sharedStatus: progress, clock }, scope)
+  const sources = await openBaseSources(trieOptions, { sharedStatus: status, clock }, scope)
   const holds = options.serve as Part
   const { isOnDemand } = options
+  const keepsNoBlockHistory = holds === 'state' || isOnDemand
   const store = openStore(kv, {
     ...sources,
     compress,
     trie: options.trie,
     holds,
-    blockHistory:
-      holds === 'state' || isOnDemand ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,
+    blockHistory: keepsNoBlockHistory ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,
   })
-  const configuredWindow = isOnDemand ? options.horizon : blockWindowOf(options, store)
-  const window = options.isLocalStore ? SHORTEST_WINDOW : configuredWindow
-  if (window.kind === 'all' && options.history === undefined)
-    log.info('this store keeps all blocks: set --block-history to limit its size')
+
+  const window = chooseBlockWindow(store, log)
   if (!options.trie && store.trieStatus().kind !== 'none') {
     log.info('dropping the state trie, because --trie is not set')
     store.dropTrie()
   }
+
+  // The background tasks write through the applier, so their commits fail until it has started.
   const metrics = createApplierMetrics(meter)
+  const { condition } = metrics
   const found = subscribeToPeers(options.found, scope)
   let applier: Applier | undefined
   const commit: Applier['tryCommit'] = (change) => applier?.tryCommit(change) === true
-  const backgroundDeps = { peers, store, commit, sharedStatus: progress, clock, log }
+  const canWrite = (): boolean => status.isReady() && applier?.canCommit() === true
+  const taskDeps = { store, commit, found, sharedStatus: status, clock, log }
+
   const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
-  if (!isOnDemand)
-    startBackfill(options, { ...backgroundDeps, members, found, meter, condition: metrics.condition }, scope)
-  const held = watchHolds(options.dataPath, backgroundDeps, scope)
+  if (!isOnDemand) startBackfill(options, { ...taskDeps, members, meter, condition }, scope)
+
+  const held = watchHolds(options.dataPath, { store, sharedStatus: status, log }, scope)
   const restore = isOnDemand
     ? undefined
-    : startSnapshotSync({ ...options, window }, { ...backgroundDeps, kv, found, held }, scope)
-  const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
-  // A master replaces the whole directory of its local store instead.
-  const replacement = options.isLocalStore
-    ? {}
-    : { onWrongRows: () => replaceWrongStore(path), onVerified: () => acceptReplacement(path) }
+    : startSnapshotSync({ ...options, window }, { ...taskDeps, kv, held }, scope)
+
+  // A replica replaces a store whose rows are wrong. A master replaces the whole directory of its local store
+  // instead, so these handlers do nothing for it.
+  const onWrongRows = (): void => {
+    if (!options.isLocalStore) replaceWrongStore(path)
+  }
+  const onVerified = (): void => {
+    if (!options.isLocalStore) acceptReplacement(path)
+  }
   startTrieBuilder(
     trieOptions,
-    { ...backgroundDeps, ...replacement, kv, found, meter, canWrite, condition: metrics.condition },
+    { ...taskDeps, kv, meter, condition, canWrite, onWrongRows, onVerified },
     scope,
   )
+
   scope.spawn('follow the feed', (signal) =>
     runApplier(
       {
@@ -163,10 +185,11 @@ await runThread('applier', async ({ scope, onCommand }) => {
       },
       {
         store,
-        sharedStatus: progress,
-        // A snapshot reads its blocks once it has read the local layer.
+        sharedStatus: status,
+        // Prune no blocks while a snapshot reads them, which it does after it has read the local layer.
         blockWindow: () => (held() === 'base' ? undefined : window),
-        // The random share keeps replicas that started together from losing their state at the same block.
+        // Lower the limit by up to a quarter at random, so that replicas which started together do not all drop
+        // their state at the same block.
         stateBytesMax: isOnDemand && syncLimits.onDemandStateBytesMax.value * (1 - createRandom().unit() / 4),
         onApplier(next) {
           applier = next
@@ -182,19 +205,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         log,
         metrics,
         genesis,
-        fetchJoinPoint:
-          (stateSyncPort ?? isOnDemand) &&
-          createJoinPointFetcher(
-            { ...options, secret: resolveSecret(options) },
-            {
-              clock,
-              random: createRandom(),
-              found,
-              transport: transportFor(options),
-              peers,
-              stateSyncThread: stateSyncPort && relayTo(createMailbox(stateSyncPort)),
-            },
-          ),
+        fetchJoinPoint: joinPointFetcher({ clock, found, peers }),
         openLog: feedOpener(options.feed, options, {
           chainId,
           mayCreate: false,
@@ -210,7 +221,36 @@ await runThread('applier', async ({ scope, onCommand }) => {
   )
 })
 
-/** Opens the store for writing. One that is damaged is set aside, and then refilled from a snapshot or the feed. */
+/** Returns the window of blocks that the store keeps, and logs a hint if it is unlimited by default. */
+function chooseBlockWindow(store: Store, log: Logger): Horizon {
+  const configured = options.isOnDemand ? options.horizon : blockWindowOf(options, store)
+  const window = options.isLocalStore ? SHORTEST_WINDOW : configured
+  if (window.kind === 'all' && options.history === undefined)
+    log.info('this store keeps all blocks: set --block-history to limit its size')
+  return window
+}
+
+/**
+ * Creates the function that fetches a join point from another member. Returns undefined if the replica neither syncs
+ * state nor fetches it on demand, and so cannot start at a join point.
+ */
+function joinPointFetcher(deps: Pick<CallDeps, 'clock' | 'found'> & Required<Pick<CallDeps, 'peers'>>) {
+  if (stateSyncPort === undefined && !options.isOnDemand) return undefined
+
+  return createJoinPointFetcher(
+    { ...options, secret: resolveSecret(options) },
+    {
+      ...deps,
+      random: createRandom(),
+      transport: transportFor(options),
+      stateSyncThread: stateSyncPort && relayTo(createMailbox(stateSyncPort)),
+    },
+  )
+}
+
+/**
+ * Opens the store for writing. A damaged store is set aside, and then refilled from a snapshot or the feed.
+ */
 function openWriter(path: string, log: Logger): LmdbKeyValue {
   const onRecovered = (): void =>
     log.info('unclean shutdown: the store resumes from its last checkpoint', { path })

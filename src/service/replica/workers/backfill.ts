@@ -52,6 +52,8 @@ await runThread('backfill', async ({ scope }) => {
   lowerOwnPriority()
   installCommittedWasm()
   scope.defer(() => port.close())
+
+  // Keep one connection to each master that was used recently.
   const clock = createClock()
   const linkDeps = {
     clock,
@@ -67,17 +69,22 @@ await runThread('backfill', async ({ scope }) => {
     clients.set(address, client)
     return client
   }
+
+  // This thread has no store, so it derives the chain's config from the forks that came with the latest
+  // request.
   let latest: Pick<BackfillRequest, 'forks' | 'revision'> = { forks: [], revision: -1 }
   const store = { identity: () => identity, forks: () => latest.forks }
   const config = storedConfig(genesisSource(options)?.config, () => store, {
     forksRevision: () => latest.revision,
   })
+
   const prepare = createRangePreparer({ clientOf, config, compress: createZstd(), clock })
   const buffersOf = ({ blocks }: PreparedRange) => blocks.map(({ packed }) => packed.buffer as ArrayBuffer)
   new Channel<BackfillMethods>(createMailbox(port), { prepare: buffersOf }).serve({
     prepare({ job, ...forks }) {
       latest = forks
-      // An error, such as a trap in WebAssembly, fails the whole thread, so that the next range gets a new one.
+      // Run the job in the thread's scope, so that an error such as a WebAssembly trap fails the whole
+      // thread, and the next range gets a new thread.
       return new Promise((resolve) => scope.spawn('prepare a range', async () => resolve(await prepare(job))))
     },
   })

@@ -33,18 +33,23 @@ export async function startBlockExchange(
   deps: Deps,
   scope: Scope,
 ): Promise<StateHandlers> {
-  const { backfillPort, sharedStatus, found } = deps
+  const { backfillPort, sharedStatus, found, clock, random, log } = deps
+
+  // Blocks come from storage locations (directories and S3), and from other replicas. A replica is either
+  // discovered, or named in `--state-from` or as a `peer:` location.
   const locations = options.snapshots.filter((location) => location !== GOSSIP_LOCATION)
-  const [linked, stored] = [true, false].map((isPeer) =>
-    locations.filter((location) => (locationKind(location) === 'peer') === isPeer),
-  ) as [string[], string[]]
-  const named = [...options.stateFrom, ...linked.map((location) => location.slice('peer:'.length))]
+  const peerLocations = locations.filter((location) => locationKind(location) === 'peer')
+  const storageLocations = locations.filter((location) => locationKind(location) !== 'peer')
+  const named = [...options.stateFrom, ...peerLocations.map((location) => location.slice('peer:'.length))]
+
   const caller = { id: options.id, secret: resolveSecret(options) }
   const isAlone = found === undefined && named.length === 0
   const peers = new PeerBlocks(
     { isAlone },
     {
-      ...deps,
+      clock,
+      random,
+      log,
       addresses() {
         const discovered = found === undefined ? [] : found().replicas
         return discovered && [...new Set([...named, ...discovered])]
@@ -53,32 +58,37 @@ export async function startBlockExchange(
       signal: scope.signal,
     },
   )
+
+  // Supply this replica's backfill, from snapshots first and then from other replicas.
   if (backfillPort !== undefined) {
     scope.defer(() => backfillPort.close())
     const readers: BlockReader[] = [peers]
-    if (stored.length > 0) {
+    if (storageLocations.length > 0) {
       const repository = await openRepository(
-        { ...options, snapshots: stored, failsFast: true },
+        { ...options, snapshots: storageLocations, failsFast: true },
         scope.signal,
       )
       const chainId = (): string => String(deps.openStore().identity()?.chainId)
-      readers.unshift(new SnapshotBlocks({ ...deps, repository, chainId }))
+      readers.unshift(new SnapshotBlocks({ repository, chainId, clock, log }))
     }
     serveBlockSource(createBlockSource(readers), createMailbox(backfillPort))
   }
+
   const view: Store['view'] = () => {
     if (sharedStatus.sequence() === 0) throw notReady('replica is starting')
     if (scope.signal.aborted) throw notReady('replica is shutting down')
     return deps.openStore().view()
   }
-  // A replica that knows no other will use the node whatever they do, so they follow it even before it begins.
+
+  // A replica that knows no other replica will fetch its blocks from the node in any case. It claims to be
+  // fetching even before it begins, so that the replicas which know it copy its blocks instead of electing
+  // another fetcher.
   const willFetch = (): boolean =>
     isAlone &&
     wantsBackfill(options) &&
     sharedStatus.backfillProgress()?.permille !== 1_000 &&
     !sharedStatus.conditions().some((code) => code.startsWith('backfill/'))
   const election = () => ({ ...peers.election(), ...(willFetch() && { claim: 'fetching' as const }) })
-  return {
-    blocks: createBlockServer(options.syncDutyCyclePercent, { ...deps, store: { view }, election }),
-  }
+
+  return { blocks: createBlockServer(options.syncDutyCyclePercent, { store: { view }, election, clock }) }
 }

@@ -33,11 +33,12 @@ export interface ComputeThreadData {
   readonly clientVersion: string
   readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
+  /** The flag with which the compute queue cancels the running call. */
   readonly cancelled: SharedArrayBuffer
   readonly queue: MessagePort
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly missingKeysPort: MessagePort | undefined
-  /** Connects to the evidence for portable calls, which the main thread gathers. */
+  /** Port to the main thread, which gathers the node's confirmations of portable calls. */
   readonly evidencePort: MessagePort
 }
 
@@ -48,12 +49,14 @@ await runThread('compute', async ({ scope }) => {
   // Lower the priority only after startup, which the whole replica waits for.
   setImmediate(lowerOwnPriority)
   installCommittedWasm()
-  // Open message ports would keep the thread alive.
+
+  // Close the message ports with the scope, because open ports would keep the thread alive.
   scope.defer(() => {
     queue.close()
     data.missingKeysPort?.close()
     data.evidencePort.close()
   })
+
   const clock = createClock()
   const release = (): void => {
     dropInstances()
@@ -61,6 +64,7 @@ await runThread('compute', async ({ scope }) => {
   }
   const use = () => threadUsage(nativeEvmBytes())
   scope.spawn('release memory', (signal) => releaseWhenIdle({ use, release, clock }, signal))
+
   const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   startComputeWorker(
     { ...options, clientVersion: data.clientVersion },

@@ -20,6 +20,7 @@ const { options, chainId, range, box } = workerData as ReaderThreadData
 await runThread('reader', async ({ scope }) => {
   installCommittedWasm()
   scope.defer(() => box.close())
+
   scope.spawn('read ahead', async (signal) => {
     const feed = await feedOpener(options.feed, options, { chainId, mayCreate: false, role: 'replica' })()
     try {

@@ -55,7 +55,7 @@ export interface RpcThreadData {
   readonly compute: MessagePort | undefined
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly missingKeysPort: MessagePort | undefined
-  /** Connects to the evidence for portable calls, which the main thread gathers. */
+  /** Port to the main thread, which gathers the node's confirmations of portable calls. */
   readonly evidencePort: MessagePort
   /** The addresses of the replica's internal port, this thread's number there, and the number of RPC threads. */
   readonly link: Pick<ProcessPort, 'address' | 'localAddress'> & {
@@ -68,6 +68,7 @@ export interface RpcThreadData {
   readonly sharesPort: boolean
 }
 
+/** Grace period for open requests when the thread stops without a drain. */
 const CLOSE_GRACE_MS = 2_000
 /**
  * Grace period for idle connections during a drain. A request may already be in flight on one; it is still
@@ -84,7 +85,8 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
   installCommittedWasm()
   const log = loggerFor(options.id, options)
   const meter = createThreadMeter(data.meterPort, 'rpc', scope)
-  // Open message ports would keep the thread alive.
+
+  // Close the message ports with the scope, because open ports would keep the thread alive.
   scope.defer(() => {
     applier.close()
     data.stateSyncPort?.close()
@@ -92,8 +94,11 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
     data.missingKeysPort?.close()
     data.evidencePort.close()
   })
+
   const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   const clock = createClock()
+
+  // Free the EVM's memory under memory pressure, and when the thread is idle.
   const guard = startMemoryGuard(
     {
       memory: joinMemories(createHeapMemory(), { read: () => readShared(memory) }),
@@ -111,6 +116,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
   const use = () => threadUsage(nativeEvmBytes())
   scope.spawn('release memory', (signal) => releaseWhenIdle({ use, release, clock }, signal))
 
+  // Receive the link connections that the main thread diverts from the internal port to this thread.
   const random = createRandom()
   const sharedStatus = createSharedStatus(data.sharedStatus)
   const port = await openDivertedPort(
@@ -150,8 +156,9 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
     },
     scope,
   )
-  // If the replica is already serving, wait for the store. Otherwise this thread would reject requests that
-  // the others serve.
+
+  // If the replica is already serving, listen only once the store is open. Otherwise this thread would reject
+  // requests that the other threads could serve.
   if (sharedStatus.isReady()) await service.storeOpened
   const close = await listen(service, scope)
 
@@ -165,6 +172,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
     ])
     stop()
   }
+
   onCommand((command) => {
     if (command.kind === 'drain') scope.spawn('drain', () => drain(command.noticeMs))
   })
@@ -194,8 +202,12 @@ async function listen(service: RpcService, scope: Scope): Promise<Close> {
     },
     withSockets(service.handle, service.sockets, sockets),
   )
+
   let closing: Promise<void> | undefined
-  const close: Close = (grace) => (closing ??= listener.close(grace))
+  const close: Close = (grace) => {
+    closing ??= listener.close(grace)
+    return closing
+  }
   scope.defer(() => close({ graceMs: CLOSE_GRACE_MS }))
   return close
 }

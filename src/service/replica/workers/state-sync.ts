@@ -45,12 +45,27 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   installCommittedWasm()
   const copy = downloadsState(options) ? openSyncedState(options, 'writer', scope) : undefined
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
+
   let store: Store | undefined
-  /** Returns the part of a local store's file that its next trie will fill. */
+  /** Returns the bytes in a local store's file that its next trie can reuse. Returns 0 for a replica. */
   let trieSpace = (): number => 0
-  // A damaged copy is deleted as soon as the first range of the new one has arrived.
+  /** Opens the replica's store read-only on first use, because the applier must have created it by then. */
+  const openStoreOnce = (): Store => {
+    if (store !== undefined) return store
+
+    const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
+    scope.defer(() => kv.close())
+    if (options.isLocalStore) trieSpace = () => kv.bytes('trie') + (kv.reusableBytes?.() ?? 0)
+
+    store = openStore(kv, { compress: createZstd(), copy, chunks: openChunkReader(options, scope) })
+    return store
+  }
+
+  // Count the files of a damaged copy as reusable, because they are deleted as soon as the first range of the new
+  // copy has arrived.
   const reusableBytes = (): number =>
     (copy?.reusableBytes?.() ?? 0) + trieSpace() + setAsideBytes(syncedStatePath(options))
+
   const deps = {
     dump: verifiedDump(options),
     rethFiles: createRethFiles(options),
@@ -59,17 +74,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     sharedStatus: createSharedStatus(sharedStatus),
     clock: createClock(),
     random: createRandom(),
-    openStore() {
-      if (store !== undefined) return store
-      const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
-      scope.defer(() => kv.close())
-      if (options.isLocalStore) trieSpace = () => kv.bytes('trie') + (kv.reusableBytes?.() ?? 0)
-      return (store = openStore(kv, {
-        compress: createZstd(),
-        copy,
-        chunks: openChunkReader(options, scope),
-      }))
-    },
+    openStore: openStoreOnce,
     dialer: createPeerDialer(
       loadOrCreateNodeKey(join(options.dataPath, 'node.key'), loggerFor(options.id, options)),
       () => new KeccakStream(),
@@ -82,6 +87,9 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     condition: createApplierMetrics(meter).condition,
   }
   deps.sharedStatus.setSyncedStateOpen()
+
+  // Start the exchange of blocks. Start state sync too if there is state to download, and otherwise serve
+  // only blocks.
   const startChunkFetcher: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
     startChunkService(options, { ...deps, onStalled }, scope)
   const blockHandlers = await startBlockExchange(options, { ...deps, backfillPort }, scope)
@@ -92,5 +100,6 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
         scope,
       )
     : createStateResponder(blockHandlers)
+
   onCommand(acceptRpcThreads((port) => serveRelayed(createMailbox(port), serve), scope))
 })

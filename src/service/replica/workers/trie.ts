@@ -1,5 +1,5 @@
 /**
- * Starts the trie builder (`--trie`). It runs in the applier thread, because that is the only
+ * Starts the trie builder (`--trie`). The builder runs in the applier thread, because that thread is the only
  * writer of the store.
  */
 import { openSyncedStateReader } from '#service/replica/synced-state.ts'
@@ -27,22 +27,29 @@ const POLL_INTERVAL_MS = 50
 
 type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings & TrieBuilderOptions
 
-/** Opens the base state, which the applier reads to build a trie. Pruning reads the marker of the synced state. */
+/**
+ * Opens the sources of the base state, from which the applier builds a trie. The synced state is opened even
+ * without `--trie`, because pruning reads its marker.
+ */
 export async function openBaseSources(
   options: Settings,
   { sharedStatus, clock }: Pick<TrieBuilderDeps, 'clock'> & { readonly sharedStatus: SharedStatus },
   scope: Scope,
 ): Promise<BaseSources> {
-  // The state sync thread starts at the same time, and must open its database first.
+  // Wait for the state sync thread, which starts at the same time and must open its database first.
   while (options.mayFindState && !sharedStatus.isSyncedStateOpen())
     await clock.sleep(POLL_INTERVAL_MS, scope.signal)
+
   return {
     copy: openSyncedStateReader(options, scope),
     chunks: options.trie && usesSnapshots(options) ? openChunkReader(options, scope) : undefined,
   }
 }
 
-/** Builds the trie in the background once the store is open. Without `--trie`, it only reports earlier findings. */
+/**
+ * Builds the trie in the background once the store is open. Without `--trie`, the builder runs only if an
+ * earlier run has found the state to be wrong, so that this is still reported.
+ */
 export function startTrieBuilder(
   options: Settings,
   deps: Omit<TrieBuilderDeps, 'space' | 'importTrie'> & {
@@ -53,18 +60,17 @@ export function startTrieBuilder(
   },
   scope: Scope,
 ): void {
-  const { store, sharedStatus, clock } = deps
+  const { store, kv, found, sharedStatus, clock, log } = deps
   scope.spawn('build the state trie', async (signal) => {
     while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
     if (!options.trie && withView(store, (storeView) => isTrusted(storeView.repairMarker()))) return
+
     await runTrieBuilder(
       options,
       {
         ...deps,
-        importTrie: (pace, until) => importSnapshotTrie(options, { ...deps, pace }, until),
-        space: createSpaceClaim(options.dataPath, floorOf('trieBuild', options), () =>
-          deps.kv.reusableBytes?.(),
-        ),
+        importTrie: (pace, until) => importSnapshotTrie(options, { store, found, pace, clock, log }, until),
+        space: createSpaceClaim(options.dataPath, floorOf('trieBuild', options), () => kv.reusableBytes?.()),
       },
       signal,
     )
