@@ -99,6 +99,7 @@ const importRules = [
 
 export default defineConfig({
   plugins: ['typescript', 'import'],
+  jsPlugins: ['./tools/check/lint-rules.ts'],
   categories: { correctness: 'error' },
   ignorePatterns: [
     'site',
@@ -109,6 +110,8 @@ export default defineConfig({
     'node_modules/**',
   ],
   rules: {
+    'no-nested-ternary': 'error',
+    'drover/no-tuple-declaration': 'error',
     'import/no-cycle': ['error', { ignoreTypes: false }],
     'import/no-default-export': 'error',
     'typescript/no-floating-promises': 'error',
@@ -122,7 +125,10 @@ export default defineConfig({
   },
   overrides: [
     // oxlint and node:test load these files through their default export.
-    { files: ['oxlint.config.ts', 'tools/test/reporter.ts'], rules: { 'import/no-default-export': 'off' } },
+    {
+      files: ['oxlint.config.ts', 'tools/check/lint-rules.ts', 'tools/test/reporter.ts'],
+      rules: { 'import/no-default-export': 'off' },
+    },
     {
       files: ['test/**/*.ts', '**/*.test.ts', '**/*.contract.ts'],
       rules: { 'typescript/no-floating-promises': 'off' },

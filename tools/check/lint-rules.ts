@@ -1,0 +1,36 @@
+/** The lint rules that oxlint does not have, as a plugin with ESLint's interface. */
+
+/** The parts of an ESTree node that the rules read. */
+interface Node {
+  readonly type: string
+  readonly elements?: readonly (Node | null)[]
+  /** The operand of `as` or `satisfies`. */
+  readonly expression?: Node
+}
+
+interface Declarator extends Node {
+  readonly id: Node
+  readonly init: Node | null
+}
+
+interface Context {
+  report(problem: { readonly node: Node; readonly message: string }): void
+}
+
+/** Rejects `const [a, b] = [x, y]`. A literal with a spread is allowed, because its positions are not known. */
+const noTupleDeclaration = {
+  create: (context: Context) => ({
+    VariableDeclarator(node: Declarator): void {
+      const names = node.id.elements?.filter((element) => element !== null) ?? []
+      if (names.length < 2) return
+
+      const value = node.init?.expression ?? node.init
+      if (value?.type !== 'ArrayExpression') return
+      if (value.elements?.some((element) => element?.type === 'SpreadElement')) return
+
+      context.report({ node, message: 'Declare one value on a line.' })
+    },
+  }),
+}
+
+export default { meta: { name: 'drover' }, rules: { 'no-tuple-declaration': noTupleDeclaration } }
