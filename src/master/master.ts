@@ -6,30 +6,47 @@
  * A master starts in stages (`stage.ts`), each of which adds to what exists. Only this file changes the stage.
  *
  *   stage           begins when                             adds
- *   connecting      the master is created                   the state in the next table
+ *   connecting      the master is created                   the state in the next table, and then `clientSync`
  *   identified      the node's chain is known               `node`: its chain, profile and settings, and the prover
- *   joining         the node's settings are known           `checkpoint`, and the polls of the node
+ *   joining         the node's settings are known           `checkpoint`, the feed's `reader`, and the polls of the node
  *   joined          the chain is open at the feed's head    `feed`: its link, the publisher and the chain's rules
  *   following       right after that                        `follower`: the walker, which owns the proven head
- *   forwardingOnly  proving or publishing has failed        nothing: the earlier parts remain, but only to be read
+ *   forwardingOnly  proving or publishing has failed        nothing: `feed` and `follower` stop, and `node` stays live
+ *
+ * While joining, the master claims its epoch on the feed, and appends the generation if the feed has none. After a
+ * failure, the pipeline closes at once, but the stage changes only once the master knows its cluster.
  *
  * The following state exists in every stage. It changes only through the methods of its owner.
  *
  *   owner           holds                                   changed by
- *   `nodeHead`      the node's announced heads              the connection to the node
+ *   `nodeHead`      the node's announced heads              the connection to the node adds them, `followHeads` adds
+ *                                                           the first, and the walker consumes them
  *                   its latest and its processed head       `followHeads`; `joinCluster` sets the first head, and
  *                                                           `maintenance` forgets the processed one after a lease
  *                   its polled number and chain             `pollClient`
  *   `reported`      the phase                               `followHeads`, `maintenance`, a failure, the shutdown
  *                   whether the node is under maintenance   `maintenance`
- *                   the block that no source proves         the prover; `followHeads` clears it
+ *                   the block that no source proves         the prover sets it; it or `followHeads` clears it
  *                   untrusted rules, a mismatch, the enode  `reportForks`, `reportMismatch`, `peerClients`
  *   `conditions`    the active conditions                   the task that detects each one
  *   `recentBlocks`  the dashboard's timeline                `followHeads` and the publisher
+ *   `blockTime`     the estimate of the chain's block time  `followHeads`; engine catch-up pauses and resets it
  *   `clientCare`    the state of each node care task        that task (`client-care/`)
  *   `health`        when the last feed record arrived       the feed's reader, and its own checks
- *   `maintenance`   this master's lease                     operators, `controlFlushes` and the feed's reader
+ *   `maintenance`   this master's lease                     operators, `controlFlushes` and the feed's reader; it is
+ *                                                           given the feed at `joined`, and loses it at a failure
  *   `statusSource`  the view of the feed that gateways get  `joinFromCheckpoint`, then this file at `joined`
+ *
+ * The stages add this state:
+ *
+ *   owner                 holds                             changed by
+ *   `clientSync`          whether the node is syncing       its own task
+ *   `node.chain.profile`  what the node supports            its probes; the walker and the prover report what they see
+ *   `node.settings`       the node's limits                 its probes
+ *   `reader.readBack`     the feed's heads and its masters  the feed's records, as the link reads them
+ *   `feed.publisher`      the records to append             the follower and the heartbeats; `crossGaps` drops frames
+ *   `feed.rules`          the forks, and which are trusted  the chain when it opens, the prover and `watchForks`
+ *   the walker            the proven head                   itself; `crossGaps` resets it, and the executor with it
  *
  * Tasks run in one of two scopes. Those in `pipeline` prove and publish. Those in `forwarding` keep the status that
  * gateways need up to date, and go on for a while after the pipeline has failed (`pipeline-failure.ts`).
@@ -134,7 +151,7 @@ class StagedMaster implements Master {
 
   readonly #nodeHead = new NodeHead()
   readonly #recentBlocks = new RecentBlocks()
-  /** The estimate of the chain's block time, which `followHeads` updates. */
+  /** The estimate of the chain's block time. */
   readonly #blockTime = createBlockTime()
   readonly #reported: ReportedState
   readonly #conditions: MasterConditions
