@@ -41,7 +41,7 @@ export function createControlStore(count: number, world: World, network: Network
           disk: disk.open(incarnation),
           transport: createTransport(incarnation, network),
           isShortOfMemory: () => false,
-          afterTurn: (work) => void Promise.resolve().then(work),
+          afterPoll: (work) => void Promise.resolve().then(work),
         },
       )
       isLeader[i] = () => incarnation.isAlive() && running.driver.member.raft.role.kind === 'leader'

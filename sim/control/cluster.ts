@@ -78,7 +78,7 @@ export class ControlCluster {
         transport: createTransport(incarnation, this.network),
         isShortOfMemory: () => false,
         // Occasionally batch several events into one turn.
-        afterTurn: (work: () => void) =>
+        afterPoll: (work: () => void) =>
           void (incarnation.random.chance(0.2) ? incarnation.after(0.5, work) : Promise.resolve().then(work)),
       }
       const running = await startControlMember({ ...this.#settings, id, listen: addressOf(id) }, deps)

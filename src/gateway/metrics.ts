@@ -41,7 +41,7 @@ export type GatewayMetrics = ReturnType<typeof createGatewayMetrics>
 
 export type Monitoring = ReturnType<typeof createMonitoring>
 
-/** Creates the metrics and conditions of one process, and its check for memory pressure (`isShort`). */
+/** Creates the metrics and conditions of one process, and its check for memory pressure (`isLowOnMemory`). */
 export function createMonitoring(deps: {
   readonly meter: Meter
   readonly log: Logger
@@ -61,7 +61,7 @@ export function createMonitoring(deps: {
   return {
     metrics,
     conditions: createConditions(GATEWAY_CONDITIONS, { log: deps.log, gauge: metrics.condition }),
-    isShort: (wantedBytes?: number): boolean => deps.memory?.isShort(wantedBytes) === true,
+    isLowOnMemory: (wantedBytes?: number): boolean => deps.memory?.isLowOnMemory(wantedBytes) === true,
   }
 }
 

@@ -174,8 +174,8 @@ test('a portable call that no node serves is retryable while its replica waits f
       await using waiting = await open({ reason, node: pruned, error: retryError('call_unconfirmed') })
       assert.equal((await waiting.post(call)).json.error.code, -32005)
 
-      await using hopeless = await open({ reason, node: pruned })
-      assert.equal((await hopeless.post(call)).json.error.code, -32000)
+      await using uncheckable = await open({ reason, node: pruned })
+      assert.equal((await uncheckable.post(call)).json.error.code, -32000)
     }
 })
 

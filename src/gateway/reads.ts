@@ -26,7 +26,7 @@ export type Reads = ReturnType<typeof createReads>
  * at the head of this gateway's own replicas (`head/local-head.ts`), which needs no read lease.
  */
 export function createReads(options: GatewaySettings, deps: Deps) {
-  const { outside, members, stopping, checksum, isShort, clock, log, metrics } = deps
+  const { outside, members, stopping, checksum, isLowOnMemory, clock, log, metrics } = deps
   const { links, masters, coverage, standIn, silentLoad, settings } = members
   const { preconfirmations } = options
 
@@ -72,7 +72,7 @@ export function createReads(options: GatewaySettings, deps: Deps) {
       forwarder,
       earlier,
       options,
-      isShort,
+      isLowOnMemory,
       metrics,
     }
 

@@ -39,7 +39,7 @@ export const masterLimits = {
     over: 'the others are not read until there is room; after 9 s, when geth gives up on a response, its call is repeated',
   },
   ...nodeLimits,
-  restartTurnMs: {
+  restartIntervalMs: {
     value: 30_000,
     unit: 'ms',
     what: 'time between the exits of two masters whose proving or publishing has failed',

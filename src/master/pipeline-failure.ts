@@ -11,7 +11,7 @@ import type { NodeHead } from './status/node-head.ts'
 import type { ReportedState } from './status/reported-state.ts'
 
 /** The time between the exits of two masters. */
-const RESTART_INTERVAL_MS = masterLimits.restartTurnMs.value
+const RESTART_INTERVAL_MS = masterLimits.restartIntervalMs.value
 /**
  * The delay of the first exit after the feed was truncated. If a master has lost power together with the feed
  * host, this lets it start before any other master exits.

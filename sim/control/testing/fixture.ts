@@ -3,14 +3,14 @@
  * test's own code.
  */
 import type { TestContext } from 'node:test'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { checksum } from '#base/lib/crc32c.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { pump } from '#sim/testing/pump.ts'
 import { createWorld } from '#sim/world/world.ts'
 
-installCommittedWasm()
+installPrebuiltWasm()
 
 export function createSimFixture(t: TestContext, seed = 1) {
   const world = createWorld(seed, 'short')

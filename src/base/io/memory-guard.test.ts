@@ -39,7 +39,7 @@ async function guarded(...limits: number[]) {
     const one = uses[at] ?? assert.fail('the limit exists')
     one.usedBytes = bytes
     await clock.advance(ms)
-    return guard.isShort()
+    return guard.isLowOnMemory()
   }
   return { guard, use, seen, meter, close: () => scope.close() }
 }
@@ -54,10 +54,10 @@ test('the guard reports low memory below 15 % free and recovers at 22.5 %', asyn
   await close()
 })
 
-test('isShort samples memory early once callers have announced 4 MiB', async () => {
+test('isLowOnMemory samples memory early once callers have announced 4 MiB', async () => {
   const { guard, use, close } = await guarded(100 * MB)
   assert.equal(await use(90 * MB, 0, 0), false)
-  assert.deepEqual([guard.isShort(3 * MB), guard.isShort(3 * MB)], [false, true])
+  assert.deepEqual([guard.isLowOnMemory(3 * MB), guard.isLowOnMemory(3 * MB)], [false, true])
   await close()
 })
 

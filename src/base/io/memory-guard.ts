@@ -63,17 +63,17 @@ export interface MemoryGuard {
    * @param wantedBytes what the caller is about to allocate. A fast link can exhaust the reserve between two
    *   periodic samples, so large amounts trigger an early one.
    */
-  isShort(wantedBytes?: number): boolean
+  isLowOnMemory(wantedBytes?: number): boolean
 }
 
 /**
  * Returns true if this many more bytes fit below each memory limit and its reserve. It samples the memory on
  * each call, so use it only before large allocations.
  */
-export type RoomCheck = (bytes: number) => boolean
+export type MemoryCheck = (bytes: number) => boolean
 
-/** Creates a `RoomCheck`. If the bytes do not fit, it collects garbage and checks once more. */
-export function createRoomCheck(memory: Memory): RoomCheck {
+/** Creates a `MemoryCheck`. If the bytes do not fit, it collects garbage and checks once more. */
+export function createMemoryCheck(memory: Memory): MemoryCheck {
   return (bytes) => {
     if (freeBytes(memory.read()) >= bytes) return true
     memory.reclaim()
@@ -131,7 +131,7 @@ export function startMemoryGuard(
 
     const tight = tightest(uses)
     const wasShort = short
-    short = tight !== undefined && isShort(tight, wasShort)
+    short = tight !== undefined && isLowOnMemory(tight, wasShort)
 
     const nowMs = clock.nowMs()
     if (short && nowMs - reclaimedMs >= RECLAIM_EVERY_MS) {
@@ -157,7 +157,7 @@ export function startMemoryGuard(
   })
 
   return {
-    isShort(wantedBytes = 0) {
+    isLowOnMemory(wantedBytes = 0) {
       unsampledBytes += wantedBytes
       // Sample here if the timer is overdue, because a busy thread runs its timers late and keeps allocating.
       if (clock.nowMs() - sampledMs > MEMORY_POLL_INTERVAL_MS || unsampledBytes > READ_EVERY_BYTES) sample()
@@ -186,7 +186,7 @@ export function freeBytes(uses: readonly MemoryUse[]): number {
 }
 
 /** Returns true if less than the reserve is free, or during a shortage, less than it takes to recover. */
-function isShort(use: MemoryUse, wasShort: boolean): boolean {
+function isLowOnMemory(use: MemoryUse, wasShort: boolean): boolean {
   return use.limitBytes - use.usedBytes < reserveOf(use) * (wasShort ? RECOVERY_FACTOR : 1)
 }
 

@@ -1,7 +1,7 @@
 /** `drover compare`: sends the same requests to a node and a gateway, and reports how their responses differ. */
 import { defineCommand, rejectFlagsWithout } from '#cli/command.ts'
 import { compareOptions, type Run, runComparison } from './run.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { renderRun, verdictOf } from './report.ts'
 
 /**
@@ -38,7 +38,7 @@ export const compareCommand = defineCommand({
       options: { rate: compareOptions.rate },
       origins,
     })
-    installCommittedWasm() // judging a refused simulation needs its hash functions
+    installPrebuiltWasm() // judging a refused simulation needs its hash functions
 
     const run = await runComparison(values)
     const { ok, text } = verdictOf(run)

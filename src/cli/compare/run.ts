@@ -251,15 +251,19 @@ async function* withProbes(requests: Requests | undefined): AsyncGenerator<Reque
  * @throws Fault options/wrong-port
  */
 async function requireGateway({ client, gateway }: Pair): Promise<void> {
-  const [{ result: nodeVersion }, { result: version }] = await Promise.all([
+  const [{ result: nodeVersion }, { result: gatewayVersion }] = await Promise.all([
     client.call('web3_clientVersion'),
     gateway.call('web3_clientVersion'),
   ])
 
-  if (typeof version === 'string' && version === nodeVersion && !version.startsWith('drover/'))
+  if (
+    typeof gatewayVersion === 'string' &&
+    gatewayVersion === nodeVersion &&
+    !gatewayVersion.startsWith('drover/')
+  )
     throw new Fault(
       'options/wrong-port',
-      `--gateway is the node ${JSON.stringify(version)}, not a gateway: use the URL that drover dev or drover gateway prints`,
+      `--gateway is the node ${JSON.stringify(gatewayVersion)}, not a gateway: use the URL that drover dev or drover gateway prints`,
     )
 }
 

@@ -14,7 +14,7 @@ import { type Examination, examineClient } from '#cli/doctor/examine.ts'
 import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
 import { startTraffic } from './traffic.ts'
 import { localStorePath } from '#service/master/local-store-path.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { readExpectedChain } from '#service/runtime/expected-chain.ts'
 import { readGenesisBlock } from '#service/runtime/genesis-file.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -352,7 +352,7 @@ async function attach(url: string, values: DevOptions, { onFindings }: DevDeps):
  * @throws Fault options/*, and the error with which a master would exit
  */
 async function checkClient(clientUrl: string, values: DevOptions): Promise<Examination> {
-  installCommittedWasm()
+  installPrebuiltWasm()
 
   // The disk must hold one copy of the state for each replica, if the replicas are about to download it.
   const hasFeed = values.dataPath !== undefined && existsSync(join(values.dataPath, 'feed'))

@@ -16,8 +16,8 @@ import type { Finding } from '#master/profile/findings.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import '#test/support/wasm.ts'
 import { checkCluster } from './cluster.ts'
-import { type Greeting, judgeGreeting } from './peers.ts'
-import { judgeEtcd, judgeKafka } from './services.ts'
+import { type Greeting, handshakeFindings } from './peers.ts'
+import { etcdFindings, kafkaFindings } from './services.ts'
 
 const YEAR_MS = 365 * 86_400_000
 const scratch = mkdtempDisposableSync(join(tmpdir(), 'drover-doctor-'))
@@ -130,7 +130,7 @@ snapshots: { url: secret }
 test('doctor blames DNS, and not a broker or a member of etcd, for a name that it cannot resolve', () => {
   const down = { address: 'a:1', error: 'DNS lookup failed (EAI_AGAIN)' }
   const kafka = { brokers: [down], brokerCount: 0, topic: undefined, problem: undefined, warnings: [] }
-  for (const [first] of [judgeEtcd([down]), judgeKafka(kafka, { name: 't', listed: ['a:1'] })])
+  for (const [first] of [etcdFindings([down]), kafkaFindings(kafka, { name: 't', listed: ['a:1'] })])
     assert.match(first?.remedy ?? '', /^check the DNS server/)
 })
 
@@ -166,11 +166,11 @@ test('doctor reports a mistake in the file, and a node that is down, as JSON wit
   }
 })
 
-test('judgeGreeting reports another process, release, clock or file, but not a slow handshake', () => {
+test('handshakeFindings reports another process, release, clock or file, but not a slow handshake', () => {
   const about = { release: ownBuild(), wallMs: 10_000 }
   const judge = (changes: Partial<Greeting>): string => {
     const greeting = { name: 'r', about, betweenMs: [9_990, 10_010], roundTripMs: 1, ...changes } as const
-    return linesOf([judgeGreeting({ address: 'b:1', id: 'r', name: 'r' }, greeting, { file: { path } })])
+    return linesOf([handshakeFindings({ address: 'b:1', id: 'r', name: 'r' }, greeting, { file: { path } })])
   }
   assert.match(judge({}), /^ok/)
   assert.match(judge({ betweenMs: [9_990, 17_000] }), /^ok/)
@@ -181,26 +181,31 @@ test('judgeGreeting reports another process, release, clock or file, but not a s
   assert.match(judge({ about: { ...about, fileDigest: 'other' } }), /^limited.*file differs/)
 })
 
-test('judgeEtcd accepts only three members of one cluster that is compacted', () => {
+test('etcdFindings accepts only three members of one cluster that is compacted', () => {
   const member = (memberId: string, clusterId = 'x') => ({ address: 'e', memberId, clusterId, readMs: 1 })
   const a = member('a')
   const b = member('b')
-  assert.doesNotMatch(linesOf(judgeEtcd([a, b, member('c')])), /^(failed|limited)/m)
-  assert.match(linesOf(judgeEtcd([a, b, { address: 'e', error: 'down' }])), /^limited etcd: e: down$(?!\n)/m)
-  assert.match(linesOf(judgeEtcd([a, b, member('c', 'y')])), /^failed control: .*different etcd clusters/m)
+  assert.doesNotMatch(linesOf(etcdFindings([a, b, member('c')])), /^(failed|limited)/m)
+  assert.match(
+    linesOf(etcdFindings([a, b, { address: 'e', error: 'down' }])),
+    /^limited etcd: e: down$(?!\n)/m,
+  )
+  assert.match(linesOf(etcdFindings([a, b, member('c', 'y')])), /^failed control: .*different etcd clusters/m)
   for (const isCompacted of [true, false])
     assert.equal(
-      /^limited control: .*old revisions/m.test(linesOf(judgeEtcd([a, b, { ...member('c'), isCompacted }]))),
+      /^limited control: .*old revisions/m.test(
+        linesOf(etcdFindings([a, b, { ...member('c'), isCompacted }])),
+      ),
       !isCompacted,
     )
-  assert.match(linesOf(judgeEtcd([a, a, a])), /^limited control: .*1 of 3/m)
+  assert.match(linesOf(etcdFindings([a, a, a])), /^limited control: .*1 of 3/m)
 })
 
-test('judgeKafka reports too few brokers, wrong settings and an unreachable advertised address', () => {
+test('kafkaFindings reports too few brokers, wrong settings and an unreachable advertised address', () => {
   const listed = ['k1:1', 'k2:1', 'k3:1']
   const brokers = listed.map((address) => ({ address, roundTripMs: 1 }))
   const judge = (changes: Partial<KafkaCheck>): Finding[] =>
-    judgeKafka(
+    kafkaFindings(
       { brokers, brokerCount: 3, topic: undefined, problem: undefined, warnings: [], ...changes },
       { name: 't', listed },
     )

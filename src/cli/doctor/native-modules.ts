@@ -1,5 +1,5 @@
 /** Checks that the native modules load on this machine. */
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { silent } from '#base/io/logger.ts'
 import {
   loadNative,
@@ -12,7 +12,7 @@ import type { Finding } from '#master/profile/findings.ts'
 /** Loads the modules as a replica would, and returns a finding in place of each warning that it would log. */
 export function checkNativeModules(): Finding[] {
   logFallbacksTo(silent)
-  installCommittedWasm()
+  installPrebuiltWasm()
   loadNative('lmdb')
 
   return [...nativeFailures()].map(([name, reason]) => ({

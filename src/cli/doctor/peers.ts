@@ -82,14 +82,14 @@ export async function checkPeer(peer: Peer, deps: PeerDeps): Promise<PeerFinding
   const host = splitAddress(address)?.host ?? ''
   const [isLoopbackHere, outcome] = await Promise.all([
     machine !== undefined && !isLoopback(machine) && resolvesToLoopback(host),
-    greetAgainAfterReset(address, deps),
+    repeatHandshakeAfterReset(address, deps),
   ])
 
   if (isLoopbackHere) {
     const text = `${host} resolves to a loopback address here, but it is another machine`
     return { topic: id, status: 'failed', text, remedy: 'correct /etc/hosts or DNS' }
   }
-  return outcome instanceof Fault ? explainFailure(peer, outcome) : judgeGreeting(peer, outcome, deps)
+  return outcome instanceof Fault ? explainFailure(peer, outcome) : handshakeFindings(peer, outcome, deps)
 }
 
 /**
@@ -108,7 +108,7 @@ export function suspectOwnNetwork(others: readonly PeerFinding[]): Finding[] {
  * causes one reset, because it briefly listens on that machine's ports, whereas a firewall resets every
  * connection.
  */
-async function greetAgainAfterReset(address: string, deps: PeerDeps): Promise<Greeting | Fault> {
+async function repeatHandshakeAfterReset(address: string, deps: PeerDeps): Promise<Greeting | Fault> {
   const outcome = await greet(address, deps)
   if (errnoOf(outcome) !== 'ECONNRESET') return outcome
 
@@ -153,7 +153,7 @@ export async function greet(address: string, { secret, transport }: PeerDeps): P
 }
 
 /** Compares a process that has responded with what the file and this machine expect. */
-export function judgeGreeting(
+export function handshakeFindings(
   { address, id, name: expected, machine }: Peer,
   { name, about, betweenMs: [beforeMs, afterMs], roundTripMs }: Greeting,
   { file }: Pick<PeerDeps, 'file'>,

@@ -16,7 +16,7 @@ import { networkReason } from '#base/lib/network-error.ts'
 import type { OptionSpec } from '#base/lib/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { textOf } from './machine.ts'
-import { greet, identifyServer, isStarting, judgeGreeting, type Peer, type PeerDeps } from './peers.ts'
+import { greet, identifyServer, isStarting, handshakeFindings, type Peer, type PeerDeps } from './peers.ts'
 
 /** How long to wait for the token that is sent to the advertised address. */
 const DIAL_BACK_MS = 4_000
@@ -64,7 +64,7 @@ export async function checkOwnProcess(
 
     if (local.name !== peer.name) return [inUse('listen', listen, `${local.name} uses it`)]
     if (advertised instanceof Fault) return [unreachable(advertised.message)]
-    return [judgeGreeting(peer, advertised, deps)]
+    return [handshakeFindings(peer, advertised, deps)]
   }
 
   // The process is not running. Check that its advertised address leads to the temporary listener.

@@ -45,7 +45,7 @@ export async function checkBrokers({ feed, chainId }: ClusterFile, valuesOf: Val
     allowRetention: values.acceptHistoryLoss,
     ...securityOf(values),
   })
-  return judgeKafka(await inTime(`the brokers ${brokers.join(', ')}`, checking), {
+  return kafkaFindings(await inTime(`the brokers ${brokers.join(', ')}`, checking), {
     name: topic,
     listed: brokers,
   })
@@ -55,7 +55,7 @@ export async function checkBrokers({ feed, chainId }: ClusterFile, valuesOf: Val
  * Turns the check of Kafka into findings. An unreachable broker is `limited`, and an unusable topic is
  * `failed`.
  */
-export function judgeKafka(
+export function kafkaFindings(
   { brokers, brokerCount, topic, problem, warnings }: KafkaCheck,
   { name, listed }: { readonly name: string; readonly listed: readonly string[] },
 ): Finding[] {
@@ -109,11 +109,11 @@ export async function checkControlStore({ control }: ClusterFile, valuesOf: Valu
   const { scheme, ...target } = parseControl(values.control ?? '')
   const gateway = createEtcdGateway(readEtcdTls(values, scheme))
   const checking = checkEtcd(target, { clock: createClock(), gateway })
-  return judgeEtcd(await inTime('etcd', checking).finally(() => gateway.close()))
+  return etcdFindings(await inTime('etcd', checking).finally(() => gateway.close()))
 }
 
 /** Turns the checks of etcd's members into findings. A member can complete its read only with a quorum. */
-export function judgeEtcd(members: readonly EtcdMemberCheck[]): Finding[] {
+export function etcdFindings(members: readonly EtcdMemberCheck[]): Finding[] {
   const rows = members.map((member): Finding => {
     if (!('error' in member)) {
       const note = member.isCompacted === undefined ? '; too few revisions yet to check auto-compaction' : ''

@@ -3,7 +3,7 @@
  * records that it cannot read, so the command fails while any gateway reports a replica or master without
  * support for that schema.
  */
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#service/runtime/feed.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionTable } from '#base/lib/options.ts'
@@ -37,7 +37,7 @@ export const feedUpgradeCommand = defineCommand({
   examples: ['drover feed upgrade --feed 127.0.0.1:8650 --gateway http://127.0.0.1:8545'],
   options: { ...options, ...feedOptions },
   async run({ values }) {
-    installCommittedWasm() // the handshake needs its hash functions
+    installPrebuiltWasm() // the handshake needs its hash functions
     const schema = RECORD_VERSIONS_WRITTEN.to
     const log = await feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })()
 

@@ -1,5 +1,5 @@
 /** `drover feed verify` validates every record of a feed. */
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#service/runtime/feed.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { defineCommand } from '#cli/command.ts'
@@ -14,7 +14,7 @@ export const feedVerifyCommand = defineCommand({
   examples: ['drover feed verify --feed 127.0.0.1:8650'],
   options: { ...oneFeedOptions, ...feedOptions },
   async run({ values }) {
-    installCommittedWasm()
+    installPrebuiltWasm()
     const open = feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })
     const log = await open()
     const verifier = createVerifier()

@@ -1,6 +1,6 @@
 /** `drover feed serve` hosts the embedded feed; `drover feed inspect` shows the records of a feed. */
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#service/runtime/feed.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { httpLimits } from '#base/io/node/http/limits.ts'
@@ -80,7 +80,7 @@ export const feedInspectCommand = defineCommand({
     if (values.summary && [origins.from, origins.limit, origins.follow].includes('flag'))
       throw new Fault('options/invalid', '--summary cannot be combined with --from, --limit or --follow')
 
-    installCommittedWasm() // the handshake needs its hash functions
+    installPrebuiltWasm() // the handshake needs its hash functions
     const log = await feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })()
 
     if (values.summary) {

@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { clientCommand, printLines } from '#cli/control/client-command.ts'
 import { parsePositiveInteger } from '#service/options/roles/control.ts'
 import { formatColumns } from '#service/options/format.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import {
   ANONYMOUS,
   addApiKey,
@@ -110,7 +110,7 @@ export const apiKeyCommand = clientCommand({
     // Generate a new key, and print it. The control store keeps only its hash. The anonymous policy has no
     // key.
     if (verb === 'add' && name !== ANONYMOUS) {
-      installCommittedWasm()
+      installPrebuiltWasm()
       const key = randomBytes(KEY_BYTES).toString('hex')
       await addApiKey(control, name, { digest: hashApiKey(key), ...policy })
       return printLines([key])

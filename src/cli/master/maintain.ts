@@ -5,7 +5,7 @@
  */
 import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { formatColumns } from '#service/options/format.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveSecret, secretOptions } from '#service/runtime/credentials/secret.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionTable } from '#base/lib/options.ts'
@@ -83,7 +83,7 @@ export const maintainCommand = defineCommand({
         '--status and --release run no command: remove the flag or the command',
       )
 
-    installCommittedWasm() // authentication needs its hash functions
+    installPrebuiltWasm() // authentication needs its hash functions
     const master = createMaintenanceClient(values.masterUrl, resolveSecret(values))
 
     if (values.status) {

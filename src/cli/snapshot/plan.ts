@@ -5,7 +5,7 @@
 import { defineCommand } from '#cli/command.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { formatColumns } from '#service/options/format.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { openRepository } from '#service/snapshot/locations.ts'
 import { printLine, formatDuration } from '#service/snapshot/progress.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
@@ -134,7 +134,7 @@ export function estimateAvailability({ mtbfMs, mttrMs, clusters }: PlanInputs) {
 
 /** Measures the inputs that it can: the clusters as a gateway's masters, and the MTTR as the last test restore. */
 async function measure(values: OptionValues<typeof options>): Promise<Partial<PlanInputs>> {
-  installCommittedWasm()
+  installPrebuiltWasm()
   await using scope = openScope('plan')
 
   const { gatewayUrl } = values

@@ -5,7 +5,7 @@ import { describeKeys } from '#service/cluster-file/flag-keys.ts'
 import { conditionText } from '#base/telemetry/condition-table.ts'
 import { reportText } from './report-text.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/command.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { snapshotStatusLines } from '#cli/snapshot/status.ts'
 import { statusFromReports } from '#cluster/status/model/view-model.ts'
@@ -90,7 +90,7 @@ export const statusCommand = defineCommand({
     const values = { ...given, join, seeds: join, expected }
     if (values.watch && process.stdout.isTTY && process.env['TERM'] !== 'dumb') return watchCluster(values)
 
-    installCommittedWasm() // the handshake needs its hash functions
+    installPrebuiltWasm() // the handshake needs its hash functions
     return printStatus(values, { isFromFile, hasFile: cluster !== undefined })
   },
 })

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { silent } from '#base/io/logger.ts'
 import { openPort } from '#cluster/net/listen.ts'
 import { RoundTrip } from '#cluster/net/round-trip.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import type { Frame } from '#cluster/gossip/codec/frames.ts'
 import { aggregate, holders, snapshotHolders } from './membership/query-results.ts'
 import { directoryOf, snapshotServers, stateServers } from './membership/discovery.ts'
@@ -18,7 +18,7 @@ import { GOSSIP_VERSIONS } from '#cluster/net/versions.ts'
 import { sized } from '#test/support/size.ts'
 import { IDLE_TICK_VERSION } from './limits.ts'
 
-installCommittedWasm()
+installPrebuiltWasm()
 
 /** Returns the distinct health values that the observers report for the targets. */
 function verdicts(observers: readonly TestMember[], targets: readonly TestMember[]): string {

@@ -185,7 +185,7 @@ export class LinkCaller {
     if (this.#deps.isDraining()) return 'draining'
 
     const isFull = this.#running.size + this.#outbox.size() >= REQUESTS_PER_LINK_MAX
-    const isOverloaded = isFull || this.#running.has(id) || this.#deps.isShort?.() === true
+    const isOverloaded = isFull || this.#running.has(id) || this.#deps.isLowOnMemory?.() === true
     return isOverloaded ? 'overloaded' : undefined
   }
 

@@ -12,7 +12,7 @@ export const linkServerLimits = {
 
 /**
  * Limits on a link client's requests to one master. Their sum is below the server's limit per link, so that
- * excess requests wait at the client instead of being rejected by the server.
+ * excess requests wait at the sender instead of being rejected by the server.
  */
 export const linkClientLimits = {
   linkCallsMax: {

@@ -52,7 +52,7 @@ test('PendingRequests releases the buffers of requests that end mid-response', a
 
 test('PendingRequests keeps buffering a shared subscription read under memory pressure', () => {
   const deps = { clock: createVirtualClock(), chunks: createBufferPool(1 << 20) }
-  const requests = new PendingRequests(idle, { ...deps, memory: { isShort: () => true } })
+  const requests = new PendingRequests(idle, { ...deps, memory: { isLowOnMemory: () => true } })
   const { signal } = new AbortController()
   void requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
   for (let i = 0; i < 3; i++)
@@ -68,7 +68,7 @@ test('PendingRequests drops a long response under memory pressure and cancels th
     {
       clock: createVirtualClock(),
       chunks: createBufferPool(1 << 20),
-      memory: { isShort: (bytes) => wanted.push(bytes) > 1 },
+      memory: { isLowOnMemory: (bytes) => wanted.push(bytes) > 1 },
     },
   )
   const outcome = requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
@@ -99,9 +99,9 @@ test("PendingRequests queues a burst for a master, and lets a transaction and an
 })
 
 test('PendingRequests sends nothing after it has dropped a response, until the memory shortage ends', () => {
-  let isShort = true
+  let isLowOnMemory = true
   const deps = { clock: createVirtualClock(), chunks: createBufferPool(1 << 20) }
-  const requests = new PendingRequests(idle, { ...deps, memory: { isShort: () => isShort } })
+  const requests = new PendingRequests(idle, { ...deps, memory: { isLowOnMemory: () => isLowOnMemory } })
   const block = { number: 1, hash: `0x${'11'.repeat(32)}` as BlockHash }
   const head = { position: 1, head: block, safe: block, finalized: block }
   const request = { body: new Uint8Array(1), deadlineMs: 10 }
@@ -110,7 +110,7 @@ test('PendingRequests sends nothing after it has dropped a response, until the m
     requests.onMessage({ kind: 'piece', id: 0, last: false, bytes: new Uint8Array(9) })
   void requests.send({ ...request, head }, new AbortController())
   assert.equal(requests.count(), 0)
-  isShort = false
+  isLowOnMemory = false
   void requests.send({ ...request, head }, new AbortController())
   assert.equal(requests.count(), 1)
 })

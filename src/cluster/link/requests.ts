@@ -183,7 +183,7 @@ export class PendingRequests {
     // Once a response has been dropped for lack of memory, reject requests until the shortage ends. Their responses
     // might be dropped too, so sending them would only keep the replica and the garbage collector busy.
     if (this.#hasDropped && !caller.isShared) {
-      this.#hasDropped = this.#deps.memory?.isShort() === true
+      this.#hasDropped = this.#deps.memory?.isLowOnMemory() === true
       if (this.#hasDropped) return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
     }
     return this.#sendNow(request, caller)
@@ -353,7 +353,7 @@ export class PendingRequests {
     // because the whole response may then be copied.
     const bufferedBytes = this.#collector.bytesOf(piece.id)
     const neededBytes = piece.last ? bufferedBytes : piece.bytes.length
-    if (bufferedBytes > 0 && !isShared && this.#deps.memory?.isShort(neededBytes)) {
+    if (bufferedBytes > 0 && !isShared && this.#deps.memory?.isLowOnMemory(neededBytes)) {
       this.#hasDropped = true
       this.#abandon(piece.id, { kind: 'rejected', reason: 'overloaded' })
       return undefined

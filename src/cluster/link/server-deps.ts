@@ -97,7 +97,7 @@ export interface LinkServerDeps {
   /** Undefined if tracing is disabled. */
   readonly tracer?: Tracer | undefined
   /** Returns true under memory pressure, when new requests are rejected. */
-  readonly isShort?: () => boolean
+  readonly isLowOnMemory?: () => boolean
   /** Returns `Member.clientAgeMs` for a handshake. Only a master has it. */
   readonly clientAgeMs?: (() => number) | undefined
 }

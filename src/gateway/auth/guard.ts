@@ -183,7 +183,7 @@ export class Guard {
         const innerHead = innerHeads.get(head)
         if (innerHead !== undefined) inner.arrived?.(innerHead, body)
       },
-      isShort: (wantedBytes) => inner.isShort?.(wantedBytes) ?? true,
+      isLowOnMemory: (wantedBytes) => inner.isLowOnMemory?.(wantedBytes) ?? true,
       shed: () => inner.shed?.(),
       left: (head) => {
         const innerHead = innerHeads.get(head)

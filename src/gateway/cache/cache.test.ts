@@ -228,19 +228,19 @@ test('without rules, a repeated call reaches neither a replica nor the node agai
 })
 
 test('ResponseCache is cleared under memory pressure', async () => {
-  let isShort = false
+  let isLowOnMemory = false
   await using stage = await openHarness({
     replicas: [{ respond: () => ({ result: 'some' }) }],
     cacheBytes: 100_000,
-    isShort: () => isShort,
+    isLowOnMemory: () => isLowOnMemory,
   })
   const call = rpc('eth_getBalance')
   for (let i = 0; i < 3; i++) await stage.post(call)
   assert.equal(stage.replicas[0]?.received.length, 2)
-  isShort = true
+  isLowOnMemory = true
   const wait = stage.gateway.gate.enter(requestOf(call))
   await stage.clock.advance(1)
-  isShort = false
+  isLowOnMemory = false
   await stage.clock.advance(100)
   assert.equal(await wait, 100)
   await stage.post(call)

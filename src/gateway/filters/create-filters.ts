@@ -1,17 +1,16 @@
 /** Assembles a gateway's filters (`filters.ts`), with their cache and the records that replicas keep of them. */
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
-import type { Members } from '#gateway/members.ts'
 import type { Subscriptions } from '#gateway/subscriptions/subscriptions.ts'
 import type { Random } from '#base/io/random.ts'
 import { randomId } from '#ethereum/rpc/subscriptions/socket/socket-subscriptions.ts'
 import { FilterCache } from './filter-cache.ts'
 import { Filters, type FiltersDeps } from './filters.ts'
-import { createFilterRecords } from './records.ts'
+import { createFilterRecords, type FilterRecordsDeps } from './records.ts'
 import { createServedHeads } from './served-heads.ts'
 import { type FilterPeers, ownerOf, SharedFilters } from './shared-filters.ts'
 
 interface Deps extends Pick<FiltersDeps, 'request' | 'clock'> {
-  readonly members: Members
+  readonly members: Pick<FiltersDeps, 'settings'> & Pick<FilterRecordsDeps, 'links' | 'times'>
   readonly subscriptions: Subscriptions
   readonly random: Random
   /** Set if the gateway has several processes. */

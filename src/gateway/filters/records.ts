@@ -50,15 +50,13 @@ export interface FilterRecords {
   isOffline(): boolean
 }
 
-export function createFilterRecords({
-  links,
-  clock,
-  times,
-}: {
+export interface FilterRecordsDeps {
   readonly times: StatusTimestamps
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
-}): FilterRecords {
+}
+
+export function createFilterRecords({ links, clock, times }: FilterRecordsDeps): FilterRecords {
   const responsive = (role: MemberRole = 'replica'): Link[] =>
     links.all(role).filter((link) => isResponsive(link, clock))
 

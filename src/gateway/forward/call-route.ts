@@ -105,7 +105,7 @@ export interface CallRouteDeps {
   readonly coverage: Coverage
   readonly settings: () => GatewayEnforced
   readonly options: ForwardLists & { readonly requestTimeMaxMs: number }
-  readonly isShort: MemoryGuard['isShort']
+  readonly isLowOnMemory: MemoryGuard['isLowOnMemory']
   readonly metrics: GatewayMetrics
 }
 
@@ -137,7 +137,7 @@ export interface CallContext {
 /** A replica's report that it lacks what the call reads. */
 type Lack = ForwardItem & Pick<ResponseItem, 'usedClient'> & { readonly from: Link }
 
-/** The routing state of one call. Call `fromReplicas` first, and then `fromAnyone` if that returns undefined. */
+/** The routing state of one call. Call `fromReplicas` first, and then `fromAnySource` if that returns undefined. */
 export class CallRoute {
   #call: Call
   readonly head: FeedHead
@@ -168,7 +168,7 @@ export class CallRoute {
   #isBeyondReplicas = false
   /** Set if the response is too large for a replica's batch, so that the call must be sent on its own. */
   #goesAlone = false
-  /** A replica's response that `referTogether` or `#fromEarlierHead` has already obtained. */
+  /** A replica's response that `rerouteTogether` or `#fromEarlierHead` has already obtained. */
   #referred: Served | undefined
 
   constructor(call: Call, context: CallContext, deps: CallRouteDeps) {
@@ -194,7 +194,7 @@ export class CallRoute {
    * Makes the first attempt for several calls of a batch together, with one request to each replica that may
    * store more.
    */
-  static async referTogether(routes: readonly CallRoute[]): Promise<void> {
+  static async rerouteTogether(routes: readonly CallRoute[]): Promise<void> {
     // Group the calls by replica. A call joins the first group whose replica is among its sources.
     const groups: { readonly holder: Holder; readonly routes: [CallRoute, ...CallRoute[]] }[] = []
     for (const route of routes) {
@@ -256,7 +256,7 @@ export class CallRoute {
   }
 
   /** Returns true if a replica that may have the looked-up transaction has not responded. */
-  hasUnheardReplica(): boolean {
+  hasUnansweredReplica(): boolean {
     return this.lack === undefined ? this.#deps.standIn.mayLack('tx') : this.#replicaSources().length > 0
   }
 
@@ -315,7 +315,7 @@ export class CallRoute {
    * @param options.params the parameters that a node or an upstream gets instead of the call's own. A replica
    * still gets the original call.
    */
-  async fromAnyone({
+  async fromAnySource({
     params = this.call.params,
     search,
   }: ForwardOptions & { params?: unknown } = {}): Promise<Served> {
@@ -625,7 +625,8 @@ export class CallRoute {
   /** Returns why the call is forwarded, for metrics and explanations. */
   #reason(): ForwardReason {
     const reason = this.#isSuspect ? 'suspect_state' : (this.lack?.reason ?? 'stand_in')
-    if (reason !== 'stand_in' && reason !== 'client_only' && this.hasUnheardReplica()) return 'replica_down'
+    const isDataReason = reason !== 'stand_in' && reason !== 'client_only'
+    if (isDataReason && this.hasUnansweredReplica()) return 'replica_down'
 
     // Count a failed lookup as an unknown transaction. A replica reports `old_block` for it, because it
     // cannot tell the hash of a pending transaction from that of an old one.

@@ -69,7 +69,7 @@ export class InternalReader {
   ): Promise<ResponseItem[]> {
     // In a retry, ask all nodes, because only one of them may have seen a block that a reorg has removed.
     const search = limits.avoided && 'recent'
-    const budget = new ResponseBudget(this.#deps.isShort)
+    const budget = new ResponseBudget(this.#deps.isLowOnMemory)
 
     return mapInChunks([...calls.entries()], async ([i, call]): Promise<ResponseItem> => {
       const item = items[i]
@@ -94,7 +94,7 @@ export class InternalReader {
       if (!limits.avoided) served ??= route.lack
       if (served === undefined) {
         const isAbsent = await limits.isAbsent?.(route)
-        served = isAbsent ? toForwardResponse({ result: null }) : await route.fromAnyone({ search })
+        served = isAbsent ? toForwardResponse({ result: null }) : await route.fromAnySource({ search })
       }
       if (!isForwarded(served)) return served
 

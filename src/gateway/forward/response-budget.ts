@@ -37,10 +37,10 @@ export class ResponseBudget {
 
   /** Aborts the heavy calls in flight when the budget is spent. */
   #spent: AbortController | undefined
-  readonly #isShort: MemoryGuard['isShort']
+  readonly #isLowOnMemory: MemoryGuard['isLowOnMemory']
 
-  constructor(isShort: MemoryGuard['isShort']) {
-    this.#isShort = isShort
+  constructor(isLowOnMemory: MemoryGuard['isLowOnMemory']) {
+    this.#isLowOnMemory = isLowOnMemory
   }
 
   /**
@@ -51,7 +51,7 @@ export class ResponseBudget {
     return async (call, limits) => {
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
       if (this.hasLostNode && isHeavy(call)) return { kind: 'answer', value: HEAVY_CALL_LOST }
-      if (this.#isShort())
+      if (this.#isLowOnMemory())
         return { kind: this.bytes > WAITING_BYTES_MAX ? 'answer' : 'deferred', value: OUT_OF_MEMORY }
 
       const reply = await ask(call, isHeavy(call) ? this.#untilSpent(limits) : limits)
@@ -62,7 +62,7 @@ export class ResponseBudget {
       // response itself.
       const isLost = reply.kind === 'lost' || reply.value === HEAVY_CALL_LOST
       const mayBeDropped = isLost && methodOf(call.method)?.repeatable === true
-      if (this.#isShort(reply.value?.json.length) && mayBeDropped)
+      if (this.#isLowOnMemory(reply.value?.json.length) && mayBeDropped)
         return { kind: 'answer', value: OUT_OF_MEMORY }
 
       this.hasLostNode ||= reply.value === HEAVY_CALL_LOST

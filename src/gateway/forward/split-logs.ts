@@ -20,7 +20,7 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
   const { from = Infinity, to = 0 } = needOf(call, { head }).range ?? {}
   const oldest = route.oldestLogs()
   const spansOldest = from < oldest && oldest <= to && to <= head.head.number
-  if (lack?.reason !== 'old_block' || !spansOldest) return route.fromAnyone()
+  if (lack?.reason !== 'old_block' || !spansOldest) return route.fromAnySource()
 
   caller.explain?.(`split eth_getLogs at the replicas' oldest block, ${oldest}`)
   const [filter] = call.params as [object]
@@ -29,7 +29,7 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
 
   // Read the older part from a node. A result that has to be streamed is too large to be joined.
   const [pinned] = route.pinned.params as [object]
-  const older = await route.fromAnyone({ params: [{ ...pinned, toBlock: quantityText(oldest - 1) }] })
+  const older = await route.fromAnySource({ params: [{ ...pinned, toBlock: quantityText(oldest - 1) }] })
   if (older.kind === 'result' && older.streamed !== undefined) {
     older.streamed.stream.cancel()
     return toForwardResponse(logsTooLarge({ from, to: oldest - 1 }))

@@ -115,7 +115,7 @@ export class GroupLimits {
 
     const costMs = (units * 1_000) / rate
     this.#buckets.add(id, costMs, this.#clock.nowMs())
-    if (hasRoom(this.#spentMs, id, ADDRESSES_MAX))
+    if (hasCapacity(this.#spentMs, id, ADDRESSES_MAX))
       this.#spentMs.set(id, (this.#spentMs.get(id) ?? 0) + costMs)
   }
 
@@ -244,7 +244,7 @@ export class GroupUsage {
 
     const reporter = { gateway, unsent: new Set<string>(), sentMs: -Infinity, receivedMs: nowMs, sockets: [] }
     for (const account of this.#buckets.ids())
-      if (hasRoom(reporter.unsent, account, UNSENT_ADDRESSES_MAX)) reporter.unsent.add(account)
+      if (hasCapacity(reporter.unsent, account, UNSENT_ADDRESSES_MAX)) reporter.unsent.add(account)
     this.#reporters.set(id, reporter)
     return reporter
   }
@@ -258,7 +258,7 @@ export class GroupUsage {
       if (fullAtMs <= nowMs) continue
 
       for (const { unsent } of this.#reporters.values())
-        if (hasRoom(unsent, id, UNSENT_ADDRESSES_MAX)) unsent.add(id)
+        if (hasCapacity(unsent, id, UNSENT_ADDRESSES_MAX)) unsent.add(id)
     }
   }
 
@@ -326,7 +326,7 @@ class Buckets {
 
   /** Moves the time at which a bucket is full to `fullAtMs`, unless it is already later. */
   raise(id: string, fullAtMs: number): void {
-    if (fullAtMs > this.fullAtMs(id) && hasRoom(this.#fullAtMs, id, ADDRESSES_MAX))
+    if (fullAtMs > this.fullAtMs(id) && hasCapacity(this.#fullAtMs, id, ADDRESSES_MAX))
       this.#fullAtMs.set(id, fullAtMs)
   }
 
@@ -348,7 +348,11 @@ function isAddress(id: string): boolean {
  * Returns true if an account may be added to `ids`. The limit applies only to anonymous accounts, so that a flood
  * of addresses cannot displace a key.
  */
-function hasRoom(ids: ReadonlySet<string> | ReadonlyMap<string, number>, id: string, max: number): boolean {
+function hasCapacity(
+  ids: ReadonlySet<string> | ReadonlyMap<string, number>,
+  id: string,
+  max: number,
+): boolean {
   return ids.size < max || !isAddress(id) || ids.has(id)
 }
 

@@ -122,7 +122,7 @@ export class BatchExecution {
   constructor({ batch }: Pick<Calls, 'batch'>, limits: RequestLimits, deps: BatchDeps) {
     this.hold = deps.openHold(limits)
     this.#isBatch = batch
-    this.#budget = new ResponseBudget(deps.sources.isShort)
+    this.#budget = new ResponseBudget(deps.sources.isLowOnMemory)
     this.#deps = deps
     this.#limits = limits
   }
@@ -288,14 +288,14 @@ export class BatchExecution {
    * Opens the routes of all calls that the body's replica could not serve. If there are several, it sends them to the
    * replicas that store more in batches, instead of one by one.
    */
-  async #referTogether(routed: Routed): Promise<Map<Call, CallRoute>> {
+  async #rerouteTogether(routed: Routed): Promise<Map<Call, CallRoute>> {
     const routes = new Map<Call, CallRoute>()
     for (const [i, call] of this.#toReplicas.entries()) {
       const item = routed.kind === 'response' ? routed.response.items[i] : undefined
       if (item?.kind === 'forward') routes.set(call, this.#openRoute(call, routed, { item }))
     }
 
-    if (routes.size > 1) await CallRoute.referTogether([...routes.values()])
+    if (routes.size > 1) await CallRoute.rerouteTogether([...routes.values()])
     return routes
   }
 
@@ -305,7 +305,7 @@ export class BatchExecution {
     const { preconfirmations } = options
     const limits = this.#limits
 
-    this.#referrals ??= this.#referTogether(routed)
+    this.#referrals ??= this.#rerouteTogether(routed)
     const referrals = await this.#referrals
     const route = referrals.get(call) ?? this.#openRoute(call, routed, { item })
     referrals.delete(call)

@@ -42,7 +42,7 @@ export const compose: Composite = (route, context) => {
   const { call } = route
   const { transactions, limits } = context
   if (Object.hasOwn(COMPOSITES, call.method)) return (COMPOSITES[call.method] as Composite)(route, context)
-  return route.fromAnyone({ search: transactions.planPoolSearch(call, limits.caller.callerKey) })
+  return route.fromAnySource({ search: transactions.planPoolSearch(call, limits.caller.callerKey) })
 }
 
 /**
@@ -51,7 +51,7 @@ export const compose: Composite = (route, context) => {
  */
 const withNextNonce: Composite = async (route, { transactions, limits }) => {
   const request = nonceRequestOf(route.call)
-  if (request === undefined) return route.fromAnyone()
+  if (request === undefined) return route.fromAnySource()
 
   route.forwardedFor = 'pending'
   const nonce = await transactions.pendingNonce(request.address, limits)
@@ -62,7 +62,7 @@ const withNextNonce: Composite = async (route, { transactions, limits }) => {
   const local = await fillAtReplica(route, params)
   if (local !== undefined) return { ...nonce, json: local }
 
-  const served = await route.fromAnyone({ params })
+  const served = await route.fromAnySource({ params })
   if (!isForwarded(served) || served.isOwn) return served
 
   // Report the later of the two nodes' heads, because the response depends on both.
@@ -93,14 +93,14 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
     // with preconfirmations, because the node may then have a receipt from after the served head.
     const isPoll = !preconfirmations && (route.lack?.reason ?? 'old_block') === 'old_block'
     const isUnmined = isPoll && (await transactions.isUnmined(route.call.params, route.searched, limits))
-    return isUnmined ? gatewayResult(null) : route.fromAnyone()
+    return isUnmined ? gatewayResult(null) : route.fromAnySource()
   },
   async drover_transactionStatus(route, { transactions, limits }) {
     route.forwardedFor = 'pending'
     const status = await transactions.status((route.call.params as [string])[0], route.searched, limits)
     // Do not report `unknown` while a replica that may have the transaction has not responded, because geth
     // does not find transactions that are older than its index.
-    if (status === UNKNOWN && route.hasUnheardReplica())
+    if (status === UNKNOWN && route.hasUnansweredReplica())
       return gatewayError(retryError('no_replica_with_data'))
     return status
   },

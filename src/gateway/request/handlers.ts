@@ -54,7 +54,7 @@ interface Deps extends Environment, Pick<RpcHandlerDeps, 'dispatcher' | 'pins' |
 
 /** Creates the handlers, and a function that summarizes their traffic for the status. */
 export function createHandlers(options: GatewaySettings, deps: Deps) {
-  const { dispatcher, health, pins, status, shutdown, metrics, isShort, clock, random, log } = deps
+  const { dispatcher, health, pins, status, shutdown, metrics, isLowOnMemory, clock, random, log } = deps
   const { settings, publicCondition } = deps.members
   const { responses, served } = deps.reads
 
@@ -64,7 +64,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
   const admission = new Admission(limits, clock)
   const gate = createGate(options, {
     countRetry: metrics.countRetry,
-    isShort,
+    isLowOnMemory,
     clock,
     onWait(reason) {
       metrics.requestsDelayed.add(1, { reason })

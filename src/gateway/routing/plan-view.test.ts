@@ -177,7 +177,7 @@ test('memory pressure does not make a block that only the node has look absent',
     await using stage: Stage = await openHarness({
       replicas: [cannot],
       masters: [returning('node')],
-      isShort: () => untilMs > 0 && stage.clock.nowMs() < untilMs,
+      isLowOnMemory: () => untilMs > 0 && stage.clock.nowMs() < untilMs,
     })
     const item = {
       kind: 'forward',

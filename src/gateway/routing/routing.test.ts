@@ -399,13 +399,13 @@ test("an upstream is spared a method that it lacks, but not one that it refuses 
 })
 
 test('a forwarded response that is dropped under memory pressure is a retryable error, and no upstream is queried', async () => {
-  let isShort = false
+  let isLowOnMemory = false
   const respond = mock.fn(() => ({ result: 'old' }))
   await using stage = await openHarness({
     replicas: [cannot],
-    masters: [() => ((isShort = true), { result: 'x'.repeat(200_000) })],
+    masters: [() => ((isLowOnMemory = true), { result: 'x'.repeat(200_000) })],
     upstream: [ofChain('0x539', respond)],
-    isShort: () => isShort,
+    isLowOnMemory: () => isLowOnMemory,
   })
   const { status, json } = await stage.post(OLD_BALANCE)
   assert.deepEqual([status, json.error.code, respond.mock.callCount()], [503, -32005, 0])

@@ -88,7 +88,7 @@ interface Deps {
   /** False if another gateway of the group runs the self-check. */
   readonly isResponsible: () => boolean
   /** Returns true while the process is short of memory. No checks run meanwhile. */
-  readonly isShort: () => boolean
+  readonly isLowOnMemory: () => boolean
   readonly head: Pick<Head, 'served' | 'holders'>
   readonly links: Pick<Links, 'get' | 'members' | 'nameOf'>
   readonly settings: () => EndpointLimits
@@ -153,7 +153,7 @@ class SelfCheck {
 
   /** Checks the nodes in turn until the signal aborts. */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, masters, isResponsible, isShort } = this.#deps
+    const { clock, masters, isResponsible, isLowOnMemory } = this.#deps
 
     let dueMs = clock.nowMs() + PAUSE_MS.idle
     for (;;) {
@@ -162,7 +162,7 @@ class SelfCheck {
       this.#forgetObsolete()
       if (clock.nowMs() < dueMs) continue
 
-      const nodes = isResponsible() && !isShort() ? masters.ordered() : []
+      const nodes = isResponsible() && !isLowOnMemory() ? masters.ordered() : []
       const pauses: number[] = []
       for (const master of nodes) {
         if (this.#isCheckable(master)) pauses.push(await this.#step(master, signal))

@@ -14,7 +14,7 @@ interface Deps
   readonly links: Links
   readonly times: StatusTimestamps
   /** Returns true while the process is short of memory. */
-  readonly isShort: () => boolean
+  readonly isLowOnMemory: () => boolean
   readonly publicCondition: { readonly now: HealthDeps['condition'] }
 }
 
@@ -23,7 +23,7 @@ export function createStatus(
   { id, maxLag }: { readonly id: string; readonly maxLag?: MaxLag | undefined },
   deps: Deps,
 ) {
-  const { head, group, links, times, standIn, request, conditions, isShort, clock } = deps
+  const { head, group, links, times, standIn, request, conditions, isLowOnMemory, clock } = deps
   const pins = new FreshnessChecker({
     head,
     request,
@@ -53,7 +53,7 @@ export function createStatus(
       syncing: health.syncStatus(),
       times,
       holders: head.holders(),
-      conditions: isShort() ? ['memory/low', ...conditions.all()] : conditions.all(),
+      conditions: isLowOnMemory() ? ['memory/low', ...conditions.all()] : conditions.all(),
       traffic,
     })
   }

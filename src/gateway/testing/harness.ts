@@ -49,7 +49,7 @@ interface HarnessOptions {
   readonly denyMethods?: readonly string[] | undefined
   readonly methodLists?: GatewayDeps['methodLists']
   readonly maxLag?: GatewaySettings['maxLag']
-  readonly isShort?: () => boolean
+  readonly isLowOnMemory?: () => boolean
   readonly timeoutMs?: number
   readonly bodyBytesMax?: number
   /** Puts the gateway into a group whose coordinator is another gateway. */
@@ -130,7 +130,7 @@ export async function openHarness(config: HarnessOptions) {
     log: config.log ?? silent,
     meter: createMeterRegistry(),
     outside: outsideOf(config),
-    memory: { isShort: config.isShort ?? (() => false) },
+    memory: { isLowOnMemory: config.isLowOnMemory ?? (() => false) },
   }
   /** Returns the dependencies of a further gateway, which has its own directory and metrics. */
   const depsOfAnother = () => ({

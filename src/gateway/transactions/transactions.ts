@@ -8,12 +8,13 @@ import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import type { Forwarder, ForwardOptions } from '#gateway/forward/forward.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { Reads } from '#gateway/reads.ts'
+import type { InternalReader } from '#gateway/forward/internal-reads.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import type { SearchedRange } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { CallLimits } from '#gateway/routing/route-loop.ts'
+import type { CallLimits, RouteLoop } from '#gateway/routing/route-loop.ts'
+import type { Router } from '#gateway/routing/router.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
 import { pendingNonce, requestClientHead, transactionStatus } from './pending-queries.ts'
 import { type Tracking, TransactionTracker } from './tracker.ts'
@@ -32,7 +33,7 @@ interface Deps {
   readonly relays: readonly Endpoint[]
   readonly forward: Forwarder
   /** Reads at the served head. */
-  readonly served: Pick<Reads['served'], 'loop' | 'router' | 'reader'>
+  readonly served: { readonly loop: RouteLoop; readonly router: Router; readonly reader: InternalReader }
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly stopping: AbortSignal

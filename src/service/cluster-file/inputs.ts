@@ -21,14 +21,14 @@ import type { Process } from './processes.ts'
 import { whyUnwritable } from '#base/io/node/disk/permissions.ts'
 import { readChainId } from '#service/runtime/expected-chain.ts'
 import { readChainConfig } from '#service/runtime/genesis-file.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 
 /** Matches the flags of the files that a process reads at its start. */
 const INPUT_FILES = /^(.*-(file|cert|key|ca)|genesis|engine-jwt|keys)$/
 /** The options that may name a file with the chain's rules, and their readers. */
 const RULES = {
   genesis(genesisPath: string) {
-    installCommittedWasm() // block 0 is hashed, and no role has started yet
+    installPrebuiltWasm() // block 0 is hashed, and no role has started yet
     readChainConfig({ genesisPath })
   },
   chain: readChainId,
@@ -145,7 +145,7 @@ async function checkKeys(processes: readonly Process[]): Promise<void> {
   if (path === 'control' || variableOf('keys') !== undefined) return
 
   const { readKeys } = await import('#service/options/key-file.ts')
-  installCommittedWasm()
+  installPrebuiltWasm()
   readKeys(path)
 }
 

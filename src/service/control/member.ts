@@ -89,8 +89,8 @@ export function prepareMember(values: MemberValues): {
     scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
 
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
-    const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
-    const deps = { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate }
+    const { isLowOnMemory: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
+    const deps = { ...runtime, disk, checksum, isShortOfMemory, afterPoll: setImmediate }
 
     const open = async () =>
       startControlMember({ ...defaultSettings, ...(await identify(deps)), listen, secret }, deps)

@@ -7,7 +7,7 @@ import { unlinkSync } from 'node:fs'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
 import * as v from 'valibot'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveSecret, type SecretSettings } from '#service/runtime/credentials/secret.ts'
 import { readPem, type TlsSettings, transportFor } from '#service/runtime/credentials/tls.ts'
 import { type ControlClient, openControlClient } from '#cluster/control/client/client.ts'
@@ -66,7 +66,7 @@ export function openControl(
   if (scheme !== undefined)
     return openEtcdControl({ ...options, namespace }, { ...deps, log, gateway: createEtcdGateway(tls) })
 
-  installCommittedWasm() // the handshake needs its hash functions
+  installPrebuiltWasm() // the handshake needs its hash functions
   const call = {
     role: 'operator',
     name: `${hostname()}/${process.pid}`,

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { explainSilence } from './collect.ts'
+import { noMemberFault } from './collect.ts'
 
-test('explainSilence tells DNS, dropped packets and a rejection apart', async () => {
+test('noMemberFault tells DNS, dropped packets and a rejection apart', async () => {
   const explain = async (error: string, addresses: string[]): Promise<string> => {
     const unheard = [{ address: 'seed:1', failures: [{ from: null, error }] }]
-    return (await explainSilence(['seed:1'], { reports: [], unheard }, async () => addresses)).message
+    return (await noMemberFault(['seed:1'], { reports: [], unheard }, async () => addresses)).message
   }
   assert.match(await explain('no response in time', []), /^DNS does not resolve seed(?!.*secret)/)
   assert.match(

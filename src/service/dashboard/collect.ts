@@ -37,11 +37,11 @@ export async function obtainReports(
 
   const collected = await collectReports({ seeds }, { clock, request: createReportRequester(deps) })
   if (collected.reports.length > 0) return collected
-  throw await explainSilence(seeds, collected)
+  throw await noMemberFault(seeds, collected)
 }
 
 /** Returns the error to report when no member has responded, with advice on the likeliest cause. */
-export async function explainSilence(
+export async function noMemberFault(
   seeds: readonly string[],
   { unheard: unreachable }: ClusterReports,
   resolve = resolveHost,

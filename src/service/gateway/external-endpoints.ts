@@ -5,7 +5,7 @@ import type { Scope } from '#base/lib/scope.ts'
 import type { GatewayDeps } from '#gateway/deps.ts'
 import type { routeOptions } from '#gateway/forward/options.ts'
 import type { memoryOptions } from '#base/io/memory-guard.ts'
-import { createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
+import { createThreadMemoryCheck } from '#base/io/node/memory/memory.ts'
 import type { responseSizeOptions } from '#base/io/storage/spools.ts'
 
 /** Returns the URLs of the upstreams and relays, with an HTTP client that closes with `scope`. */
@@ -17,7 +17,7 @@ export function openExternalEndpoints(
   scope.defer(() => http.close())
   const sizeLimits = {
     responseBytesMax: values.responseBytesMax,
-    hasRoom: createThreadRoomCheck(values.memoryMaxBytes),
+    hasFreeMemory: createThreadMemoryCheck(values.memoryMaxBytes),
   }
   return { upstream: values.upstreams, relay: values.privateRelays, http, sizeLimits }
 }

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { openDirectory } from '#service/runtime/members.ts'
 import { silent } from '#base/io/logger.ts'
@@ -19,7 +19,7 @@ import { expandContact, prepareJoin } from './join.ts'
 import { createMasterMember } from './master.ts'
 import { joinAsReplica } from './replica.ts'
 
-installCommittedWasm()
+installPrebuiltWasm()
 
 /**
  * Starts a master and its feed host on one machine and a replica with the full state on a second. The process

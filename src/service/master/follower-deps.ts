@@ -81,7 +81,7 @@ export function masterFeedOpener(values: Values, runtime: Runtime): FollowerDeps
 }
 
 /**
- * Starts the executor thread, and returns a client for it and a promise that rejects if it fails. The thread
+ * Starts the executor thread, and returns its interface and a promise that rejects if it fails. The thread
  * has a scope of its own, so that its failure stops the publishing of blocks, but not the process.
  */
 export async function startExecutor(options: Values, { meter, scope }: Runtime) {

@@ -4,7 +4,7 @@ import { createPeerDialer } from '#ethereum/devp2p/rlpx/dialer.ts'
 import { silent } from '#base/io/logger.ts'
 import { createHttpClient } from '#base/io/node/http/client.ts'
 import { jsonWebToken } from '#base/io/node/http/json-web-token.ts'
-import { createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
+import { createThreadMemoryCheck } from '#base/io/node/memory/memory.ts'
 import { FORWARDED_CALL_MS_MAX } from '#master/client-limits.ts'
 import { createBestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { ChainNotifications } from '#master/client/chain-notifications.ts'
@@ -41,7 +41,7 @@ export function connectClient(
   const isHttp = values.clientUrl.startsWith('http')
   const clientDeps = { clock, random, http, webSocket, log }
   const clientUrls = { url: values.clientUrl }
-  const sizeLimits = { responseBytesMax: values.responseBytesMax, hasRoom: createThreadRoomCheck() }
+  const sizeLimits = { responseBytesMax: values.responseBytesMax, hasFreeMemory: createThreadMemoryCheck() }
   const connect = (timeoutMs = values.clientTimeoutMs, logger = log): ExecutionClient =>
     createExecutionClient({ ...clientUrls, timeoutMs, sizeLimits }, { ...clientDeps, log: logger })
 

@@ -14,10 +14,10 @@ import { initiateHandshake } from '#cluster/net/handshake.ts'
 import { type ServiceName, PORT_OF } from '#cluster/net/handshake-machine.ts'
 import { listenForServices } from '#cluster/net/listen.ts'
 import { checkAddresses } from './check-addresses.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { httpServerFor } from '#service/runtime/ports/http.ts'
 
-installCommittedWasm()
+installPrebuiltWasm()
 const versions = { from: 1, to: 1 }
 const deps = { transport: createTransport(), clock: createClock(), random: createRandom(), take() {} }
 const KINDS = Object.keys(PORTS) as PortKind[]

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Header } from '#ethereum/chain/header/header.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { progressBar, startProgress, timeLeft } from '#service/runtime/output/progress.ts'
 import { openLocalChunks } from '#service/snapshot/locations.ts'
 import { createProgressCallback } from '#service/snapshot/progress.ts'
@@ -42,7 +42,7 @@ export const checkOptions = {
 
 /** Checks the store in a data directory, with a progress bar on a terminal. @throws Fault check/empty, store/* */
 export async function checkStore(values: OptionValues<typeof checkOptions>): Promise<CheckResult> {
-  installCommittedWasm()
+  installPrebuiltWasm()
   const path = join(values.dataPath, 'store')
   if (!existsSync(path))
     throw new Fault(

@@ -23,7 +23,7 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { openBaseStore, openReadonlyBaseStore, type ReadonlyBaseStore } from '#store/base-state/base.ts'
-import { createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
+import { createThreadMemoryCheck } from '#base/io/node/memory/memory.ts'
 
 /** The size of the pooled buffers that hold responses from masters. */
 const POOLED_BYTES_MAX = 4 * 1024 * 1024
@@ -133,7 +133,7 @@ export function connectToMasters(
       return currentMasters()
     },
   }
-  const hasRoom = createThreadRoomCheck(replica.memoryMaxBytes)
+  const hasFreeMemory = createThreadMemoryCheck(replica.memoryMaxBytes)
   const chunks = createBufferPool(POOLED_BYTES_MAX)
 
   return createMasterClient(options, {
@@ -142,7 +142,7 @@ export function connectToMasters(
     clock,
     random,
     log,
-    hasRoom,
+    hasFreeMemory,
     chunks,
     signal: scope.signal,
   })

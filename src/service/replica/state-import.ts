@@ -12,7 +12,7 @@ import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { datadirOption } from '#service/options/datadir.ts'
 import { progressBar, startProgress, timeLeft } from '#service/runtime/output/progress.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { printLine } from '#service/snapshot/progress.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { bytesToReach, createSpaceClaim } from '#base/io/node/disk/free-space.ts'
@@ -70,7 +70,7 @@ type Values = OptionValues<typeof stateImportOptions>
 
 /** Imports the dump in `directory`, and waits until a running replica has loaded it. @throws Fault state-import/* */
 export async function importState(directory: string, values: Values): Promise<void> {
-  installCommittedWasm()
+  installPrebuiltWasm()
   await using scope = openScope('state import')
 
   const store = openReplicaStore(values, scope)

@@ -81,7 +81,7 @@ export type FeedOpener = () => Promise<TrimmableLog>
 
 /**
  * Validates the feed options and returns a function that connects to the feed. An embedded feed requires
- * `installCommittedWasm` in this thread.
+ * `installPrebuiltWasm` in this thread.
  *
  * @param mayCreate whether to create a missing Kafka topic, as masters do
  * @param role the role of this process, for the feed host's log

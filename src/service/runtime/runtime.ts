@@ -8,7 +8,7 @@
  * is a directory in `src` plus one in `service` that passes it the services it needs. A service that every process
  * needs belongs here.
  */
-import { installCommittedWasm, loadAddon } from './wasm.ts'
+import { installPrebuiltWasm, loadAddon } from './wasm.ts'
 import { httpServerFor, type HttpSettings } from './ports/http.ts'
 import { loggerFor, type LogSettings } from './output/logging.ts'
 import { resolveSecret, type SecretSettings } from './credentials/secret.ts'
@@ -58,7 +58,7 @@ export function createRuntime(
   settings: LogSettings & HttpSettings & SecretSettings & TlsSettings & { readonly dataPath?: string },
 ): Runtime {
   const log = loggerFor(name, settings)
-  installCommittedWasm()
+  installPrebuiltWasm()
 
   const scope = openScope(name)
   const server = httpServerFor(settings)

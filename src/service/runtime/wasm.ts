@@ -37,7 +37,7 @@ type Addon = NativeCode &
 let loaded: Addon | undefined
 
 /** Installs the prebuilt WebAssembly module and the available native code in this thread. */
-export function installCommittedWasm(): void {
+export function installPrebuiltWasm(): void {
   installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
   installNativeCode(loadAddon() ?? loadSecp256k1())
   warnOfFallback('evm')

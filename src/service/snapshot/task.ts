@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { FEED_ADDRESS_HELP } from '#service/options/roles/feed.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { feedOpener, feedOptions, type FeedSettings } from '#service/runtime/feed.ts'
 import { runTask } from '#service/runtime/lifecycle/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#service/runtime/output/logging.ts'
@@ -215,7 +215,7 @@ function logFailedRun({ code, message }: Fault, pauseMs: number, log: Logger): v
 async function setUp(values: Settings, scope: Scope, stop: AbortSignal) {
   const clock = createClock()
   const log = loggerFor(values.logName ?? 'snapshot', values)
-  installCommittedWasm()
+  installPrebuiltWasm()
   const deps = { compress: createZstd(), clock, random: createRandom(), log }
 
   const retry = createRetry(deps, anySignal(stop, scope.signal))

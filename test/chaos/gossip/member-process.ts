@@ -2,7 +2,7 @@
  * Child process of `npm run test:chaos -- gossip`: runs the production gossip member on real sockets, without
  * any other role, and executes commands that the parent sends over IPC.
  */
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
@@ -119,7 +119,7 @@ function reportViews(): void {
   })
 }
 
-installCommittedWasm()
+installPrebuiltWasm()
 process.on('disconnect', () => process.exit())
 process.on('message', ({ id, name, args }: { id: number; name: keyof Commands; args: never[] }) => {
   void Promise.resolve((commands[name] as (...args: never[]) => unknown)(...args)).then((result) =>

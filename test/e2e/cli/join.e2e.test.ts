@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createTransport } from '#base/io/node/net/transport.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
@@ -27,7 +27,7 @@ test(
   'a replica that joins through one address serves, recovers from a pause, and leaves without a failed request',
   needs('anvil'),
   async (t) => {
-    installCommittedWasm()
+    installPrebuiltWasm()
     await using stack = new AsyncDisposableStack()
     const dir = mkdtempSync(join(tmpdir(), 'drover-join-'))
     stack.defer(() => rmSync(dir, { recursive: true, force: true }))

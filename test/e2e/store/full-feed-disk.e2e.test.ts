@@ -12,7 +12,7 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 import { feedOpener } from '#service/runtime/feed.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { lockDirectory } from '#base/io/node/disk/directory-lock.ts'
@@ -57,7 +57,7 @@ for (const floor of ['0', '1MiB'])
   test(`--retention-size frees the disk that a feed host has filled, with a floor of ${floor}`, {
     skip: smallDisksMissing() ?? false,
   }, async () => {
-    installCommittedWasm()
+    installPrebuiltWasm()
     await using stack = new AsyncDisposableStack()
     const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
     stack.defer(() => rmSync(dir, { recursive: true }))

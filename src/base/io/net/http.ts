@@ -120,7 +120,7 @@ export interface HttpGate {
   /**
    * Returns true under memory pressure. The server then keeps fewer responses for callers that read slowly.
    */
-  isShort?(wantedBytes: number): boolean
+  isLowOnMemory?(wantedBytes: number): boolean
   /**
    * Called once for each request that was admitted or had to wait, with the same `head`, when its response
    * has been sent or the caller has disconnected. It ends a wait that is still open.

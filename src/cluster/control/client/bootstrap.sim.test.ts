@@ -49,7 +49,7 @@ function createGateways(t: TestContext, seed: number) {
           listen: candidate.address,
           secret: undefined,
         },
-        { ...deps, isShortOfMemory: () => false, afterTurn: (work) => void Promise.resolve().then(work) },
+        { ...deps, isShortOfMemory: () => false, afterPoll: (work) => void Promise.resolve().then(work) },
       )
       await maintainMembership(
         { ...candidate, id: identity.id },

@@ -124,7 +124,7 @@ test('HTTP rejects a wrong token and overload, and a data directory rejects anot
     ...newDisk(),
     transport: createTransport(incarnation, cluster.network),
     isShortOfMemory: () => false,
-    afterTurn: setImmediate,
+    afterPoll: setImmediate,
   }
   const settings = { ...(cluster.leader()?.member?.settings as MemberSettings), id: 8, listen: '127.0.0.1:8' }
   const { driver, close } = await startControlMember(settings, deps)
@@ -200,7 +200,7 @@ test("a second process with a member's id cannot lock that member out, even if i
     listen: '127.0.0.1:9',
   }
   const transport = createTransport(incarnation, cluster.network)
-  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterPoll: queueMicrotask }
   const double = await startControlMember(settings, deps)
   await incarnation.clock.sleep(1_000)
   real?.start()
@@ -215,7 +215,7 @@ test('a member that restarts with an empty data directory is rejected before it 
   const settings = cluster.machines[2]?.member?.settings as MemberSettings
   for (const id of [1, 3]) process(id)?.kill('is down')
   const transport = createTransport(incarnation, cluster.network)
-  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterPoll: queueMicrotask }
   const wiped = await startControlMember(settings, deps)
   await assert.rejects(wiped.failed, { code: 'control/data-lost' })
   assert.notEqual(cluster.machines[1]?.member?.raft.role.kind, 'leader')
@@ -226,7 +226,7 @@ test("peers record the journal of a member that reuses a dead member's address",
   const settings = { ...(cluster.machines[2]?.member?.settings as MemberSettings), id: 4 }
   process(3)?.kill('is lost')
   const transport = createTransport(incarnation, cluster.network)
-  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const deps = { ...newDisk(), transport, isShortOfMemory: () => false, afterPoll: queueMicrotask }
   const { driver } = await startControlMember(settings, deps)
   await clock.sleep(2_000)
   await changeMembers({ id: 3, as: 'removed' })

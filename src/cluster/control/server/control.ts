@@ -37,9 +37,9 @@ export interface RunningMember {
  */
 export async function startControlMember(
   settings: MemberSettings,
-  deps: DiskDeps & Pick<Member, 'afterTurn' | 'isShortOfMemory'> & Pick<DialDeps, 'transport' | 'peers'>,
+  deps: DiskDeps & Pick<Member, 'afterPoll' | 'isShortOfMemory'> & Pick<DialDeps, 'transport' | 'peers'>,
 ): Promise<RunningMember> {
-  const { clock, random, log, transport, afterTurn, isShortOfMemory } = deps
+  const { clock, random, log, transport, afterPoll, isShortOfMemory } = deps
   const { dataDir, stored } = await openDataDir(settings, deps)
   const scope = openScope('control')
   const raft = createRaft(raftOptionsOf(settings), stored)
@@ -54,7 +54,7 @@ export async function startControlMember(
       log,
       scope,
       isShortOfMemory,
-      afterTurn,
+      afterPoll,
     },
     deps,
   )

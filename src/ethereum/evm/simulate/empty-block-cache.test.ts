@@ -158,7 +158,7 @@ test('EmptyBlockCache keeps no block that was computed from guesses', () => {
   const emptyBlockCache = new EmptyBlockCache()
   run(COUNT, emptyBlockCache)
   const { view } = rig('osaka', 6n).context.base
-  const base = { ...context.base, view, endIfGuessed: () => assert.fail('guessed') }
+  const base = { ...context.base, view, throwIfGuessed: () => assert.fail('guessed') }
   assert.throws(() => simulate(COUNT, { ...context, base, emptyBlockCache }), /guessed/)
   assert.deepEqual(run(COUNT, emptyBlockCache), run(COUNT))
 })

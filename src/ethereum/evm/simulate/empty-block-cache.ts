@@ -59,7 +59,7 @@ export class EmptyBlockCache {
     let found = known ?? 'usedOnce'
     if (known === 'usedOnce') found = runEmpty(first, base, options) ?? 'uncacheable'
 
-    base.endIfGuessed?.()
+    base.throwIfGuessed?.()
     if (found !== known) this.#entries.set(key, found)
     return typeof found === 'string' ? undefined : found
   }

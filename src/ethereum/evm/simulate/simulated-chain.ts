@@ -22,7 +22,7 @@ export interface SimulationBase {
    * Throws if `view` may have returned placeholder values for pages that are still being prefetched (decision
    * 96). Call it before caching a result.
    */
-  readonly endIfGuessed?: () => void
+  readonly throwIfGuessed?: () => void
   readonly header: Header
   /** The state after the base block, and its trie. */
   readonly view: StateView

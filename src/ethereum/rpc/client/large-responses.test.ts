@@ -59,7 +59,7 @@ test('extractResult rejects a response without exactly one complete result', () 
 test('withinLimits stops a response at the size limit, and when memory runs low', () => {
   feed(withinLimits({ responseBytesMax: 4 }, IGNORE), '1234')
   assert.throws(() => feed(withinLimits({ responseBytesMax: 4 }, IGNORE), '12345'), /--max-response-size/)
-  const sink = withinLimits({ responseBytesMax: Infinity, hasRoom: (bytes) => bytes < 3e7 }, IGNORE)
+  const sink = withinLimits({ responseBytesMax: Infinity, hasFreeMemory: (bytes) => bytes < 3e7 }, IGNORE)
   const piece = new Uint8Array(2e7)
   sink.write(piece)
   assert.throws(() => sink.write(piece), /not enough memory/)

@@ -2,7 +2,7 @@
  * Reads a JSON-RPC response piece by piece, because V8's strings end at 512 MiB. A response is either parsed, or its
  * result is passed on as bytes. Both check that strings and brackets are balanced, but not the whole grammar.
  */
-import type { RoomCheck } from '#base/io/memory-guard.ts'
+import type { MemoryCheck } from '#base/io/memory-guard.ts'
 import type { MessageSink } from '#base/io/net/http.ts'
 import { joinParts } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -36,14 +36,17 @@ const decoder = new TextDecoder()
 export interface SizeLimits {
   readonly responseBytesMax: number
   /** Checks for free memory. It is set only if the response stays in memory. */
-  readonly hasRoom?: RoomCheck | undefined
+  readonly hasFreeMemory?: MemoryCheck | undefined
 }
 
 /**
  * Wraps a sink so that it throws Fault net/response-too-large if the response exceeds its size limit, or if
  * less memory is free than the response has already taken.
  */
-export function withinLimits({ responseBytesMax, hasRoom }: SizeLimits, sink: MessageSink): MessageSink {
+export function withinLimits(
+  { responseBytesMax, hasFreeMemory }: SizeLimits,
+  sink: MessageSink,
+): MessageSink {
   let length = 0
   let checked = 0
   return {
@@ -52,9 +55,9 @@ export function withinLimits({ responseBytesMax, hasRoom }: SizeLimits, sink: Me
       if (length > responseBytesMax)
         throw tooLarge(`it exceeds --max-response-size (${responseBytesMax} bytes)`)
 
-      if (hasRoom !== undefined && length > checked + CHECK_EVERY_BYTES) {
+      if (hasFreeMemory !== undefined && length > checked + CHECK_EVERY_BYTES) {
         checked = length
-        if (!hasRoom(length)) throw tooLarge(`there is not enough memory for more than ${length} bytes`)
+        if (!hasFreeMemory(length)) throw tooLarge(`there is not enough memory for more than ${length} bytes`)
       }
 
       sink.write(piece)

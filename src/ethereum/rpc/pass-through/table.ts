@@ -65,7 +65,7 @@ export const alsoDoes = (...also: string[]) => ({ does: { also } })
 
 export interface PassThroughMethod extends Classified {
   /**
-   * The execution clients that have the method. Only the docs use this, because a node that lacks a method
+   * The names of execution clients that have the method. Only the docs use this, because a node that lacks a method
    * returns an error itself.
    */
   readonly clients: string
@@ -442,7 +442,7 @@ export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
 )
 
 /**
- * The subscriptions of `eth_subscribe` that only nodes have, each with the execution clients that have it.
+ * The subscriptions of `eth_subscribe` that only nodes have, and which execution clients have each.
  * Their notifications do not wait for the served head.
  */
 export const CLIENT_SUBSCRIPTIONS: ReadonlyMap<string, string> = new Map(

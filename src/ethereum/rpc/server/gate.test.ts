@@ -12,10 +12,10 @@ const TIMEOUT_MS = 1_000
 function rig(callerRequestsMax: number, trustedProxies: readonly string[] = []) {
   const clock = createVirtualClock()
   const waits: string[] = []
-  const memory = { isShort: false }
+  const memory = { isLowOnMemory: false }
   const gate = createGate(
     { callerRequestsMax, bodyBytesMax: 5 * MIB, requestTimeMaxMs: TIMEOUT_MS, trustedProxies },
-    { clock, isShort: () => memory.isShort, onWait: (reason) => waits.push(reason) },
+    { clock, isLowOnMemory: () => memory.isLowOnMemory, onWait: (reason) => waits.push(reason) },
   )
   /** Sends a request, whose `state` becomes the time that it has waited or the response that rejects it. */
   const enter = (remote: string, headers: Record<string, string> = {}, method = 'POST') => {
@@ -98,14 +98,14 @@ test("only light reads overtake their caller's backlog, and only on its spare sl
 
 test('under memory pressure only operator endpoints pass, and calls wait until it ends or they time out', async () => {
   const { clock, enter, states, memory } = rig(9)
-  memory.isShort = true
+  memory.isLowOnMemory = true
   const early = [enter('a'), enter('a')]
   await clock.advance(TIMEOUT_MS / 2)
   const late = enter('b')
   const page = enter('a', {}, 'GET')
   await clock.advance(TIMEOUT_MS / 2)
   assert.deepEqual(await states(...early, late, page), [TIMEOUT_MS, TIMEOUT_MS, 'waits', 0])
-  memory.isShort = false
+  memory.isLowOnMemory = false
   await clock.advance(100)
   assert.deepEqual(await states(late), [TIMEOUT_MS / 2 + 100])
 })

@@ -84,7 +84,7 @@ export interface RpcGate {
   enter(head: Head): Wait | undefined
   grown(head: Head, bodyBytes: number): Wait | undefined
   arrived(head: Head, body: Uint8Array): void
-  isShort(wantedBytes: number): boolean
+  isLowOnMemory(wantedBytes: number): boolean
   left(head: Head): void
   shed(): string
   callerKeyOf(head: Head): CallerKey
@@ -186,7 +186,7 @@ export function createGate(
       onSpare.set(head, leave)
       reservation?.end()
     },
-    isShort: deps.isShort,
+    isLowOnMemory: deps.isLowOnMemory,
     grown(head, bodyBytes) {
       if (!isPost(head) || bodyBytes <= LARGE_BODY_BYTES) return undefined
 
@@ -225,8 +225,8 @@ export function createGate(
 
 /** Waits for the capacity to read a large body after its timeout, so that each of its calls can get an error. */
 async function readLate(reservation: Reservation, bytes: number): Wait {
-  const hasRoom = reservation.hasTimedOut && (await reservation.acquireLateBytes(bytes))
-  return hasRoom ? reservation.waitedMs : UNREAD_TIMED_OUT
+  const hasFreeMemory = reservation.hasTimedOut && (await reservation.acquireLateBytes(bytes))
+  return hasFreeMemory ? reservation.waitedMs : UNREAD_TIMED_OUT
 }
 
 function messageGate(name: string, slots: RequestSlots, subscriptions: SubscriptionQuota): MessageGate {

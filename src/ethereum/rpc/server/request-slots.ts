@@ -31,7 +31,7 @@ export type WaitReason = 'memory' | 'caller_limit' | 'body_limit'
 export interface SlotDeps {
   readonly clock: Clock
   /** Returns true under memory pressure. */
-  readonly isShort: (wantedBytes?: number) => boolean
+  readonly isLowOnMemory: (wantedBytes?: number) => boolean
   /** Called each time that a request starts to wait. */
   readonly onWait: (reason: WaitReason) => void
 }
@@ -81,7 +81,7 @@ export class RequestSlots {
 
   /** Fast path for a small body: takes a slot if that needs no wait. `leave` returns it. */
   tryEnter(name: string): boolean {
-    if (this.#shared.isShort()) return false
+    if (this.#shared.isLowOnMemory()) return false
     const usage = this.#usageOf(name)
     if (!usage.requests.tryAcquire()) return false
     usage.count++
@@ -96,10 +96,10 @@ export class RequestSlots {
 
   /** Takes a spare slot if one is free and the body has only light reads. Returns the function that frees it. */
   tryEnterLight(name: string, body: Uint8Array): (() => void) | undefined {
-    const { callerRequestsMax, isShort } = this.#shared
+    const { callerRequestsMax, isLowOnMemory } = this.#shared
     const spareMax = Math.floor(callerRequestsMax * SPARE_SHARE)
     const usage = this.#callers.get(name)
-    if (usage === undefined || spareMax === 0 || isShort()) return undefined
+    if (usage === undefined || spareMax === 0 || isLowOnMemory()) return undefined
 
     const spare = (usage.spare ??= new Semaphore(spareMax))
     if (!spare.isAvailable() || !isLight(body)) return undefined
@@ -247,13 +247,13 @@ export class Reservation {
   }
 
   async #waitForMemory(): Promise<boolean> {
-    const { isShort, onWait, clock, memoryPoll, requestTimeMaxMs } = this.#shared
-    if (!isShort()) return true
+    const { isLowOnMemory, onWait, clock, memoryPoll, requestTimeMaxMs } = this.#shared
+    if (!isLowOnMemory()) return true
 
     onWait('memory')
     if (!(await this.#wait(memoryPoll, 1))) return false
 
-    while (isShort() && !this.#ended.signal.aborted && !this.hasTimedOut) {
+    while (isLowOnMemory() && !this.#ended.signal.aborted && !this.hasTimedOut) {
       await clock.sleep(MEMORY_POLL_INTERVAL_MS)
       this.hasTimedOut = this.waitedMs >= requestTimeMaxMs
     }

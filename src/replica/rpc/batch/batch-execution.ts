@@ -385,8 +385,8 @@ export class BatchExecution {
 
   /** Yields to the event loop. After its first time slice, a batch releases its view and needs a permit. */
   async #yieldAndResume(next: number): Promise<BatchOutcome> {
-    const { clock, isShort } = this.#deps
-    if (isShort?.() === true) return BUSY
+    const { clock, isLowOnMemory } = this.#deps
+    if (isLowOnMemory?.() === true) return BUSY
 
     if (!this.#permits.hasLong) {
       this.#context.unbind()
@@ -591,7 +591,7 @@ export class BatchExecution {
   /** Runs one call on a compute thread. Returns the batch's outcome if the batch ends here. */
   async #offload(entry: Offloaded): Promise<BatchOutcome | undefined> {
     const { at, call, handOver } = entry
-    const { offload, clock, sharedStatus, isShort } = this.#deps
+    const { offload, clock, sharedStatus, isLowOnMemory } = this.#deps
     const { signal, callerKey, untilMs = Number.POSITIVE_INFINITY } = this.#request
     const { head, settings } = this.#context
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
@@ -605,7 +605,7 @@ export class BatchExecution {
     // and many of them accumulate results at once.
     const { length } = this.#responses
     if (length > settings.batchResponseBytesMax) return this.#responses.set(at, failure(call, TOO_LARGE).item)
-    if (length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
+    if (length > FIRST_SLICE_LENGTH_MAX && isLowOnMemory?.() === true) return BUSY
     signal.throwIfAborted()
 
     const sent: HeavyCall = {

@@ -18,7 +18,7 @@ import { BatchExecution, type Execution } from './batch-execution.ts'
 import { type Calls, methodNameOf } from './body.ts'
 import { FastCalls } from '#replica/rpc/fast-calls/fast-calls.ts'
 import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current-settings.ts'
-import { inTurns } from '#replica/rpc/compute/offload.ts'
+import { withScanResumption } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
 
 /**
@@ -58,7 +58,7 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
   const shared: ExecutionDeps = {
     ...deps,
     views,
-    offload: deps.offload && inTurns(deps.offload, deps.clock),
+    offload: deps.offload && withScanResumption(deps.offload, deps.clock),
     methods,
     revisionOf,
     sliced: new SlicedCalls({ ...deps, views, methods, revisionOf }),

@@ -38,7 +38,7 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
   /** True under memory pressure. Batches that need more than one time slice then end as `busy`. */
-  readonly isShort?: () => boolean
+  readonly isLowOnMemory?: () => boolean
 }
 
 /**

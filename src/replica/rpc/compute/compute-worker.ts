@@ -66,7 +66,7 @@ export interface ComputeWorkerDeps {
   readonly missed?: RpcContext['missed']
   readonly evidence?: RpcContext['evidence']
   readonly spools?: RpcContext['spools']
-  readonly hasRoom?: RpcContext['hasRoom']
+  readonly hasFreeMemory?: RpcContext['hasFreeMemory']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -166,7 +166,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,
         evidence: deps.evidence,
-        hasRoom: deps.hasRoom,
+        hasFreeMemory: deps.hasFreeMemory,
         fill,
         cachedTraces,
         callerKey,

@@ -68,7 +68,7 @@ function ticking(): Clock {
 function replica(
   wrapOffload?: (real: Offload) => Offload,
   traces: Handler = () => null,
-  { isShort = (): boolean => false, callTimeMaxMs = 5_000 } = {},
+  { isLowOnMemory = (): boolean => false, callTimeMaxMs = 5_000 } = {},
 ) {
   const methods: Methods = new Map([
     ...createMethods('test'),
@@ -130,7 +130,7 @@ function replica(
       onceChanged: onceMoved,
       offload,
       nextTurn: (run) => setImmediate(() => (hooks.onTurn(), run())),
-      isShort,
+      isLowOnMemory,
     },
   )
   const write = (change: (writer: StoreWriter) => void): void => {
@@ -192,7 +192,7 @@ function replica(
 test('a batch stops collecting large results under memory pressure', async () => {
   let traced = 0
   const { handler, servedHead } = replica(undefined, () => 'f'.repeat(++traced * 300_000), {
-    isShort: () => traced > 0,
+    isLowOnMemory: () => traced > 0,
   })
   const calls = [1, 2, 3].map((id) => ({ jsonrpc: '2.0', id, method: 'test_trace' }))
   const { signal } = new AbortController()

@@ -63,7 +63,7 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
 }
 
 /** Wraps `offload` so that a paused scan is resumed until it is complete, or its time is up. */
-export function inTurns(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload {
+export function withScanResumption(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload {
   return async (call, head, caller) => {
     const untilMs = clock.nowMs() + (caller.timeoutMs ?? Number.POSITIVE_INFINITY)
     let outcome = await offload(call, head, caller)

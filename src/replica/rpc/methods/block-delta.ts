@@ -58,7 +58,7 @@ export function* blockDelta(number: number, context: RpcContext): Steps<Record<s
   const stored = context.storeView.changedBy(number)
   const count = stored.keys.length
   if (count > KEYS_MAX) context.offloadNow?.()
-  if (count > KEYS_MAX && !context.hasRoom?.(KEY_BYTES * count))
+  if (count > KEYS_MAX && !context.hasFreeMemory?.(KEY_BYTES * count))
     throw failed('server', `block ${number} changed ${count} keys, more than fit in this replica's memory`)
 
   const delta = yield* valuesAt(number, yield* selectKeys(stored, undefined, context), context)

@@ -122,7 +122,7 @@ test('eth_getLogs serves a single block regardless of its log count, by number o
 test('eth_getLogs gives the same result if it pauses at every block, paged or not', () => {
   const getLogs = chainOfLargeLogs()
   let pauses = 0
-  const inTurns: typeof getLogs = (filter, paging) => {
+  const withScanResumption: typeof getLogs = (filter, paging) => {
     for (let resumed: object | undefined; ; pauses++)
       try {
         return getLogs(filter, paging, { resumed, isOver: () => true })
@@ -134,9 +134,9 @@ test('eth_getLogs gives the same result if it pauses at every block, paged or no
   for (const filter of [{}, { address: `0x${Buffer.from(makeAddress(2)).toString('hex')}` }]) {
     const whole = fromUtf8(getLogs(filter).bytes)
     pauses = 0
-    assert.ok(fromUtf8(inTurns(filter).bytes) === whole)
+    assert.ok(fromUtf8(withScanResumption(filter).bytes) === whole)
     assert.ok(pauses >= 2)
-    assert.ok(fromUtf8(inPages(inTurns, filter)) === whole)
+    assert.ok(fromUtf8(inPages(withScanResumption, filter)) === whole)
   }
 })
 

@@ -257,7 +257,7 @@ function* requireFacts(
   if (lacksSite) throw awaitProfile(header, evidence)
 
   const progress = evidence.progressOf(subject)
-  if (progress === 'hopeless') throw withReason('call_unconfirmable', header)
+  if (progress === 'uncheckable') throw withReason('call_unconfirmable', header)
 
   // The caller gets this error only if the node cannot serve the call either, as when it has pruned the
   // block.

@@ -87,7 +87,7 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
 
   const { config, gasMax } = context
   const simulated = simulate(request, {
-    base: { header, view, trie, endIfGuessed: () => context.storeView.pageCache.endIfMissed() },
+    base: { header, view, trie, throwIfGuessed: () => context.storeView.pageCache.endIfMissed() },
     config,
     blocksMax: rpcLimits.simulatedBlocksMax.value,
     gasMax,

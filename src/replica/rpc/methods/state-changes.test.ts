@@ -124,7 +124,7 @@ function rig({ isPartial = false, blockReadMs = 0 } = {}) {
   const events = createChainEvents({ clock, log: silent, metrics, request }, scope)
   const gate = createGate(
     { callerRequestsMax: 10_000, bodyBytesMax: 1e6, requestTimeMaxMs: 30_000 },
-    { clock, isShort: () => false, onWait() {} },
+    { clock, isLowOnMemory: () => false, onWait() {} },
   )
   const deps = { events, gate, clock, metrics, random: createPrng('ids'), log: silent }
   const shared = sessionDeps({ ...deps, settings: () => DEFAULT_SETTINGS, handle: () => ({ jsons: [] }) })

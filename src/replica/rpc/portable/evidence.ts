@@ -59,7 +59,7 @@ interface Attempt {
   readonly atMs: number
   readonly delayMs: number
   /** True if no check could be built, so that nothing was sent. */
-  readonly isHopeless: boolean
+  readonly isUncheckable: boolean
 }
 
 /** One thread's copy of the profiles and facts, and its way to request more of them. */
@@ -169,12 +169,12 @@ export class Evidence {
   }
 
   /**
-   * Returns `pending` if the last request for a subject may still be in flight, `hopeless` if no check could
+   * Returns `pending` if the last request for a subject may still be in flight, `uncheckable` if no check could
    * be built for it, and otherwise `over`.
    */
-  progressOf(subject: string): 'pending' | 'hopeless' | 'over' {
+  progressOf(subject: string): 'pending' | 'uncheckable' | 'over' {
     const last = this.#attempts.peek(subject)
-    if (last?.isHopeless) return 'hopeless'
+    if (last?.isUncheckable) return 'uncheckable'
     return last !== undefined && this.#deps.clock.nowMs() < last.atMs + WAIT_MS ? 'pending' : 'over'
   }
 
@@ -188,7 +188,7 @@ export class Evidence {
     { profile }: GuardedBlock,
     { checks, caller }: { readonly checks: readonly Confirmation[] | undefined; readonly caller: CallerKey },
   ): void {
-    this.#recordAttempt(subject, { isHopeless: checks === undefined })
+    this.#recordAttempt(subject, { isUncheckable: checks === undefined })
     if (checks !== undefined) this.#channel.notify('confirm', { profile: targetOf(profile), checks, caller })
   }
 
@@ -242,19 +242,19 @@ export class Evidence {
 
   #requestProfile({ number, hash }: BlockRef): void {
     if (!this.isDue(hash)) return
-    this.#recordAttempt(hash, { isHopeless: false })
+    this.#recordAttempt(hash, { isUncheckable: false })
     this.#channel.notify('fetchProfile', { number, hash })
   }
 
   /**
    * Records a request, and doubles the delay before the next one. The backoff starts over after a long pause.
    */
-  #recordAttempt(subject: string, { isHopeless }: Pick<Attempt, 'isHopeless'>): void {
+  #recordAttempt(subject: string, { isUncheckable }: Pick<Attempt, 'isUncheckable'>): void {
     const atMs = this.#deps.clock.nowMs()
     const last = this.#attempts.get(subject)
     const isRetry = last !== undefined && atMs < last.atMs + last.delayMs + BACKOFF.maxMs
     const delayMs = isRetry ? Math.min(2 * last.delayMs, BACKOFF.maxMs) : BACKOFF.firstMs
-    this.#attempts.set(subject, { atMs, delayMs, isHopeless })
+    this.#attempts.set(subject, { atMs, delayMs, isUncheckable })
   }
 }
 

@@ -29,7 +29,7 @@ export interface LinkStatusDeps {
   readonly clock: Pick<Clock, 'wallMs'>
   readonly settings: RpcSettings
   /** True under memory pressure. */
-  readonly isShort?: boolean
+  readonly isLowOnMemory?: boolean
 }
 
 /** Reads the replica's current status from a store view and the shared status. */
@@ -40,7 +40,7 @@ export function linkStatus({
   decided,
   clock,
   settings,
-  isShort = false,
+  isLowOnMemory = false,
 }: LinkStatusDeps): Omit<ReplicaStatus, 'inFlight'> {
   // Read the position before opening the view, so that the view may be ahead of the reported position but
   // never behind.
@@ -79,7 +79,7 @@ export function linkStatus({
       feedFirst: retention?.first,
       feedCoverSeconds: retainedSeconds === Number.POSITIVE_INFINITY ? undefined : retainedSeconds,
       feedSilentSeconds: sharedStatus.silentSeconds(),
-      conditions: isShort ? ['memory/low', ...conditions] : conditions,
+      conditions: isLowOnMemory ? ['memory/low', ...conditions] : conditions,
       passed: decided.filter(({ position }) => position < head.position),
       // Clamp the age at 0, because the wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),

@@ -75,7 +75,7 @@ export async function openLink(
   }
 
   const { served } = rpcHandler
-  const isShort = (): boolean => memory?.isShort() === true
+  const isLowOnMemory = (): boolean => memory?.isLowOnMemory() === true
   const status: LinkServerDeps['status'] = () =>
     linkStatus({
       store,
@@ -84,7 +84,7 @@ export async function openLink(
       decided: applier.decided(),
       clock,
       settings: rpcHandler.settings(),
-      isShort: isShort(),
+      isLowOnMemory: isLowOnMemory(),
     })
 
   let lastKey = ''
@@ -124,7 +124,7 @@ export async function openLink(
       onChange: (changed) => applier.onChange(() => changed(isOnlyPosition() ? 'position' : undefined)),
       feedEnd: () => applier.feedEnd(),
       moves: () => applier.moves(),
-      isShort,
+      isLowOnMemory,
     },
   )
 }

@@ -68,7 +68,7 @@ export async function startRpcService(
   scope: Scope,
 ): Promise<RpcService> {
   const { sharedStatus } = deps
-  const isShort = (): boolean => deps.memory?.isShort() === true
+  const isLowOnMemory = (): boolean => deps.memory?.isLowOnMemory() === true
   const { delayed, responsesAborted } = declareMetrics(deps.meter)
 
   const applier = new ApplierClient(deps.applier, {
@@ -96,14 +96,14 @@ export async function startRpcService(
     config: storedConfig(deps.config, requireStore, sharedStatus),
     onceChanged: (wake) => applier.onceChanged(wake),
     offload: deps.compute && createOffload(deps.compute, deps.spools),
-    isShort,
+    isLowOnMemory,
   })
 
   const countRetry = createRetryCounter(deps.meter)
   const gate = createGate(options, {
     countRetry,
     clock: deps.clock,
-    isShort,
+    isLowOnMemory,
     onWait: (reason) => delayed.add(1, { reason }),
   })
   const deadlineOf = (waitedMs = 0): number => deps.clock.nowMs() + options.requestTimeMaxMs - waitedMs

@@ -26,7 +26,7 @@ import { type ClientResponse, NodeResponses } from './node-responses.ts'
 import type { ExecutionClientRpc } from './state-fetcher.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
-import type { RoomCheck } from '#base/io/memory-guard.ts'
+import type { MemoryCheck } from '#base/io/memory-guard.ts'
 
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
@@ -44,7 +44,7 @@ const STATUSES_MAX = 256
 export interface MasterClientDeps extends DialDeps {
   readonly chunks: BufferPool
   readonly log: Logger
-  readonly hasRoom?: RoomCheck
+  readonly hasFreeMemory?: MemoryCheck
   /** Aborted when the replica shuts down. */
   readonly signal: AbortSignal
 }
@@ -190,7 +190,7 @@ export function createMasterClient(
     if (isMasterLost || isNodeLost) return 'lost'
     if (outcome?.kind !== 'response') return undefined
 
-    const limits = { responseBytesMax: call.responseBytesMax, hasRoom: deps.hasRoom }
+    const limits = { responseBytesMax: call.responseBytesMax, hasFreeMemory: deps.hasFreeMemory }
     return (await parseResponse(outcome.response, limits)) as ClientResponse | undefined
   }
 

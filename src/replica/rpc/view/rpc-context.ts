@@ -32,7 +32,7 @@ import type { Paging } from './result-page.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
-import type { RoomCheck } from '#base/io/memory-guard.ts'
+import type { MemoryCheck } from '#base/io/memory-guard.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { BlockTracing, Spans, TracedBlocks } from './trace-cache.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
@@ -244,7 +244,7 @@ export interface RpcContext {
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
   /** Lets the tracer of a mined transaction grow as far as the memory allows. */
-  readonly hasRoom?: RoomCheck | undefined
+  readonly hasFreeMemory?: MemoryCheck | undefined
   /** Present if the call traces a block for the trace cache. */
   readonly fill?: (Pick<BlockTracing, 'of'> & { readonly spans: Spans }) | undefined
   /** The JSON of the flat traces that the call would otherwise replay, by block number. */
@@ -348,7 +348,7 @@ export function withNearestRules(context: RpcContext, config: ChainConfig): RpcC
 /** Returns a context that reads from a branch, and reports unknown block hashes as not found. */
 function inBranch(context: RpcContext, { storeView, head }: Branch): RpcContext {
   const { config, cache, gasMax, options, nowMs, pace, announcedNumber, missed, supplied } = context
-  const { paging, spools, hasRoom, callerKey, offloadNow, isSliceOver, settings, clientTip } = context
+  const { paging, spools, hasFreeMemory, callerKey, offloadNow, isSliceOver, settings, clientTip } = context
   return {
     treatsUnknownHashAsAbsent: true,
     evidence: context.evidence,
@@ -368,7 +368,7 @@ function inBranch(context: RpcContext, { storeView, head }: Branch): RpcContext 
     guesses: context.guesses,
     paging,
     spools,
-    hasRoom,
+    hasFreeMemory,
     callerKey,
     offloadNow,
     isSliceOver,

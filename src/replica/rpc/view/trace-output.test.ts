@@ -87,8 +87,12 @@ test('the data of frames moves to disk, reads back unchanged, and is deleted wit
 })
 
 test('the tracer of a mined transaction grows while there is memory, and then leaves the call to a node', () => {
-  const grow = (hasRoom: boolean, of: 'mined' | 'calls') => () =>
-    writeTrace({ ...rig().context, hasRoom: () => hasRoom }, ({ budget }) => budget.reserve(1e8), { of })
+  const grow = (hasFreeMemory: boolean, of: 'mined' | 'calls') => () =>
+    writeTrace(
+      { ...rig().context, hasFreeMemory: () => hasFreeMemory },
+      ({ budget }) => budget.reserve(1e8),
+      { of },
+    )
   grow(true, 'mined')()
   assert.throws(grow(false, 'mined'), ForwardRequired)
   assert.throws(grow(true, 'calls'), /response too large/)

@@ -59,7 +59,7 @@ export class SpooledResult {
 
 export type TraceResult = EncodedResult | ResultPage | SpooledResult
 
-type Context = Pick<RpcContext, 'paging' | 'spools' | 'hasRoom' | 'callerKey'>
+type Context = Pick<RpcContext, 'paging' | 'spools' | 'hasFreeMemory' | 'callerKey'>
 
 /**
  * Runs `write` and returns its output, spooled to disk if it is large. In a batch the output stays in memory,
@@ -119,7 +119,7 @@ export function createTraceBudget(heldBytesMax: number = HELD_BYTES_MAX): TraceB
 }
 
 /** Creates the budget for mined transactions. It spills large data to disk, and lets a tracer grow while memory is free. */
-function createSpillingBudget({ spools, callerKey, hasRoom }: Context): TraceBudget {
+function createSpillingBudget({ spools, callerKey, hasFreeMemory }: Context): TraceBudget {
   if (spools === undefined) return createTraceBudget()
 
   /** The memory that the tracer holds, and how much it may hold before the free memory is checked again. */
@@ -134,7 +134,7 @@ function createSpillingBudget({ spools, callerKey, hasRoom }: Context): TraceBud
     if (held <= granted) return
 
     // Require free memory in proportion to what the tracer holds, because writing the result will need that much.
-    if (!hasRoom?.(held / 2))
+    if (!hasFreeMemory?.(held / 2))
       throw new ForwardRequired({ reason: 'low_memory', error: traceTooLarge(granted).error })
     granted = held + CHECK_EVERY_BYTES
   }

@@ -3,7 +3,7 @@
  * with each block.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
 import { createSenderThread } from '#service/master/sender-thread.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
@@ -29,7 +29,7 @@ export interface ExecutorThreadData {
 const { options, follower, meterPort } = workerData as ExecutorThreadData
 
 await runThread('executor', async ({ scope }) => {
-  installCommittedWasm()
+  installPrebuiltWasm()
   // Close the message port with the scope, because an open port would keep the thread alive.
   scope.defer(() => follower.close())
 

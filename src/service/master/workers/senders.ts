@@ -1,6 +1,6 @@
 /** Entry file of a thread that recovers the senders of transactions. */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { Channel } from '#base/io/channel.ts'
@@ -15,7 +15,7 @@ const { port } = workerData as { readonly port: MessagePort }
 
 await runThread('senders', async ({ scope }) => {
   lowerOwnPriority()
-  installCommittedWasm()
+  installPrebuiltWasm()
   scope.defer(() => port.close())
   new Channel<SenderMethods>(createMailbox(port)).serve({ recoverShared })
 })

@@ -10,7 +10,7 @@ import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { scanChunks, scanStoreAt, scrub } from '#service/repair/scrub.ts'
 import { type Pass, repeatPasses } from '#service/repair/scrub-schedule.ts'
 import { localChunksPath, openLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { markIfTruncated } from '#store/lmdb/set-aside.ts'
 
 export interface ScrubThreadData extends LogSettings {
@@ -22,7 +22,7 @@ export interface ScrubThreadData extends LogSettings {
 const data = workerData as ScrubThreadData
 
 await runThread('scrub', async ({ scope }) => {
-  if (usesSnapshots(data)) installCommittedWasm() // manifests are named by keccak-256
+  if (usesSnapshots(data)) installPrebuiltWasm() // manifests are named by keccak-256
 
   const stores = data.stores.map(
     (path): Pass =>

@@ -1,7 +1,7 @@
 /** Entry file of a replica's applier thread. It applies the feed, and is the only writer of the store. */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveChainId, feedOpener, type FeedSettings } from '#service/runtime/feed.ts'
 import { acceptRpcThreads } from '#service/replica/rpc-ports.ts'
 import { startBackfill } from '#service/replica/backfill.ts'
@@ -94,7 +94,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   // speed of the master's catch-up.
   if (options.isLocalStore && options.genesisPath === undefined) lowerOwnPriority()
 
-  installCommittedWasm()
+  installPrebuiltWasm()
   scope.defer(() => stateSyncPort?.close())
   scope.defer(() => backfillPort?.close())
   const log = loggerFor(options.id, options)

@@ -5,7 +5,7 @@ import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-fi
 import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { transportFor } from '#service/runtime/credentials/tls.ts'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
@@ -50,7 +50,7 @@ const { options, identity, port } = workerData as BackfillThreadData
 
 await runThread('backfill', async ({ scope }) => {
   lowerOwnPriority()
-  installCommittedWasm()
+  installPrebuiltWasm()
   scope.defer(() => port.close())
 
   // Keep one connection to each master that was used recently.

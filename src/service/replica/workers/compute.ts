@@ -3,14 +3,14 @@
  * RPC threads.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'
 import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
 import { openSpools } from '#service/runtime/datadir/spools.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { dropInstances, nativeEvmBytes } from '#ethereum/revm/evm.ts'
 import { releaseWhenIdle, threadUsage } from '#base/io/node/memory/idle-release.ts'
-import { collectGarbage, createThreadRoomCheck } from '#base/io/node/memory/memory.ts'
+import { collectGarbage, createThreadMemoryCheck } from '#base/io/node/memory/memory.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { createThreadMeter } from '#base/telemetry/node/process-meter.ts'
@@ -48,7 +48,7 @@ const { options, queue } = data
 await runThread('compute', async ({ scope }) => {
   // Lower the priority only after startup, which the whole replica waits for.
   setImmediate(lowerOwnPriority)
-  installCommittedWasm()
+  installPrebuiltWasm()
 
   // Close the message ports with the scope, because open ports would keep the thread alive.
   scope.defer(() => {
@@ -73,7 +73,7 @@ await runThread('compute', async ({ scope }) => {
       evidence: new Evidence(createMailbox(data.evidencePort), { clock, random: createRandom() }),
       openStore,
       spools: openSpools(options),
-      hasRoom: createThreadRoomCheck(options.memoryMaxBytes),
+      hasFreeMemory: createThreadMemoryCheck(options.memoryMaxBytes),
       sharedStatus: createSharedStatus(data.sharedStatus),
       config: genesisSource(options)?.config,
       clock,

@@ -1,6 +1,6 @@
 /** Entry file of a thread that reads the feed ahead of a replica's applier. */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { feedOpener, type FeedSettings } from '#service/runtime/feed.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
@@ -18,7 +18,7 @@ export interface ReaderThreadData {
 const { options, chainId, range, box } = workerData as ReaderThreadData
 
 await runThread('reader', async ({ scope }) => {
-  installCommittedWasm()
+  installPrebuiltWasm()
   scope.defer(() => box.close())
 
   scope.spawn('read ahead', async (signal) => {

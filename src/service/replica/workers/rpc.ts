@@ -3,7 +3,7 @@
  * and WebSocket and to gateways over the link.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedWasm, loadAddon } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm, loadAddon } from '#service/runtime/wasm.ts'
 import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'
 import { httpServerFor } from '#service/runtime/ports/http.ts'
 import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
@@ -82,7 +82,7 @@ const data = workerData as RpcThreadData
 const { options, memory, applier, link } = data
 
 await runThread('rpc', async ({ scope, onCommand, stop }) => {
-  installCommittedWasm()
+  installPrebuiltWasm()
   const log = loggerFor(options.id, options)
   const meter = createThreadMeter(data.meterPort, 'rpc', scope)
 

@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
-import { installCommittedWasm } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { loggerFor } from '#service/runtime/output/logging.ts'
 import { subscribeToPeers } from '#service/gossip/discovered-peers.ts'
 import { resolveSecret } from '#service/runtime/credentials/secret.ts'
@@ -42,7 +42,7 @@ import { runThread } from '#service/runtime/threads/worker-entry.ts'
 const { options, sharedStatus, meterPort, backfillPort } = workerData as ApplierThreadData
 
 await runThread('state-sync', async ({ scope, onCommand }) => {
-  installCommittedWasm()
+  installPrebuiltWasm()
   const copy = downloadsState(options) ? openSyncedState(options, 'writer', scope) : undefined
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
 

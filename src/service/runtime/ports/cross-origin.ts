@@ -30,7 +30,7 @@ export async function protectListener(
     },
     grown: (head, bodyBytes) => inner?.grown?.(head, bodyBytes),
     arrived: (head, body) => inner?.arrived?.(head, body),
-    isShort: (wantedBytes) => inner?.isShort?.(wantedBytes) ?? true,
+    isLowOnMemory: (wantedBytes) => inner?.isLowOnMemory?.(wantedBytes) ?? true,
     left: (head) => inner?.left(head),
     shed: () => inner?.shed?.(),
   }

@@ -21,7 +21,7 @@ export function describeAuthFailure(secret: string | undefined): string {
 }
 
 /**
- * Sends a request to a master's HTTP port, and signs it if challenged. Requires `installCommittedWasm` in
+ * Sends a request to a master's HTTP port, and signs it if challenged. Requires `installPrebuiltWasm` in
  * this thread.
  *
  * @throws the faults of `httpRequest`

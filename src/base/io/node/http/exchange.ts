@@ -109,7 +109,7 @@ export class Exchange {
   }
 
   /** True while the caller waits for the gate or the handler. */
-  get isServersTurn(): boolean {
+  get isWaitingForServer(): boolean {
     return this.#phase === 'gate' || this.#phase === 'handling'
   }
 

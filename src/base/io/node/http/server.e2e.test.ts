@@ -574,7 +574,7 @@ function buffersBytes(): number {
 }
 
 test('large responses all reach their readers while memory is not low', () => {
-  const gate: HttpGate = { enter: () => undefined, left() {}, isShort: () => false }
+  const gate: HttpGate = { enter: () => undefined, left() {}, isLowOnMemory: () => false }
   const body = new Uint8Array(16 * 1024 * 1024)
   const read = async (port: number) => (await (await fetch(`http://127.0.0.1:${port}`)).bytes()).length
   return using(

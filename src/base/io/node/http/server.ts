@@ -175,7 +175,8 @@ function createHost(
       if (changeBytes <= 0) return
 
       // Apply the lower limit unless the gate reports that the process has enough memory.
-      const isScarce = unreadBytes > limits.scarceUnreadBytesMax && gate?.isShort?.(changeBytes) !== false
+      const isScarce =
+        unreadBytes > limits.scarceUnreadBytesMax && gate?.isLowOnMemory?.(changeBytes) !== false
       if (isScarce || unreadBytes > limits.unreadBytesMax)
         largestConnection(connections.all, 'unreadBytes')?.dropUnread()
     },

@@ -7,7 +7,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Memory, MemoryUse } from '#base/io/memory.ts'
-import { createRoomCheck, type RoomCheck, freeBytes } from '#base/io/memory-guard.ts'
+import { createMemoryCheck, type MemoryCheck, freeBytes } from '#base/io/memory-guard.ts'
 import { numericFields, findCgroups, tryReadText } from './cgroup.ts'
 
 /** The memory of a whole process. It has no `reclaim`, because garbage is collected per thread. */
@@ -64,8 +64,8 @@ export function joinMemories(heap: Memory, process: ProcessMemory): Memory {
 /**
  * Creates a function that checks for free memory within the limits of this thread's heap and of its process.
  */
-export function createThreadRoomCheck(maxBytes?: number): RoomCheck {
-  return createRoomCheck(joinMemories(createHeapMemory(), createProcessMemory({ maxBytes })))
+export function createThreadMemoryCheck(maxBytes?: number): MemoryCheck {
+  return createMemoryCheck(joinMemories(createHeapMemory(), createProcessMemory({ maxBytes })))
 }
 
 /** Returns the system's memory use. Without /proc/meminfo, it returns this process's use instead. */

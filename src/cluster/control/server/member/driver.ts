@@ -124,7 +124,7 @@ export class Driver {
   #wake(): void {
     if (this.#isAwake) return
     this.#isAwake = true
-    this.member.afterTurn(() => this.#guarded(() => this.#processEffects()))
+    this.member.afterPoll(() => this.#guarded(() => this.#processEffects()))
   }
 
   /** Executes Raft's effects until none are left, and then sends the queued messages. */

@@ -30,7 +30,7 @@ export interface Member {
   /**
    * Runs `work` after the event loop has polled all sockets, so that their requests share messages and syncs.
    */
-  afterTurn(work: () => void): void
+  afterPoll(work: () => void): void
   isShortOfMemory(): boolean
   /** Passes an event to Raft and wakes the driver. */
   step(event: RaftEvent): void

@@ -67,7 +67,7 @@ export class Reads {
   }
 
   #scanSoon(): void {
-    this.#member.afterTurn(() => {
+    this.#member.afterPoll(() => {
       const scan = this.#scans.shift()
       if (this.#scans.length > 0) this.#scanSoon()
       if (this.#member.raft.isInstalling) scan?.reject(BUSY)

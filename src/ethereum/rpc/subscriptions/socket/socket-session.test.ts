@@ -65,7 +65,7 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
   )
   const gate = createGate(
     { callerRequestsMax, bodyBytesMax: 1_000, requestTimeMaxMs: 30_000 },
-    { clock, isShort: () => false, onWait() {} },
+    { clock, isLowOnMemory: () => false, onWait() {} },
   )
   const deps = {
     settings: () => DEFAULT_SETTINGS,

@@ -100,7 +100,7 @@ export class Http1Connection implements Channel {
   get isBusy(): boolean {
     const current = this.#current
     if (current === undefined || current.response.writableEnded) return false
-    return current.exchange.isServersTurn || !current.exchange.isReceiving
+    return current.exchange.isWaitingForServer || !current.exchange.isReceiving
   }
 
   get isIdle(): boolean {
@@ -233,7 +233,7 @@ export class Http1Connection implements Channel {
     // End the connection if it waits for bytes that a half-closed caller can no longer send.
     const { socket, host, isHalfClosed } = this.#owner
     const exchange = this.#current?.exchange
-    const waitsForCaller = exchange === undefined || (exchange.isReceiving && !exchange.isServersTurn)
+    const waitsForCaller = exchange === undefined || (exchange.isReceiving && !exchange.isWaitingForServer)
     if (isHalfClosed && waitsForCaller) return this.#owner.end()
 
     // Keep the unparsed bytes, and pause reading if too many are pipelined behind the current request.

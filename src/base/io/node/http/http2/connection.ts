@@ -82,7 +82,7 @@ export class Http2Connection implements SocketOwner, StreamOwner {
 
   /** True while a handler works on one of the streams. */
   get isBusy(): boolean {
-    return [...this.#streams].some(({ exchange }) => exchange.isServersTurn)
+    return [...this.#streams].some(({ exchange }) => exchange.isWaitingForServer)
   }
 
   /** Enforces the deadlines of the streams, and closes a connection that has had none for too long. */
