@@ -1,4 +1,4 @@
-/** Dials the P2P port of a master's node, which may have no free slot or advertise an unreachable host. */
+/** Dials the P2P port of a master's node, which may be at its peer limit or advertise an unreachable host. */
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { PeerAddress } from '#base/io/net/peer.ts'
 import { dialCandidates, parseEnode } from './enode.ts'
@@ -11,6 +11,8 @@ interface Steps<T> {
 
 /**
  * Dials a node at `nearHost`, and if that turns out to be the wrong host, at the host in its enode URL.
+ * `nearHost` is the host of the node's master or of its RPC endpoint. If the node is at its peer limit, this
+ * function calls `admit` and dials once more.
  *
  * @throws Fault peer/address, and the errors of `dial` and `admit`
  */

@@ -235,8 +235,9 @@ function ownStatus(theirs: readonly RlpItem[], { genesisHash, header }: OwnChain
       `peer is on another chain: its network ID is ${rlpNumber(theirs[1], 'the network ID')}, and its genesis is ${genesis} instead of ${genesisHash}`,
     )
 
-  // Replace the fields between the network ID and the genesis, as far as the layout has them. A minimal total difficulty
-  // keeps the peer from trying to sync from us.
+  // Choose our values for the fields between the network ID and the genesis: the total difficulty and the
+  // head hash, as far as the layout has them. A total difficulty of at most 1 keeps the peer from trying to
+  // sync from us.
   const number = rlpOf(header.number)
   const hash = fromHex(header.hash)
   const difficulty = rlpOf(Math.min(1, theirs[2]?.length ?? 0))

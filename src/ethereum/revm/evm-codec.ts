@@ -1,4 +1,8 @@
-/** Encodes EVM inputs and decodes EVM outputs in the layouts of `crates/evm/src/codec.rs` and `execute.rs`. */
+/**
+ * Encodes EVM inputs and decodes EVM outputs in the layouts of `crates/evm/src/codec.rs` and `execute.rs`. A
+ * *run* is one execution of a call or transaction, and the *host* is the TypeScript side, which provides the
+ * state.
+ */
 import { Fault } from '#base/lib/fault.ts'
 import {
   type BlockChanges,
@@ -22,7 +26,10 @@ const NO_LIMIT = (1n << 64n) - 1n
 export const RUN_MEMORY_BYTES = 256n * 1024n * 1024n
 /** Only the chain's gas limit bounds the memory of a block's transaction. This is revm's default, as in reth. */
 const TRANSACTION_MEMORY_BYTES = 2n ** 32n - 1n
-/** The flags of an environment (from `call`), a transaction (from `hasTo`) and a changed account (from `exists`). */
+/**
+ * The bit flags of three layouts. `call` to `guard` belong to an environment, `hasTo` to `surcharge` to a
+ * transaction, and `exists` to `changed` to a changed account.
+ */
 const FLAG = {
   call: 1,
   prices: 2,
@@ -48,7 +55,7 @@ const STATUS = [
   'malformed',
   'unready',
   'fatal',
-  'invalid', // refused by the guard
+  'invalid', // a portable call has done something that is never portable
 ] as const
 
 /** Encodes the block and the rules for the following runs. The result is valid until the writer is used again. */
@@ -268,7 +275,7 @@ function decodeLogs(r: FlatReader): EvmLog[] {
   return r.list(r.u32(), () => readLog(r))
 }
 
-/** Decodes the net changes of a block session. */
+/** Decodes the net state changes of all transactions that the EVM has executed for one block. */
 export function decodeChanges(bytes: Uint8Array): BlockChanges {
   const r = new FlatReader(bytes)
   const accounts = r.list(r.u32(), () => {

@@ -1,4 +1,7 @@
-/** The input and output types of the EVM. They are independent of headers, JSON-RPC and the store. */
+/**
+ * The input and output types of the EVM. They are independent of headers, JSON-RPC and the store. A *run* is
+ * one execution of a call or transaction, and the *host* is the TypeScript side, which provides the state.
+ */
 import type { Hex } from '#base/lib/bytes.ts'
 import type { Usage } from './usage.ts'
 
@@ -13,8 +16,10 @@ export interface HostState {
   code(codeHash: Uint8Array): Uint8Array | undefined
   blockHash(number: number, out: Uint8Array): number
   /**
-   * Selects this state in the thread's native reader (store/native-reader.ts), and returns its id or else 0. The EVM then
-   * calls `account` and `slot` only for the keys that the reader declines, and for contracts whose code it lacks.
+   * Selects this state in the thread's *native reader*, the part of the native addon that reads the store
+   * without calling into JavaScript (store/native-reader.ts). Returns the state's id there, or 0 if the
+   * reader cannot be used. With an id, the EVM calls `account` and `slot` only for the keys that the reader
+   * declines, and for contracts whose code it lacks.
    */
   select?(): number
 }
@@ -60,6 +65,7 @@ export interface EvmEnvironment {
         readonly excessGas: bigint
         /** Wei per blob gas. */
         readonly gasPrice: bigint
+        /** The fork's update fraction of the blob base fee (EIP-4844). */
         readonly fraction: bigint
         readonly blobsPerTransactionMax: number
       }
@@ -70,12 +76,20 @@ export interface EvmEnvironment {
   readonly precompiles?: readonly PrecompileChange[]
   /** Chain-specific rules. Absent on Ethereum. */
   readonly chain?: EvmChainRules | undefined
-  /** Gas that is added to five of the fork's prices (`add_to_prices` in crates/evm/src/guard.rs). */
+  /**
+   * The gas that the node charges on top of five of the fork's prices: three for cold accounts and slots, and
+   * two for SSTORE (`add_to_prices` in crates/evm/src/guard.rs).
+   */
   readonly surcharges?: readonly number[]
   /**
-   * The opcodes that a portable call may run: 32 bytes with one bit for each. Setting this enables the guard
-   * (crates/evm/src/guard.rs). A run that fails one of the guard's conditions is `invalid`, with the
-   * condition's name as the reason: `opcode`, `halt`, `size` or `no_code`.
+   * The opcodes that a portable call may run: 32 bytes with one bit for each. Setting this makes the run
+   * *guarded* (crates/evm/src/guard.rs): the EVM records what the result depends on, and ends a run that
+   * cannot be portable. Such a run is `invalid`, with one of these reasons:
+   *
+   * - `opcode`: it runs an opcode outside this set.
+   * - `halt`: it halts in an unusual way.
+   * - `size`: its calls are too deep, too many or too large.
+   * - `no_code`: it uses an account at which the chain may run native code.
    */
   readonly confirmedOpcodes?: Uint8Array
 }
@@ -258,7 +272,7 @@ export interface BlockChange {
   readonly slots: readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]
 }
 
-/** Net changes: an account or slot with the same value before and after the session is not included. */
+/** The net changes of a block. An account or slot with the same value before and after it is not included. */
 export interface BlockChanges {
   readonly accounts: readonly BlockChange[]
   /** The new codes of accounts. */

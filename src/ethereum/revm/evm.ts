@@ -1,10 +1,12 @@
 /**
- * The TypeScript interface to revm. An `Evm` wraps one instance, of the native build if the addon has loaded
- * and otherwise of the WebAssembly module. It runs calls and block sessions on state that the host provides
- * synchronously.
+ * The TypeScript interface to revm. An `Evm` wraps one instance of it: of the native build if Drover's
+ * Node.js addon has loaded, and otherwise of the WebAssembly module. The *host*, which is the TypeScript
+ * side, provides the state synchronously. A *run* is one execution of a call or transaction. A single call
+ * discards its changes, whereas a *block session* keeps those of all its runs until it ends.
  *
- * An exception in a state read aborts the run and is rethrown to the caller. A *missing* key also aborts the
- * run, and is reported in the outcome. A trap destroys the instance, and the next run creates a new one.
+ * An exception in a state read aborts the run and is rethrown to the caller. A *missing* key, whose value the
+ * host does not know, also aborts the run, and is reported in the outcome. A trap (a Rust panic or a
+ * WebAssembly fault) destroys the instance, and the next run creates a new one.
  */
 import { assert } from '#base/lib/assert.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
@@ -50,16 +52,17 @@ export const CODE_CACHE_BYTES = 64 * 1024 * 1024
  */
 export interface Evm {
   /**
-   * Binds state and block for the runs that follow. `pace` is called at each read that the host answers, and about
-   * every 100,000 gas. If it throws, the run ends and the exception is rethrown.
+   * Binds state and block for the runs that follow. `pace` is a cancellation point, which is called at each
+   * read that the host answers, and about every 100,000 gas. If it throws, the run ends and the exception is
+   * rethrown.
    */
   bind(state: HostState, environment: EvmEnvironment, pace?: Pace): void
-  /** Runs one transaction and discards its changes. */
+  /** Runs one transaction and discards its changes. A `watcher` receives the events for a trace. */
   call(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
   /**
-   * Like `call`, but suspends the run as soon as `isSliceOver` returns true, which the EVM polls
-   * periodically. Other runs, with other state and blocks, may take place until it is resumed. Of the
-   * watchers, only `touched` is supported.
+   * Like `call`, but suspends the run as soon as `isSliceOver` reports the end of its time slice, which the
+   * EVM polls periodically. Other runs, with other state and blocks, may take place until it is resumed. Of
+   * the watcher's callbacks, only `touched` is supported.
    */
   callInSteps(
     transaction: EvmTransaction,
@@ -114,8 +117,8 @@ export interface RunHost {
 
 type ChangeResult = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
 
-// This thread's shared EVMs, which belong to the singleton of `module.ts`. They are shared because an
-// instance costs up to 9 MB, and its code cache is reused between runs.
+// This thread's shared EVMs. Like the compiled module in `module.ts`, they are singletons. They are shared
+// because an instance costs up to 9 MB, and its code cache is reused between runs.
 let blockEvmInstance: Evm | undefined
 let callEvmInstance: Evm | undefined
 

@@ -1,12 +1,13 @@
 /**
- * Writes and reads the flat layouts of `crates/evm/src/codec.rs`: little-endian integers and big-endian 256-bit
- * words.
+ * Writes and reads the byte layouts in which values cross to and from the EVM's Rust module
+ * (`crates/evm/src/codec.rs`). Fields follow each other without tags, as little-endian integers and
+ * big-endian 256-bit words.
  */
 import { assert } from '#base/lib/assert.ts'
 import { bigintFrom, copyOf, fromUtf8, type Hex, toHex } from '#base/lib/bytes.ts'
 
 const TWO_TO_32 = 4_294_967_296
-/** A 64-bit integer is exact as a number if its upper 32 bits are below this. */
+/** 2^21. A 64-bit integer whose upper 32 bits are below this is below 2^53, and so is exact as a number. */
 const EXACT_HIGH_END = 2_097_152
 
 /** A growing buffer that is reused after `restart`. The result of `written` is valid until the next write. */

@@ -1,7 +1,8 @@
 /**
- * The host functions that the EVM imports, in either build. An import never throws into the EVM,
- * because the exception would unwind past Rust frames. Instead, an exception from a state read is stored and
- * rethrown after Rust returns, and a missing key is recorded. Either aborts the run.
+ * The host functions that the EVM imports, in its WebAssembly build and in its native one. An import never
+ * throws into the EVM, because the exception would unwind past Rust frames. Instead, an exception from a
+ * state read is stored and rethrown after Rust returns. A *missing* key, whose value the state does not know,
+ * is recorded. Either aborts the run, which is the current execution of a call or transaction.
  */
 import { assert } from '#base/lib/assert.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -19,10 +20,11 @@ const MISSING_KEYS_MAX = 16
 export interface Host {
   readonly imports: WasmImports
   state: HostState | undefined
+  /** A cancellation point, which throws if the run must end. It gets `long` before a slow precompile. */
   pace: Pace
-  /** Present if the current run may be suspended. */
+  /** Returns true once the run's time slice has ended. It is present only if the run may be suspended. */
   isSliceOver: (() => boolean) | undefined
-  /** The watcher of the current run. */
+  /** The tracing callbacks of the current run. */
   watcher: RunWatcher | undefined
   /** The exception that an import has caught. It is wrapped, because anything can be thrown, even undefined. */
   error: { readonly by: unknown } | undefined
@@ -38,8 +40,8 @@ export function createHost(getInstance: () => EvmInstance): Host {
   const bytes = (at: number, length: number): Uint8Array => getInstance().view(at, length)
 
   /**
-   * Returns the bound state for one read. It also calls `pace`, because code can make many reads without a
-   * jump, and so without reaching `tick`.
+   * Returns the state for one read. It also calls `pace`, because code can make many reads without a jump,
+   * and so without reaching `tick`, the import with which the EVM polls for cancellation.
    */
   const state = (): HostState => {
     assert(host.state !== undefined, 'state must be bound before a run')
@@ -154,11 +156,14 @@ const RIPEMD160 = 3
 const MODEXP = 5
 const BLAKE2F = 9
 
-/** The most work of a short MODEXP (see `modexpWork`). It is reached when exponent and operands have 256 bytes each. */
+/**
+ * The most work (see `modexpWork`) of a MODEXP that counts as quick: 256 × 256², for an exponent and operands
+ * of 256 bytes each.
+ */
 const MODEXP_WORK_MAX = 2 ** 24
-/** The longest input of a short SHA-256 or RIPEMD-160. */
+/** The longest input with which SHA-256 or RIPEMD-160 counts as quick. */
 const HASH_INPUT_BYTES_MAX = 1_048_576
-/** The longest input of any other short precompile. */
+/** The longest input with which any other precompile counts as quick. */
 const INPUT_BYTES_MAX = 16_384
 
 /**

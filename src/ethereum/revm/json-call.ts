@@ -1,12 +1,16 @@
 /**
- * Finds the `eth_call` requests that the native build of the EVM can run from their text, without decoding them here.
- * The numbers and flags in this file are those of `crates/evm/src/json_call/`.
+ * Finds the `eth_call` requests that the native build of the EVM can run from their text, without decoding
+ * them here. Native code *scans* a request body, and reports for each call the offsets of its *parts*: the
+ * whole request, its id, its block, its call object and that object's input. The numbers and flags in this
+ * file are those of `crates/evm/src/json_call/`.
  */
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import type { EvmEnvironment, EvmOutcome } from './evm-values.ts'
 import { nativeCode } from './module.ts'
 
-/** How many numbers a scan writes for each call: a flag for fees, and the start and end of each part. */
+/**
+ * How many numbers a scan writes for each call: a flag for fees, and the start and end of each of five parts.
+ */
 const CALL_NUMBERS = 11
 /** geth's default limit of a batch. */
 const CALLS_MAX = 1_000
@@ -35,8 +39,8 @@ export interface JsonCallLimits {
 }
 
 /**
- * The outcome of a request. A successful call that was not guarded has only its `output`, which the next run
- * overwrites. `declined` means that the native code cannot run the request from its text.
+ * The outcome of a request. A successful call has only its `output`, which the next run overwrites, unless it
+ * ran as a portable call. `declined` means that the native code cannot run the request from its text.
  */
 export type JsonOutcome =
   | EvmOutcome
@@ -44,8 +48,8 @@ export type JsonOutcome =
   | { readonly kind: 'declined' }
 
 /**
- * A request body that its scanned calls share. They reach the bytes through it, so that these can be replaced
- * with a copy.
+ * A request body that its scanned calls share. The calls do not hold the bytes themselves, so that the owner
+ * of the body can replace `bytes` with a copy.
  */
 export interface ScannedBody {
   bytes: Uint8Array

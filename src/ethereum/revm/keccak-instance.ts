@@ -4,8 +4,8 @@ import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak
 
 const HASH_BYTES = 32
 /**
- * The number of blocks that are absorbed in one call, which is about as many as fit in the module's one page
- * of memory.
+ * The number of 136-byte blocks that are absorbed in one call. Their 54,400 bytes fit in the module's one
+ * page of memory, which has 65,536.
  */
 const BLOCKS_AT_ONCE = 400
 const PAGE_BYTES = BLOCKS_AT_ONCE * RATE_BYTES
@@ -35,7 +35,7 @@ export class KeccakInstance {
     const bytes = this.#bytes
     bytes.set(NO_STATE)
 
-    // Absorb whole pages of a long input.
+    // Absorb a long input in pieces of `BLOCKS_AT_ONCE` blocks.
     let at = 0
     for (; data.length - at >= PAGE_BYTES; at += PAGE_BYTES) {
       bytes.set(data.subarray(at, at + PAGE_BYTES), INPUT_AT)

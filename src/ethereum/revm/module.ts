@@ -1,9 +1,11 @@
 /**
  * Instantiates the WebAssembly module that contains revm and the cryptographic primitives. Each thread
- * installs the module once at startup. It then has one *hash* instance, which never calls a host import, and
- * *EVM* instances, which are replaced after a trap. The module is deterministic: it returns the same results
- * on every platform and in the simulation. Where the native addon loads, EVM instances run in it instead
- * (`native-instance.ts`).
+ * installs the module once at startup. It then has one *hash* instance, which never calls back into
+ * JavaScript, and *EVM* instances, which are replaced after a trap. The module is deterministic: it returns
+ * the same results on every platform and in simulation tests.
+ *
+ * The same Rust code has a second, native build, in a Node.js addon. Where that addon loads, EVM instances
+ * run in it instead (`native-instance.ts`).
  */
 import { assert } from '#base/lib/assert.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
@@ -16,12 +18,16 @@ import { KeccakInstance } from './keccak-instance.ts'
  */
 export interface EvmExports {
   /**
-   * Sets the size limit of the code cache. Only tests pass `superblocks`, to force that optimisation on or
-   * off.
+   * Sets the size limit of the code cache. Only tests pass `superblocks`, to force the translation of hot
+   * code paths on or off.
    */
   code_cache(limitBytes: number, superblocks?: number): number
   set_env(length: number): number
-  /** Returns 0 if the call has ended, and otherwise the bytes that it holds while it is suspended under `id`. */
+  /**
+   * Runs a call whose input has `length` bytes. `kinds` is the bit mask of the events to trace, and
+   * `stepsBytesMax` limits the struct logs. Returns 0 if the call has ended, and otherwise the bytes of
+   * memory that it holds while it is suspended under `id`.
+   */
   call(length: number, kinds: number, stepsBytesMax: number, id: number): number
   /** Only in the native build. Like `call`, for the text of a request (json-call.ts). */
   call_json?(gasMax: number, flags: number, id: number): number
@@ -73,8 +79,9 @@ export interface WasmImports {
   tick(): number
   record(events: number, length: number): number
   /**
-   * Selects the run's state in the native reader (see `HostState.select`). This is not a WebAssembly import:
-   * only the native build calls it, whenever a run begins or continues.
+   * Tells the addon's store reader (`StateAddon`) which state the run reads, and returns that state's id, or
+   * 0 if the reader cannot be used. This is not a WebAssembly import: only the native build calls it,
+   * whenever a run begins or continues.
    */
   select?(): number
 }
@@ -211,7 +218,10 @@ export interface NativeCode {
   readonly json?: JsonAddon
 }
 
-/** This thread's native reader of state. `crates/native/src/state.rs` describes the functions. */
+/**
+ * This thread's reader of the store, with which the native EVM reads state without calling into JavaScript.
+ * `crates/native/src/state.rs` describes the functions.
+ */
 export interface StateAddon {
   stateReset(slotsMax: number, mergedTo: number): void
   stateAddLayer(keys: Uint8Array, values: Uint8Array, clearsStorage: boolean): boolean

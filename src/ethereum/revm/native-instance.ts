@@ -1,7 +1,8 @@
 /**
- * An instance of the EVM's native build, with the interface of a WebAssembly instance. Its memory is not visible
- * from here: short values cross in a small buffer, the *window*, and longer ones are copied on request. The numbers
- * and offsets in this file are those of `crates/evm/src/native.rs`.
+ * An instance of the EVM's native build, with the interface of a WebAssembly instance: *exports* are its
+ * functions, *imports* are its calls back into JavaScript, and a *trap* is a Rust panic. Its memory is not
+ * visible from here. Short values cross in a small buffer, the *window*, and longer ones are copied on
+ * request. The numbers and offsets in this file are those of `crates/evm/src/native.rs`.
  */
 import { concatBytes, fromUtf8 } from '#base/lib/bytes.ts'
 import {
@@ -34,14 +35,16 @@ export interface EvmAddon {
 /** The memory limit of an instance, which equals the address space of a WebAssembly instance. */
 const MEMORY_BYTES_MAX = 2 ** 32
 
-// Offsets in the window, which begins with eight u32 numbers: an import's keys, and then its result.
+// Offsets in the window. It begins with eight u32 numbers, which are followed by an import's two keys and its
+// result.
 const KEY = 32
 const SECOND_KEY = 64
 const OUT = 96
 const RESULT_BYTES = 1_028
 
 /**
- * The index of the window's number that holds the ID of the run's selected state (see `HostState.select`).
+ * The index of the window's number that tells native code which state it may read directly from the store.
+ * That number is the state's ID from `HostState.select`, or 0 for none.
  */
 const SELECTION = 7
 /**
@@ -169,8 +172,8 @@ export class NativeInstance implements EvmInstance {
   }
 
   /**
-   * Runs an import, and then selects the run's state again, because the import may have renewed its view or
-   * selected another state.
+   * Runs an import, and then selects the run's state again. The import may have renewed that state's view of
+   * the store, or selected another state for native code to read.
    */
   readonly #answer = (): number | Uint8Array => {
     const result = this.#callImport()

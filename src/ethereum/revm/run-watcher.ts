@@ -1,6 +1,7 @@
 /**
- * Tracing hooks for the EVM, and the decoder for the events that `crates/evm/src/tracer.rs` emits during a run.
- * The module records only the events that the watcher selects, so a run without a watcher has no overhead.
+ * Tracing hooks for the EVM, and the decoder for the events that `crates/evm/src/tracer.rs` emits during a
+ * *run*, which is one execution of a call or transaction. The EVM records only the events that the watcher
+ * selects, so a run without a watcher has no overhead. In this file, a *frame* is a call frame.
  */
 import { assert } from '#base/lib/assert.ts'
 import { equalBytes, fromHex } from '#base/lib/bytes.ts'
@@ -45,7 +46,10 @@ export interface ExitedFrame {
   readonly opcode: number
   readonly immediate: number
   readonly stackItems: number
-  /** As in `Halted`. */
+  /**
+   * If a memory instruction or a creation failed because of its cost or size, its operands, top of the stack
+   * first.
+   */
   readonly operands: readonly bigint[]
   readonly output: Uint8Array
 }
@@ -119,11 +123,15 @@ export interface RunWatcher {
   readonly preimage?: (hash: Uint8Array, preimage: Uint8Array) => void
   /** Reports touched accounts after the run, provided that the transaction was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
-  /** Parity's vmTrace as JSON text, in pieces of ASCII. */
+  /**
+   * Receives Parity's vmTrace as JSON text, in pieces of ASCII. `form` names the node whose variant it
+   * follows.
+   */
   readonly operations?: { readonly form: keyof typeof OPERATIONS_MASK; text(piece: Uint8Array): void }
   /**
-   * If true, frames end as in revm and not as in geth: an instruction that lacks operands may report a
-   * different failure, and a creation reports only code that was stored.
+   * If true, frames end as in revm and not as in geth. revm does not check all of an instruction's operands
+   * first, so it may run out of gas where geth reports a stack underflow. A creation also reports its code
+   * only if that was stored.
    */
   readonly hasRevmHalts?: boolean
   /** If true, the sender pays no fees, and the beneficiary receives none. Only for Ethereum's fee rules. */
@@ -347,8 +355,10 @@ function touchOf(flags: number): Touch {
 }
 
 /**
- * Reads an account's values. @param earlier values whose code is shared, rather than copied again, if it has
- * not changed
+ * Reads an account's values.
+ *
+ * @param earlier the account's values before the run. If its code has not changed, the result shares that
+ * code instead of copying it again.
  */
 function readValues(r: FlatReader, earlier = NO_ACCOUNT): AccountValues {
   const nonce = r.u64()

@@ -1,6 +1,7 @@
 /**
- * Decodes what a guarded run (that of a portable call) has depended on, as `Usage::write` in
- * crates/evm/src/guard.rs reports it.
+ * Decodes the *usage* of a portable call: the features of the EVM and the accounts on which its result
+ * depends. The replica checks them against what the node has confirmed. The EVM records them only for such
+ * calls (`Usage::write` in crates/evm/src/guard.rs).
  */
 import type { Hex } from '#base/lib/bytes.ts'
 import { FlatReader } from './flat-bytes.ts'
@@ -46,7 +47,9 @@ export interface Usage {
   readonly encodedCallees: Uint8Array
 }
 
-/** Reads the usage that follows the outcome of a run. Returns undefined if the run was not guarded. */
+/**
+ * Reads the usage that follows the outcome of a run. Returns undefined if the run was not a portable call.
+ */
 export function decodeUsage(reader: FlatReader): Usage | undefined {
   if (reader.isAtEnd()) return undefined
 

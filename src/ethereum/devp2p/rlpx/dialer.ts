@@ -34,7 +34,7 @@ const DISCONNECT = 1
  * Creates a dialer that opens outbound RLPx connections. `dial` and its connections throw Fault peer/lost or
  * peer/protocol.
  *
- * @param secret this node's secp256k1 private key, 32 bytes
+ * @param secret the dialer's own secp256k1 private key, 32 bytes
  * @param keccak creates an incremental Keccak-256 hasher
  */
 export function createPeerDialer(secret: Uint8Array, keccak: () => IncrementalHash): PeerDialer {

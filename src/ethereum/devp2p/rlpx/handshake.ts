@@ -12,7 +12,7 @@ import { signAsync } from '@noble/secp256k1'
 import { concatBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 
-/** An incremental Keccak-256 hasher that accepts more input after `digest`. Node does not provide one. */
+/** An incremental Keccak-256 hasher that accepts more input after `digest`. Node.js does not provide one. */
 export interface IncrementalHash {
   update(data: Uint8Array): this
   digest(): Uint8Array

@@ -1,6 +1,7 @@
 /**
- * The P2P port of a simulated node. It serves snap/1 as geth does, with tiny pages. Its handshake is
- * as strict as that of any node: it checks the layout of the Status, and requests the announced header.
+ * The P2P port of a simulated node. It serves snap/1 as geth does, but with very few items in each response.
+ * Its handshake is as strict as that of any node: it checks the layout of the dialer's Status message, and
+ * requests the header of the block that this message announces.
  */
 import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpOf, rlpStrings } from '#ethereum/chain/codec/rlp-fields.ts'

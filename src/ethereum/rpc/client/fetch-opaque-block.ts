@@ -1,9 +1,11 @@
 /**
- * Fetches a block with its receipts from a node, and proves them without any rule of the chain.
+ * Fetches a block with its receipts from a node, and proves them without any rule of the chain. Such a block
+ * is called *opaque*.
  *
  * The body and the receipts are rebuilt from JSON or taken as bytes from `debug_getRaw…`, and must hash to
- * the header's roots. Senders are recovered where a transaction has a known signature. The rest of the node's JSON
- * becomes the frame's `clientJson`, except for fields that contradict proven ones.
+ * the header's roots. Senders are recovered where a transaction has a known signature. Wherever the node's
+ * JSON differs from the JSON that Drover would encode from this data, the frame's `clientJson` records the
+ * difference, so that replicas can reproduce it. Fields that contradict proven ones are ignored.
  */
 import { blockFromJson, receiptFromJson, withdrawalFromJson } from '#ethereum/chain/block/block-json.ts'
 import type { Address, BlockHash } from '#ethereum/chain/block/block-ref.ts'
@@ -82,7 +84,7 @@ export interface OpaqueBlockDeps {
 }
 
 /**
- * Fetches and proves the block with this hash, as a frame without rules.
+ * Fetches and proves the block with this hash, as a frame that is marked `withoutRules`.
  *
  * @returns undefined if the node does not have the block or its receipts
  * @throws Fault chain/malformed or another chain/* if a response is invalid or does not prove, and the errors of `call`
@@ -141,7 +143,10 @@ export async function fetchOpaqueBlock(
   return { frame: { block, receipts, senders, withoutRules: true, clientJson }, ignored: [...ignored] }
 }
 
-/** Returns whether the block has withdrawals of an unknown layout, and its JSON has their root under any name. */
+/**
+ * Returns whether the body has extra elements that may be withdrawals in an unknown layout, and the block's
+ * JSON has their root under any field name.
+ */
 function hasRenamedRoot(block: SenderlessBlock, json: JsonObject): boolean {
   const root = block.withdrawals === undefined && block.extraElements && rootOfUnknownList(block)
   return root instanceof Uint8Array && Object.values(json).includes(toHex(root))
@@ -256,7 +261,8 @@ async function provenBody(
   try {
     return { body: prove((body) => body) }
   } catch (error) {
-    // Try again without the withdrawals. Accept that only if an adjacent block shows the same mismatch.
+    // Try again without the withdrawals. Accept the result only if an adjacent block's withdrawals also fail
+    // to match their root.
     const lacks = { lacksWithdrawals: true } as const
     const body = unlessFault(() =>
       prove(({ header, transactions, ommers }) => ({ header, transactions, ommers }), lacks),
@@ -328,7 +334,11 @@ function firstProven<T>(
   throw new Fault('chain/malformed', `cannot prove the block: ${problems.join('; ')}`)
 }
 
-/** Adds the senders, and the node's hashes and senders of the transactions whose bytes do not yield them. */
+/**
+ * Adds the senders to a body. If a sender cannot be recovered from a transaction's bytes, it is taken from
+ * the node's JSON, and the block's senders count as `claimed`. The hash also comes from that JSON if Drover
+ * cannot read the transaction's fields, because the chain's rules then define it.
+ */
 async function withSenders(
   body: SenderlessBlock,
   client: readonly JsonObject[],

@@ -8,8 +8,8 @@ import { joinParts } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 
 /**
- * A forwarded response above this size is streamed. This size plus geth's limit on a batch response fits a
- * gateway's memory budget for one body.
+ * A forwarded response above this size is streamed. These 40 MiB plus geth's limit on a batch response (25
+ * MB) fit in the 64 MiB of forwarded responses that a gateway may hold for one request body.
  */
 export const STREAMED_BYTES_MIN = 40 * 1024 * 1024
 

@@ -1,10 +1,11 @@
 /**
- * Finds the newest block that a response of a node, an upstream or a relay may reveal.
+ * Finds the newest block that a server's response may reveal, so that a gateway can hold the response until
+ * that block is served. The server is a node, an upstream or a private relay for transactions.
  *
  * A response does not name the head at which it was computed, and a subscription may report that head only
- * after the response has arrived. So the server is asked for its head afterwards. That is skipped if the
- * response cannot depend on a recent block: an accepted transaction, a malformed one, or a lookup that found
- * nothing or something old.
+ * after the response has arrived. So the server is asked for its head afterwards. That request is skipped if
+ * the response cannot depend on a recent block: if it accepts a transaction, rejects a malformed one, or is a
+ * lookup by hash that found nothing or something old.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { classifyError, isIndependentOfHead, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -24,7 +25,12 @@ type Request = (method: string, params: readonly unknown[]) => Promise<Outcome |
 const HASH = /^0x[\da-f]{64}$/i
 
 /**
- * Returns whether a response may depend on a block from number `from` on.
+ * Returns whether a response may depend on block number `from` or on a later block. It cannot in these cases:
+ *
+ * - It is an error that no block affects, or it accepts a transaction.
+ * - One hash selects all that the call reads, and the server has found nothing, or a block below `from`.
+ *
+ * If the result does not show the number of that block, `request` asks the server for it.
  *
  * @throws the errors of `request`
  */

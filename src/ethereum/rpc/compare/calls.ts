@@ -1,4 +1,7 @@
-/** The calls of a comparison: whether one may be sent to a production node, and how it is pinned to one block. */
+/**
+ * The calls that Drover sends to two *sides*, a node and a gateway, to compare their replies. This file
+ * decides whether a call may be sent to a production node, and pins it to one block.
+ */
 import { runsWithNearestRules } from '#ethereum/rpc/decode/nearest-rules.ts'
 import { hasTrait, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import { hasForbiddenParams } from '#ethereum/rpc/pass-through/forbidden.ts'
@@ -28,8 +31,8 @@ export interface Reply {
 }
 
 /**
- * The methods whose result depends on the moment or the server whatever the parameters are, besides those
- * that `isUnpinnable` finds by their traits.
+ * The methods whose result depends on the moment or the server whatever the parameters are. `isUnpinnable`
+ * finds further ones in the method table.
  */
 const UNPINNABLE =
   /^(net_(peerCount|listening)$|rpc[_.]|txpool_|debug_printBlock$|eth_(blockNumber|syncing|maxPriorityFeePerGas|accounts)$)/
@@ -39,10 +42,11 @@ export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', stri
 
 export interface Mode {
   readonly sendsTransactions: boolean
+  /** Set to compare only the calls that replicas can run under the nearest rules (`--untrusted-rules`). */
   readonly untrustedRules?: boolean
   /**
-   * Set if Drover has generated the requests itself, in which case a gateway may refuse what is off by
-   * default.
+   * Set if Drover has generated the requests itself. It is then no failure if a gateway refuses a call that
+   * it does not forward by default.
    */
   readonly isGenerated?: boolean
 }
@@ -83,8 +87,10 @@ export function isUnpinnable({ method, params }: Call): boolean {
 }
 
 /**
- * Returns false if a call has no block parameter, and the two sides may have served it at different heads or with
- * different suggested tips. Call it after both have responded.
+ * Returns whether both sides have served a call from the same inputs. That is in doubt only for a call such
+ * as `eth_gasPrice`, which reads the head and has no block parameter. For such a call, both sides must still
+ * be at the block `hash`, and for `eth_gasPrice` they must also suggest the same tip. Call it after both have
+ * responded.
  *
  * @param hash the block that both had reached before the call
  */

@@ -1,9 +1,10 @@
 /**
- * Derives example calls for each method and tracer of the method tables, from a block of the chain.
+ * Derives example calls from a block of the chain, for each method and tracer that Drover knows. They are
+ * sent to a node and to a gateway, to compare the replies.
  *
- * The calls reach a production node without a master's protection, so each is harmless in itself (P11 in
- * docs/internals/promises.md). Work that a node cannot limit runs only on the few instructions of `PROBE`, or
- * on a mined block.
+ * The calls reach a production node directly, without the limits that a master would apply, so each must be
+ * harmless in itself. Work that a node cannot limit runs only on the few instructions of `PROBE`, or on a
+ * mined block.
  */
 import type { Prng } from '#base/lib/prng.ts'
 import { methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
@@ -112,7 +113,8 @@ export function exampleCalls(method: string, block: Block, prng: Prng): (Call & 
     .params.filter(({ name, mayBeNull }) => !mayBeNull || name in values)
     .map(({ name }) => byName[name])
 
-  // Add the parameters that select a block. A row of the pass-through table has no signature, and declares only these.
+  // Add the parameters that select a block. A method that only nodes have has no signature, and declares only
+  // these.
   for (const { index, by, isHashOnly } of info.blocks) {
     if (by === 'transaction') params[index] = transaction?.hash
     else params[index] ??= isHashOnly || /(By|At)(Block)?Hash/i.test(method) ? block.hash : block.number
@@ -146,7 +148,7 @@ function valuesOf({ miner, ...block }: Block, transaction: Transaction | undefin
   }
 }
 
-/** Lists the parameters that do not follow from a method's row, or that come in several forms. */
+/** Lists the parameters of the methods for which a signature is not enough, or that have several examples. */
 function irregularParams(values: ReturnType<typeof valuesOf>): Readonly<Record<string, unknown[][]>> {
   const { number, hash, block, timestamp, from, nonce, contract, transaction, replayed, index, options } =
     values

@@ -133,7 +133,10 @@ function isWording({ path, client, gateway }: Difference): boolean {
   return /\berror(\.message)?$/.test(path) && /revert/i.test(client) === /revert/i.test(gateway)
 }
 
-/** Recognizes a rejected API key or origin, and an error that names the option or the node that would help. */
+/**
+ * Returns true if a gateway's error is due to its configuration: it has rejected the API key or the origin,
+ * or its message names an option to set or says that the call needs a node.
+ */
 function isPolicy({ code, message }: RpcError, client: Reply): boolean {
   if (code === CODE.reverted) return false // the message of a revert comes from a contract, and may say anything
   if (code === CODE.invalidRequest && client.error?.code !== code) return true
@@ -175,8 +178,9 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
   if (firstDifference(asGeth, gateway) === undefined) return 'dialect'
   if (error === undefined) return ownDetailsOf({ method, params }, asGeth.result, gateway.result)
 
-  // Accept a gateway's message that contains the node's, if the node's is translated or bare, because such a
-  // message may lack the details that geth adds.
+  // Accept a gateway's message that contains the node's, because the node's may lack the details that geth
+  // adds. This applies only if the node's error had to be translated, or is *bare*: a rejection with the
+  // gateway's code, and without details after a colon.
   const isBare =
     kindOf(error) === 'rejected' && !error.message.includes(':') && error.code === gateway.error?.code
   const isTranslated = asGeth.error !== undefined && firstDifference(asGeth.error, error) !== undefined
@@ -188,8 +192,8 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
 }
 
 /**
- * Returns the names of the `NODE_DETAILS` that explain all differences between two results, or undefined if
- * any difference remains.
+ * Compares two results without the parts that replicas do not reproduce (`NODE_DETAILS`). Returns the names
+ * of those parts, or undefined if any difference remains.
  */
 function ownDetailsOf(call: Call, theirs: unknown, ours: unknown): string | undefined {
   if (theirs == null || ours == null) return undefined

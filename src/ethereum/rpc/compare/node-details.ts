@@ -1,7 +1,8 @@
 /**
- * The parts of a result that replicas do not reproduce, by their names in
- * docs/reference/differences-from-geth.md: an order that is random at the node, a value that it gets wrong,
- * or a rare detail of a tracer. Everything else in such a result must be equal.
+ * The parts of a node's result that replicas do not reproduce, and that a comparison of the two therefore
+ * ignores: an order that is random at the node, a value that it gets wrong, or a rare detail of a tracer.
+ * Everything else in such a result must be equal. The names are those in
+ * docs/reference/differences-from-geth.md.
  */
 import { createdAddress } from '#ethereum/chain/transaction/sender.ts'
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
@@ -45,12 +46,18 @@ export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
     applies: ({ method }) => /^eth_getHeaderBy(Hash|Number)$/.test(method),
     without: (result) => mapObjects(result, (fields) => ({ ...fields, size: undefined })),
   },
-  /** reth derives the address of a deposit's contract from nonce 0, where no contract is. */
+  /**
+   * reth derives the address of a contract that an OP Stack deposit creates from nonce 0, instead of the real
+   * nonce.
+   */
   'deposit-address': {
     applies: ({ method }) => /^eth_get(TransactionReceipt|BlockReceipts)$/.test(method),
     without: (result) => mapObjects(result, withDepositAddress),
   },
-  /** reth's erc7562Tracer has other rules for what a frame has used, and omits self-destructs. */
+  /**
+   * reth's erc7562Tracer records other opcodes, slots and contracts for a call frame, and omits
+   * self-destructs.
+   */
   'erc7562-usage': {
     applies: (call, theirs) =>
       nameOf(call).endsWith(':erc7562Tracer') && STACK_OPCODE.test(JSON.stringify(theirs)),

@@ -1,6 +1,6 @@
 /**
- * The `X-Drover-Sources` header, in which a gateway reports who served each call of a request that asks for
- * an explanation.
+ * The `X-Drover-Sources` header, in which a gateway reports who served each call of a request that has the
+ * header `X-Drover-Explain`.
  *
  * `replica=0-2,4; node:old_state=3` lists each source with the positions of its calls, and with the reason if
  * they needed a node or an upstream. Groups with a reason come last, so they are the first to go if a long
@@ -13,7 +13,7 @@ export const SOURCES_HEADER = 'x-drover-sources'
 const CHARACTERS_MAX = 1_500
 
 export interface CallSource {
-  /** As in the label `source` of the gateway's metrics. */
+  /** Who served the call, such as `replica` or `node`. The gateway's metrics have the same label. */
   readonly source: string
   /** Present if the call, or the one whose response it shares, needed a node or an upstream. */
   readonly reason?: ForwardReason | undefined

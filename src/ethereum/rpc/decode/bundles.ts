@@ -1,7 +1,7 @@
 /**
- * Decodes the parameters of `eth_callMany`. geth has no such method, so callers write these requests for
- * reth. Drover therefore accepts reth's value formats and block override names here, even without
- * `--lenient-params`.
+ * Decodes the parameters of `eth_callMany`, which runs *bundles*: lists of calls, each list with its own
+ * block overrides. geth has no such method, so callers write these requests for reth. Drover therefore
+ * accepts reth's value formats and block override names here, even without `--lenient-params`.
  */
 import type { Bundle, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { canonicalParams } from '#ethereum/rpc/dialect/lenient-params.ts'
@@ -40,7 +40,8 @@ interface RawBundle extends Bundle {
 const PRICE_MAX = 2n ** 128n - 1n
 
 /**
- * Decodes the bundles, the state context and the state overrides.
+ * Decodes the bundles, the state context (the block and transaction index at which they run) and the state
+ * overrides.
  *
  * @throws RpcFailure if they are invalid, or if there are no bundles or too many calls
  */

@@ -1,7 +1,7 @@
 /**
- * Decodes the parameters of trace_* in geth's format, with geth's errors. These methods are stricter than
- * geth's others: the fields of a call are case-sensitive, and a filter may have no unknown fields. Fields are
- * checked in order of name.
+ * Decodes the parameters of Parity's trace_* methods as geth implements them, with geth's errors. These
+ * methods are stricter than the rest of geth's API: the fields of a call are case-sensitive, and a filter may
+ * have no unknown fields. Fields are checked in order of name.
  */
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { type CallObject, callObject } from './call-object.ts'

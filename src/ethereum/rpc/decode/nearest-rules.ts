@@ -1,4 +1,7 @@
-/** Decodes the parameters of `drover_callWithNearestRules`, which wraps another call. */
+/**
+ * Decodes the parameters of `drover_callWithNearestRules`, which runs another call under the rules of the
+ * last fork that this release knows.
+ */
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { readParams, required, string } from './params.ts'
 

@@ -52,7 +52,8 @@ export function readParams<const S extends readonly Param<unknown>[]>(
       values.push(value === undefined ? absent?.value : read(value, index))
     } catch (error) {
       if (!(error instanceof UnsupportedInput)) throw error
-      // Throw this error last, because it forwards the call to a node, which requires that the rest is valid.
+      // Throw this error last. It means that the input is valid but replicas cannot represent it, so the call
+      // will be forwarded to a node. That must happen only if the other parameters are valid too.
       unsupported = error
     }
   }
@@ -126,8 +127,8 @@ export function blockSelector(value: unknown, index: number): BlockSelector {
 }
 
 /**
- * Reports whether the text has the length of a hash in UTF-8 bytes, which is how geth measures it. It encodes
- * the text only if that is possible, given that a UTF-16 code unit takes one to three bytes.
+ * Reports whether the text has the length of a hash in UTF-8 bytes, which is how geth measures it. A UTF-16
+ * code unit takes one to three bytes, so a text that is too long or too short for that is not even encoded.
  */
 function isAsLongAsHash(text: string): boolean {
   const { length } = text

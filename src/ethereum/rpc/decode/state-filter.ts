@@ -55,7 +55,8 @@ export function stateQuery(value: unknown, index: number): StateQuery {
 }
 
 /**
- * Decodes the second parameter of the subscription, which is a query with the option `waiting`.
+ * Decodes the second parameter of the subscription, which is a query with the option `waiting`. That option
+ * asks for a notice whenever events are delayed, and another when they have caught up.
  *
  * @throws RpcFailure if it is invalid
  */

@@ -57,7 +57,7 @@ export function withKind(error: RpcError, kind: ErrorKind | undefined): RpcError
   return Object.defineProperty({ ...error }, KIND, { value: kind })
 }
 
-/** Returns true if an error's message is not in the table, so that only its code hints at its meaning. */
+/** Returns true if an error's message is not in `ERROR_TABLE`, so that only its code hints at its meaning. */
 export function hasUnknownMessage(error: RpcError): boolean {
   return !REVERTED.test(messageIn(error)) && lookUp({ ...error, code: CODE.server }).kind === 'other'
 }
@@ -82,7 +82,8 @@ export function isIndependentOfHead(error: RpcError): boolean {
  * Returns the error that geth would have sent for a call. Where the node's message lacks details that
  * geth's has, such as an address or an opcode, the result has geth's wording without them.
  *
- * @param format set for trace_*. In geth's format, these methods have error codes of their own
+ * @param format set for the trace_* methods, which reth and geth implement differently. geth's have error
+ * codes of their own, which are kept.
  */
 export function toGethError(
   method: string,
@@ -98,7 +99,7 @@ export function toGethError(
 function translate(method: string, error: RpcError, params: unknown): RpcError {
   const { kind, message } = lookUp(error, method)
 
-  // Keep the error of a pass-through method, because no replica has it, and callers expect the node's own wording.
+  // Keep the error of a method that only nodes have, because callers expect the node's own wording.
   if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error
   // Keep this error of `eth_callMany`, because a replica words it in the same way.
   if (method === 'eth_callMany' && message.startsWith('call_many error')) return error

@@ -16,14 +16,14 @@ import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { explicitFilter, knownCallFields } from '#ethereum/rpc/decode/geth-trace-params.ts'
 
 /**
- * Returns the parameters of a call in a form that every node reads alike. `format` is that of the node's
- * trace_* methods.
+ * Returns the parameters of a call in a form that every node reads alike. `format` says whether the node
+ * implements the trace_* methods as geth or as reth does.
  */
 export function toClientParams(method: string, params: unknown, format?: TraceFormat): unknown {
   const rewrites = REWRITES.get(method)
   if (rewrites === undefined || !Array.isArray(params)) return params
 
-  // Canonicalise `eth_callMany` first, because a replica accepts reth's forms for this method.
+  // Convert `eth_callMany` to geth's forms first, because a replica also accepts reth's for this method.
   const list = method === 'eth_callMany' ? (canonicalParams(method, params) as unknown[]) : params
   const ofFirstParam = format === 'geth' ? GETH_TRACE_REWRITES.get(method) : undefined
   return list.map((value, i) => {

@@ -29,7 +29,7 @@ export type ErrorKind =
   | 'unavailable'
   | 'timeout'
   | 'tooLarge'
-  /** Drover has refused the call, because this node cannot limit it. */
+  /** Drover has refused the call, because this node cannot limit its time or output. */
   | 'unbounded'
   | 'reverted'
   /** The transaction is already in the pool. */
@@ -198,7 +198,10 @@ const HALTS: readonly Row[] = [
  */
 export const ERROR_TABLE: readonly Row[] = [...SERVER, ...MISSING_DATA, ...VALIDATION, ...HALTS]
 
-/** geth's messages for a malformed call or transaction, and for a transaction that the node's settings exclude. */
+/**
+ * geth's messages for the errors that do not depend on the node's head: a malformed call or transaction, or a
+ * transaction that the node's settings exclude.
+ */
 export const HEAD_INDEPENDENT: readonly RegExp[] = [
   /^(invalid argument|missing value for|too many arguments|rlp: |typed transaction too short)/,
   /^maxFeePerBlobGas specified without/,

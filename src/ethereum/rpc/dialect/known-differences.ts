@@ -1,6 +1,7 @@
 /**
- * Intended differences between a gateway and geth, by their names in docs/reference/differences-from-geth.md. `drover compare` and the
- * differential tests share them. The tests add those that concern standalone replicas or malformed input.
+ * Intended differences between a gateway and geth, by their names in docs/reference/differences-from-geth.md.
+ * `drover compare` and the differential tests share them. The tests add further ones, for malformed input and
+ * for replicas that serve callers without a gateway.
  */
 
 export interface RpcReply {

@@ -3,8 +3,8 @@
  * form. A gateway does this before anything else reads a body, so that routing, caches, replicas and nodes
  * see only canonical requests.
  *
- * The method table's signatures drive the rewrite. Named parameters become positional, surplus ones are
- * dropped, and each value is rewritten by its type (lenient-values.ts).
+ * The rewrite follows each method's declared parameters in the method table. Named parameters become
+ * positional, surplus ones are dropped, and each value is rewritten by its type (lenient-values.ts).
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'

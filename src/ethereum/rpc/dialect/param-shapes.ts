@@ -1,7 +1,8 @@
 /**
- * The shapes of JSON-RPC parameters: which field holds which kind of value. Given a rewrite for each kind of
- * value, they yield the rewrite of any parameter in the method table. lenient-values.ts and client-params.ts
- * supply those rewrites.
+ * The shapes of JSON-RPC parameters: which field holds which kind of value, such as an address or a quantity.
+ * Given a function that rewrites each kind of value, this file builds the function that rewrites a whole
+ * parameter of any method. lenient-values.ts uses that to convert reth's forms to geth's, and
+ * client-params.ts to make every node read a call alike.
  */
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
 import type { Signature, TypeName } from '#ethereum/rpc/methods/signature.ts'
@@ -107,7 +108,8 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
   const blockOverrides = struct(blockFields, { ...rethBlockNames, blockHash: undefined })
 
   /**
-   * Keeps only the two fields that reth reads, because a gateway might mistake another field for the block.
+   * Rewrites the parameter of `eth_callMany` that selects its block and transaction index. It keeps only
+   * these two fields, which reth reads, because a gateway might mistake another field for the block.
    */
   const stateContext: Rewrite = (value) => {
     if (!isPlainObject(value)) return value

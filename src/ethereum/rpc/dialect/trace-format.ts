@@ -1,6 +1,7 @@
 /**
- * Recognises the format of a server's trace_* methods, and checks blocks and ranges as geth's format
- * requires.
+ * geth and reth implement Parity's trace_* methods with different parameters, results and errors, and a
+ * cluster serves one of these two *formats*. This file recognises a server's format, and checks blocks and
+ * ranges as geth's format requires.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { exceeds } from '#ethereum/chain/client-settings.ts'
@@ -58,7 +59,7 @@ export function gethUnknownBlock(where: BlockSelector): RpcFailure {
 /**
  * Resolves the range of a `trace_filter` in geth's format, and checks its limits.
  *
- * @param distanceMax the operator's limit on the range, which replaces geth's unless it is 0
+ * @param distanceMax the operator's limit on `toBlock - fromBlock`. Unless it is 0, it replaces geth's limit.
  * @throws RpcFailure
  */
 export function gethFilterRange(filter: TraceFilter, heads: HeadContext, distanceMax: number): BlockRange {

@@ -14,8 +14,8 @@ import { type TransactionContext, createTransactionContext, writeTransaction } f
 export interface BlockWithHashes {
   readonly header: Header
   /**
-   * The transaction hashes. An element may hold several in a row, because creating a view of each costs as
-   * much as encoding it.
+   * The transaction hashes. An element may hold several in a row, because creating a subarray for each hash
+   * costs as much as encoding it.
    */
   readonly hashes: readonly Uint8Array[]
   readonly ommers: readonly Header[]
@@ -40,7 +40,8 @@ export interface RawBlockData extends BlockWithHashes {
 export function encodedBlock(block: BlockWithHashes | RawBlockData, pace: Pace = unpaced): EncodedResult {
   const { header, hashes, ommers, size, withdrawals } = block
   return encodedJson((out) => {
-    // Write the header without its closing brace, and the tail without its opening one, to form one object.
+    // Write the header without its closing brace, and later the uncles and withdrawals without an opening
+    // one, so that they form one object.
     out.text(JSON.stringify(headerJson(header)).slice(0, -1))
     out.put(N.size).integer(size).put(N.transactions).put(JSON_TEXT.openList)
     if ('transactions' in block) writeTransactions(out, block, pace)

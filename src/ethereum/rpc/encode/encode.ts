@@ -1,6 +1,6 @@
 /**
- * Reference encoders that convert blocks, transactions, receipts and logs to JSON values, field by field in
- * the format of geth 1.17.
+ * Converts blocks, transactions, receipts and logs to JSON values, field by field in the format of geth 1.17.
+ * These are the reference encoders: the faster ones in `*-bytes.ts` must produce the same output.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { logsBloom } from '#ethereum/chain/transaction/bloom.ts'
@@ -162,7 +162,10 @@ export function transactionJson(
   }
 }
 
-/** Returns the fields that a system transaction adds to, or overrides in, the output of `transactionJson`. */
+/**
+ * Returns the fields that a system transaction, such as an OP Stack deposit, adds to or overrides in the
+ * output of `transactionJson`. `extra` has the chain-specific integers of its receipt.
+ */
 export function systemFields(t: Transaction, extra: readonly bigint[] = []): Record<string, Json> {
   return fieldsJson({ nonce: effectiveNonce(t, extra), ...systemTypeOf(t.type)?.rpcFields?.(t.raw, extra) })
 }

@@ -83,7 +83,10 @@ const pool: JsonBytes[] = []
 /** The length of the last returned result. A new array starts with this size. */
 let initialBytes = FIRST_BYTES
 
-/** Runs `write` on a pooled buffer and returns a short-lived copy of its output. */
+/**
+ * Runs `write` on a pooled buffer and returns a copy of its output. Do not retain the copy or send it to
+ * another thread, because it shares its memory with other small arrays.
+ */
 export function jsonBytes(write: (out: JsonBytes) => void): Uint8Array {
   const out = pool.pop() ?? new JsonBytes(initialBytes) // a nested call gets another array
   try {

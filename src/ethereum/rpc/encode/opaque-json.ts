@@ -1,10 +1,12 @@
 /**
- * Encodes the JSON of a block whose chain rules Drover does not know: Drover's own encoding, changed as the
- * frame's `clientJson` specifies.
+ * Encodes the JSON of a block whose chain rules Drover does not know. The result is Drover's own encoding,
+ * with the differences of the node's JSON applied to it. The block's frame carries these differences as
+ * `clientJson`.
  *
- * Each encoder here returns an object's JSON together with the fields that a node may change, which are those
- * that no root proves. A master compares its node's JSON with that encoding (`changesFrom`), and a replica
- * applies the differences (`withChanges`). Both skip changes that are not allowed, so a proven field is never
+ * A field is *proven* if it follows from bytes that the block hash or one of the header's roots commits to.
+ * Each encoder here returns an object's JSON together with the fields that a node may change, which are the
+ * unproven ones. A master compares its node's JSON with that encoding (`changesFrom`), and a replica applies
+ * the differences (`withChanges`). Both skip changes that are not allowed, so a proven field is never
  * overridden.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
@@ -129,7 +131,13 @@ export function ownBlock(
   }
 }
 
-/** Encodes the transaction at `index` as the result of `eth_getTransactionBy*`. */
+/**
+ * Encodes the transaction at `index` as the result of `eth_getTransactionBy*`. The less Drover can read from
+ * the transaction's bytes, the more fields the node may change: few for a signed transaction, more for a
+ * system transaction such as a deposit, and nearly all for an unknown type.
+ *
+ * @param extra the chain-specific integers of its receipt
+ */
 export function ownTransaction(
   { header, transaction, sender, index }: Omit<ReceiptData, 'receipt' | 'blobGasPrice'>,
   extra: Receipt['extra'],
@@ -234,6 +242,10 @@ const SIGNED: Freedom = {
 }
 const LOG: Freedom = { optional: ['blockTimestamp'] }
 
+/**
+ * Pairs an object's JSON with the rule for what a node may change. An unproven field may have any value, and a
+ * proven one may at most be left out. A field may be added unless a library would take it for a proven one.
+ */
 function ownJson(json: JsonObject, { unproven, optional, reserved }: Freedom): OwnJson {
   return {
     json,
@@ -246,8 +258,8 @@ function ownJson(json: JsonObject, { unproven, optional, reserved }: Freedom): O
 
       if (isNewName(name)) return true
 
-      // The name is one that Drover uses elsewhere. Require the exact spelling, and that an alias copies its
-      // original.
+      // Drover uses this name in another object, or libraries read it as an alias. Require its exact
+      // spelling, and require that an alias has the value of the proven field that it stands for.
       const spelling = KNOWN_NAMES.get(foldCase(name)) as string
       const original = ALIASES.get(spelling)?.find((known) => Object.hasOwn(json, known))
       return (
@@ -317,9 +329,11 @@ const BLOOM_POSITION = 6
 const MIX_HASH_POSITION = 13
 
 /**
- * Extends `allows` to the `MOVABLE` fields of a header, which a node may assign differently as long as their
- * values are in the header's RLP. A field that Drover has decoded keeps its value, unless the node's JSON
- * accounts for the whole header in another layout.
+ * Extends `allows` to the `MOVABLE` fields of a header. The block hash proves the items of the header's RLP
+ * but not their names, so a node may assign them to other fields than Drover does. A new value must be one of
+ * those items. If Drover has decoded the field itself, two more conditions apply: the header must have
+ * unknown fields or the node must omit a known one, and the node's fields must use up the items exactly
+ * (`accountsFor`).
  */
 function withMovableFields(header: Header, { json, allows }: OwnJson): OwnJson {
   return {

@@ -43,7 +43,9 @@ const REMOVED = literal(',"removed":true}')
 export interface LogContext {
   readonly block: Literal
   readonly time: Literal
-  /** Replaces `time` if the node's fields differ from log to log. */
+  /**
+   * Replaces `time`, the members from `blockHash` to `logIndex`, if the node's fields differ from log to log.
+   */
   readonly timeOf: ((logIndex: number) => Literal) | undefined
 }
 
@@ -59,7 +61,8 @@ export interface ReceiptContext extends LogContext {
 /**
  * Precomputes the JSON fragments that all logs of a block share.
  *
- * @param block.changes how the node's logs differ, in a block without rules
+ * @param block.changes how the node's JSON for the logs differs from Drover's. Only a block whose chain rules
+ * Drover does not know has them.
  */
 export function createLogContext({
   hash,
@@ -123,7 +126,7 @@ export function writeLog(
   writeLogEnd(out, context, at)
 }
 
-/** A log inside a stored row, with the byte offsets of its fields. */
+/** A log inside the bytes that a replica has read from its store, with the offsets of its fields. */
 export interface RawLog {
   readonly bytes: Uint8Array
   readonly addressAt: number
@@ -134,7 +137,7 @@ export interface RawLog {
   readonly dataTo: number
 }
 
-/** Writes a log as JSON directly from the bytes of its stored row. */
+/** Writes a log as JSON directly from its stored bytes. */
 export function writeRawLog(out: JsonBytes, context: LogContext, log: RawLog, at: LogPosition): void {
   const { bytes, addressAt, dataAt } = log
   out
@@ -171,7 +174,8 @@ export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
 }
 
 /**
- * Writes a receipt and its logs as JSON. Receipts of system transactions go through the reference encoder.
+ * Writes a receipt and its logs as JSON. The receipt of a system transaction, such as an OP Stack deposit,
+ * goes through the reference encoder.
  */
 export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: ReceiptSource): void {
   const { raw, hash, sender, index, receipt, blobGasPrice } = source

@@ -20,7 +20,10 @@ export interface TransactionContext {
   readonly baseFee: bigint
   readonly header: Header
   readonly dialect: Dialect
-  /** Reads the extra fields of a receipt. Only system transactions need them. */
+  /**
+   * Reads the chain-specific integers of a transaction's receipt. Only system transactions, such as OP Stack
+   * deposits, need them.
+   */
   readonly extraOf: ((index: number) => Receipt['extra']) | undefined
 }
 

@@ -1,6 +1,6 @@
 /**
- * The rules that a master's history cache and a gateway's response cache share: which of a node's results are
- * permanent for their block, and which requests are the same.
+ * The rules that masters and gateways share for caching a node's responses: which results are permanent for
+ * their block, and which requests are the same.
  */
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
@@ -28,6 +28,9 @@ export function isImpermanent(call: ListedCall): boolean {
 /**
  * Returns true if a part of a result has failed. A trace of several transactions reports a timeout or missing
  * state in the item of the affected transaction.
+ *
+ * @param isItem true if `result` is an element of the result's list. Parity's call frames are such elements
+ * too, and are recognised by their `action`.
  */
 export function hasFailedItem(result: unknown, isItem = false): boolean {
   if (Array.isArray(result)) return result.some((item) => hasFailedItem(item, true))
@@ -49,7 +52,8 @@ export function keyOf({ method, params }: ListedCall, number?: number): string {
   const given = params.slice(0, params.findLastIndex((value) => value !== null) + 1)
   const [only] = methodOf(method)?.blocks ?? []
 
-  // Replace the hash with the number. Skip a pass-through method, because no replica has validated its parameters.
+  // Replace the hash with the number. Skip a method that only nodes have, because no replica has validated
+  // its parameters.
   const isRenamed =
     number !== undefined && only?.by === 'block' && only.field === undefined && !PASS_THROUGH.has(method)
   if (isRenamed) given[only.index] = `0x${number.toString(16)}`

@@ -2,9 +2,10 @@
  * Validates a call's parameters without running it, for a process that passes the call on: a gateway without
  * replicas, or a replica that lacks the data.
  *
- * Pinning fills in and replaces parameters, and may answer for a later block without asking the node. geth reports
- * the first invalid parameter before it looks at any block, so this check comes first. Most methods are decoded by
- * their signatures, and a test compares all of them with the replica's handlers.
+ * Call it before a call is pinned. Pinning fills in and replaces parameters, and answers a call for a block
+ * beyond the served head without asking the node. geth, however, reports the first invalid parameter before
+ * it looks at any block. Most methods are decoded by their signatures in the method table, and a test
+ * compares all checks with the replica's handlers.
  */
 import { callManyParams } from '#ethereum/rpc/decode/bundles.ts'
 import { callObject, checkBlobFeeCap } from '#ethereum/rpc/decode/call-object.ts'

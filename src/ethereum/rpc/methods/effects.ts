@@ -1,14 +1,16 @@
 /**
- * Matches access rules against what a call does, whatever its name (docs/reference/api-keys.md). `allow`, `deny`,
- * `denyMethods`, costs and range limits all follow the column `does` of the method tables.
+ * Matches access rules against what a call does, whatever its name (docs/reference/api-keys.md). Allow lists,
+ * deny lists, costs and range limits all follow the field `does` of each method's row in the method tables.
  *
- * An effect is named after its principal method. A variant has the same effects as that method, and a method that can
- * replace another has that one's effects besides its own.
+ * An *effect* is something that a caller can do, and is named after its *principal* method. A *variant* has
+ * the same effects as that method: `eth_getBlockByHash` is a variant of `eth_getBlockByNumber`. A method that
+ * can replace another has that one's effects besides its own: `eth_simulateV1` also has the effect
+ * `eth_call`.
  */
 import { isSend, methodOf, METHODS } from './method-table.ts'
 import { type Effect, PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 
-/** The column `does` of subscriptions, by their names in rules. */
+/** The effects of each subscription, by its name in access rules. */
 export const SUBSCRIPTIONS: ReadonlyMap<string, Effect> = new Map(
   Object.entries({
     'eth_subscribe:newHeads': { same: 'eth_newBlockFilter' },

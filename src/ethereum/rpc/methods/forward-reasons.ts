@@ -46,7 +46,10 @@ export function isForLackOfRules(reason: ForwardReason | undefined): boolean {
   return reason === 'no_rules' || reason?.startsWith('call_') === true
 }
 
-/** Returns true if a replica may serve a portable call once the masters have probed its block or confirmed its facts. */
+/**
+ * Returns true if a replica may serve a portable call later, once the masters have probed its block, or the
+ * node has confirmed the system accounts and fields that it uses.
+ */
 export function isForLackOfEvidence(reason: ForwardReason | undefined): boolean {
   return reason === 'call_no_profile' || reason === 'call_unconfirmed'
 }

@@ -28,8 +28,8 @@ export interface Method extends Classified {
   readonly where: 'replica' | 'master' | 'gateway' | 'filter'
   /**
    * The cost of a call, which decides where a replica runs it. A `light` call is bounded by one block or
-   * account, and a `scan` grows with its parameters. Both may run on an RPC thread, which a `scan`
-   * shares with other calls by taking turns. A `compute` call always runs on a compute worker.
+   * account, and a `scan` grows with its parameters. Both may run on an RPC thread, which a `scan` shares
+   * with other calls by taking turns. A `compute` call always runs on a compute thread.
    */
   readonly costClass: 'light' | 'scan' | 'compute'
   /**
@@ -58,7 +58,9 @@ export type Trait =
   | 'fee'
   /** It selects a block by the hash of one of its transactions. */
   | 'byTransaction'
-  /** It looks up a transaction that may be in no block. Its result is rewritten as of the served head. */
+  /**
+   * It looks up a transaction that may be in no block. A node's result is rewritten as of the served head.
+   */
   | 'lookup'
   /** The result may change when a transaction is sent. */
   | 'readsPool'
@@ -83,8 +85,9 @@ export type Trait =
 
 /** A row of the table, with the columns that follow from the others. */
 export interface MethodInfo extends Method {
-  /** The part of the chain that a replica must store. */
+  /** The part of the chain that a replica must store to serve the method. */
   readonly part: NeededPart
+  /** The parameters that select a block. */
   readonly blocks: readonly BlockParam[]
 }
 
@@ -537,7 +540,10 @@ const BY_NAME: ReadonlyMap<string, MethodInfo> = new Map([
   ),
 ])
 
-/** Looks up a method by name, here and in the pass-through table. Returns undefined if neither has it. */
+/**
+ * Looks up a method by name, here and in the table of the methods that only nodes have. Returns undefined if
+ * neither has it.
+ */
 export function methodOf(name: string): MethodInfo | undefined {
   return BY_NAME.get(name)
 }
@@ -559,8 +565,8 @@ export function isSubmission(name: string): boolean {
 }
 
 /**
- * Converts a row of the pass-through table. It needs only headers, so that any replica can look up the call's
- * blocks before the call is forwarded.
+ * Converts the row of a method that only nodes have. Such a method needs only headers, so that any replica
+ * can look up the call's blocks before the call is forwarded.
  */
 function passedThrough(method: PassThroughMethod): MethodInfo {
   const { blocks, readsHead, data = blocks.length > 0 || readsHead ? 'state' : 'server' } = method
@@ -595,8 +601,9 @@ function blockParamsOf({ about, data, traits, workload }: Method): BlockParam[] 
     if (type === 'hash') return [{ index, by, isHashOnly: true }]
     if (type !== 'block' && type !== 'number') return []
 
-    // Rule out `{ blockHash }` for a raw result, which does not show whether the node knows the hash, and for a replay,
-    // because geth's trace_* replays blocks only by number.
+    // Decide whether a block may be sent to a node as `{ blockHash }`. It may not if the result is RLP, which
+    // does not show whether the node knows the hash. Nor may it for a trace of mined transactions, because
+    // geth's trace_* selects blocks only by number.
     const takesHash = type === 'block' && !traits.includes('raw') && workload !== 'replay'
     return [{ index, by, takesHash, ...(mayBeNull && { fallback: 'latest' }) }]
   })

@@ -1,6 +1,6 @@
 /**
- * Works out what a call reads: the kind of data, and the blocks. Gateways route and pin by it, replicas look up those
- * blocks, and masters decide from it what they may cache (docs/internals/routing.md).
+ * Works out a call's *need*: the kind of data and the blocks that it reads. Gateways route and pin by it,
+ * replicas look up those blocks, and masters decide from it what they may cache (docs/internals/routing.md).
  *
  * It expects the parameters that will be sent (`toClientParams`). A value that is not understood here is left
  * for the server to validate, and the call then counts as one that may read any block.
@@ -122,8 +122,9 @@ export function isExplicit({ isOpen, blocks }: Need): boolean {
 }
 
 /**
- * Returns the first and the last block of a query at a head, for its limits. An end that is left out or is not
- * understood counts as the farthest one, and a block hash as a single block.
+ * Returns the first and the last block of a range query at a head, to check it against the limits on ranges.
+ * If the start is unknown, it counts as block 0, and an unknown end counts as the head. A query by block
+ * hash, or one that has no range, yields the single block 0.
  */
 export function queriedRange(call: Call, head: NonNullable<KnownChain['head']>): BlockRange {
   const numberOf = ({ value, number }: SelectedBlock): number | undefined => {
@@ -193,9 +194,10 @@ function select(param: BlockParam, given: unknown, chain: KnownChain): SelectedB
   const block = resolve(param, value, chain)
   const name = key && nameOf(names, key)
 
-  // Leave the block unresolved if execution clients may disagree about it. They differ in which of several values counts,
-  // in whether a call's context may have a hash, and in whether they read `ToBlock` as `toBlock`. The spelling does not
-  // matter for a tag, because `withoutTags` rewrites it under the right name.
+  // Leave the block unresolved if execution clients may disagree about it. They differ in three ways: in
+  // which of several values counts, in whether `blockHash` may replace a field such as `blockNumber` of
+  // `eth_callMany`, and in whether they read `ToBlock` as `toBlock`. The spelling does not matter for a tag,
+  // because `withoutTags` rewrites it under the right name.
   const isInContext = name === 'blockHash' && field !== undefined && field !== name && !FILTER_END.test(field)
   const isAmbiguous = block.isTag ? name === 'blockHash' && field !== name : name !== key
   return entries.length > 1 || isInContext || isAmbiguous ? { param, value: given } : block
@@ -209,7 +211,10 @@ function isNested({ field }: BlockParam, given: unknown): boolean {
   return isPlainObject(given) || (field !== undefined && given == null)
 }
 
-/** Resolves a hash, tag or number to a block number, as far as the known chain allows. */
+/**
+ * Resolves a hash, tag or number to a block number, as far as the known chain allows. `earliest` is always
+ * block 0, but is marked for replacement only if it is the parameter's default.
+ */
 function resolve(param: BlockParam, value: unknown, { head, numberOf }: KnownChain): SelectedBlock {
   if (typeof value === 'string' && HASH.test(value)) {
     const named = { hash: value.toLowerCase() as BlockHash, by: param.by }

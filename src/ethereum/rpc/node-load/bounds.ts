@@ -1,5 +1,5 @@
 /**
- * Decides whether a node can keep a call's time and output within bounds (decision 77).
+ * Decides whether a node can keep a call's time and output within bounds, so that forwarding it does no harm.
  *
  * A node builds a whole trace in memory before it responds, so a limit on the response comes too late. Only
  * the struct logger has a parameter for its size. The output of a few other tracers grows at most linearly
@@ -59,12 +59,18 @@ const BYTES_PER_GAS: Readonly<Record<string, number>> = {
  */
 const KEYS_BYTES_PER_GAS = 0.1
 
-/** The most gas with which a node lists the keys that a call reads. */
+/**
+ * The most gas with which a node may run `prestateTracer` without code to list the keys that a call reads.
+ * With more, the trace could exceed its size limit.
+ */
 export const KEYS_GAS_MAX = Math.floor(nodeLimits.nodeTraceBytesMax.value / KEYS_BYTES_PER_GAS) - 1
 
 type Check = (call: ListedCall, gasCap: number) => Bound
 
-/** The check for each workload. It runs only on a call whose form is known (forms.ts). */
+/**
+ * The check for each kind of work. It runs only on a call whose overrides and lists have passed
+ * `unknownFormOf`.
+ */
 const CHECKS = {
   read: () => BOUNDED,
   call: () => BOUNDED,
@@ -134,7 +140,10 @@ export function withStructLogLimit(call: NodeCall, bytesMax: number): unknown[] 
 }
 
 /**
- * Classifies a `debug_trace*` call by its tracer.
+ * Classifies a `debug_trace*` call by its tracer. Struct logs need a `limit`, and are refused for pending
+ * transactions. `vmTrace`, a repeated tracer and an overlong configuration are never bounded. Any other
+ * tracer is bounded for mined transactions. For pending ones, its output must grow at most linearly with the
+ * gas, and for a caller's own call, the most output that its gas allows must fit the size limit of a trace.
  *
  * @param code what is traced: mined transactions, pending ones, or a caller's own call with at most this much gas
  */

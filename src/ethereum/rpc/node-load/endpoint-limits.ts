@@ -1,7 +1,10 @@
 /**
- * Writes the endpoint's gas cap, timeouts, fee floor and length of fee history into a call for a node,
- * which knows nothing of the operator's options. Gateways do so for what they forward, and replicas for what they
- * have a node trace.
+ * Writes the limits of Drover's own endpoint into a call for a node, which knows nothing of the operator's
+ * options. These are the gas cap, the timeouts, the minimum priority fee and the length of the fee history.
+ * Gateways apply them to the calls that they forward, and replicas to the traces that they request from a
+ * node.
+ *
+ * The gas cap is *lowered* if some node has a higher one than the endpoint.
  */
 import { fieldNames, isPlainObject, nameOf } from '#ethereum/rpc/decode/go-struct.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
@@ -51,7 +54,8 @@ export function withEndpointLimits(call: NodeCall, limits: EndpointLimits): unkn
 
 /**
  * Returns true if a call of a simulation may have failed only because `withEndpointLimits` gave it a share of
- * the gas cap. A replica would have given that call all the gas that the earlier calls had left.
+ * the gas cap. A replica would have given that call all the gas that the earlier calls had left. A failed
+ * call counts if its gas limit was changed, and it used more than half of that limit.
  *
  * @param params the parameters as the caller gave them, and as they were sent to the node
  * @param blocks the node's result

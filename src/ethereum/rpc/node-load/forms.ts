@@ -1,9 +1,10 @@
 /**
- * The forms of a caller's call that a node's limits on gas and time are known to cover, and their weights
- * (docs/reference/forwarding.md#what-limits-each-kind-of-work).
+ * Checks that a call has a *known form*, one whose whole cost a node's limits on gas and time are known to
+ * cover (docs/reference/forwarding.md#what-limits-each-kind-of-work). It also weighs a call by its size.
  *
- * Gas meters only the execution of the calls themselves, so everything else in a request has a limit here. A
- * simulation passes only if all fields outside its calls are listed, under the names that `toClientParams` gives them.
+ * Gas meters only the execution of the calls themselves, so everything else in a request, such as its
+ * overrides, has a limit here. An `eth_simulateV1` passes only if all fields outside its calls are listed
+ * below, under the names that `toClientParams` gives them.
  */
 import { payloadFrom, payloadTo } from '#ethereum/chain/codec/rlp-scan.ts'
 import { SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
@@ -71,7 +72,9 @@ export function unknownFormOf(call: ListedCall): string | undefined {
 }
 
 /**
- * Returns the permits that a call needs for its size, if it is a simulation or has blobs. Otherwise returns 0.
+ * Returns a call's weight: how many of a master's permits for expensive calls it needs because of its size.
+ * That is one for each blob that the node must prove. A simulation needs the square root of half its calls,
+ * plus one for every eight blocks. For any other call it is 0.
  *
  * @throws RpcFailure if it has more blobs than any node accepts
  */
@@ -81,8 +84,8 @@ export function weightOfSize(call: ListedCall): number {
   if (blobs > max) throw failed('server', `too many blobs in transaction (have=${blobs}, max=${max})`)
 
   if (call.method !== 'eth_simulateV1') return blobs
-  // Weigh by the square root of the number of calls, as the output grows: memory costs gas quadratically, but
-  // the cost starts from zero in each call.
+  // Weigh by the square root of the number of calls, because the largest possible output grows in that way:
+  // memory costs gas quadratically, but the cost starts from zero in each call.
   const calls = objectsAt(call.params[0], CALL_PATHS.simulation).length
   return Math.ceil(Math.sqrt(calls / 2) + countBlocks(call.params[0]) / 8)
 }
@@ -158,7 +161,10 @@ function firstContractOf(creator: unknown): string | undefined {
   return isAddress ? toHex(createdAddress(fromHex(creator.toLowerCase()), 0n)) : undefined
 }
 
-/** Counts the blobs for which a node computes proofs: those to fill in, and those in the format before EIP-7594. */
+/**
+ * Counts the blobs for which a node must compute proofs: those of `eth_fillTransaction`, and those of a
+ * transaction that is sent in the format before EIP-7594.
+ */
 function blobsToProve({ method, params: [first] }: ListedCall): number {
   if (method === 'eth_fillTransaction') return valuesOf([first], 'blobs').flat().length
   if (!isSend(method) || typeof first !== 'string' || !/^0x03[\da-f]{30}/i.test(first)) return 0

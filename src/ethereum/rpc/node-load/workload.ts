@@ -1,6 +1,7 @@
 /**
- * Classifies the work that a call makes a node do (P11 in docs/internals/promises.md). Each row of the
- * method tables names its workload, which decides the call's limits, its concurrency and whether it fails over.
+ * Classifies the work that a call makes a node do, so that Drover never overloads the node. Each row of the
+ * method tables names a kind of work, its *workload*. That decides the call's limits, how many such calls may
+ * run at once, and whether it is retried at another node.
  */
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { isSend, methodOf } from '#ethereum/rpc/methods/method-table.ts'
@@ -13,7 +14,10 @@ export interface NodeCall {
   readonly params?: unknown
 }
 
-/** The permits that a call takes from a master's share for heavy calls. Any call with a weight is heavy. */
+/**
+ * The weight of each workload. A call with a weight above 0 is *heavy*. A master limits its concurrent heavy
+ * calls with a semaphore, from which each takes this many permits.
+ */
 export const WEIGHTS = {
   read: 0,
   call: 0,

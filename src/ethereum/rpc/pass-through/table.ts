@@ -45,7 +45,9 @@ export const CALL_PATHS = {
   simulation: ['blockStateCalls', '*', 'calls', '*'],
 } as const satisfies Record<string, CallPath>
 
-/** The columns that protect the node and enforce access rules. Both method tables have them. */
+/**
+ * The columns that protect the node and enforce access rules. This table and method-table.ts both have them.
+ */
 export interface Classified {
   readonly workload: Workload
   /** Where the first parameter has calls to which the gas cap applies. */
@@ -57,7 +59,11 @@ export interface Classified {
   readonly does?: Effect
 }
 
-/** `same` names the principal method of which this one is a variant. `also` names those that it can replace. */
+/**
+ * Relates a method to others for access rules. `same` names the method of which this one is only a variant,
+ * such as a lookup by hash instead of by number. `also` names the methods that a caller could replace with
+ * this one.
+ */
 export type Effect = { readonly same: string } | { readonly also: readonly string[] }
 
 export const sameAs = (same: string) => ({ does: { same } })
@@ -73,13 +79,20 @@ export interface PassThroughMethod extends Classified {
   readonly blocks: readonly BlockParam[]
   /** Set if it reads blocks, receipts, logs or the transaction pool rather than state. */
   readonly data?: 'blocks' | 'receipts' | 'pool'
-  /** This field and the next four are traits, which `Trait` in method-table.ts describes. */
+  /** The result depends on the head, whatever the parameters are. */
   readonly readsHead?: true
+  /** The result may change when a transaction is sent. */
   readonly readsPool?: true
+  /** Every block has a result, so null means that the node lacks the block. */
   readonly everyBlock?: true
+  /** The result is RLP, and is empty if there is none. */
   readonly raw?: true
+  /** The result for a finalized block may still change. */
   readonly impermanent?: true
-  /** Set if the method is off by default, because one call can occupy the node for a long time. */
+  /**
+   * Set if the method is off by default, because one call can occupy the node for a long time. The value says
+   * what it does: it reads the raw database, scans a range, or builds a witness or state root.
+   */
   readonly off?: 'database' | 'range' | 'witness'
   /** The number of parameters that are safe to pass on, if a further one is not. */
   readonly paramsMax?: number
@@ -114,7 +127,7 @@ export const STATE_CONTEXT = latest(1, 'blockNumber')
 const TRANSACTION: BlockParam = { index: 0, by: 'transaction' }
 const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
 
-// Builders of the rows. The first ones set the workload, and the later ones add a column to a row.
+// Builders of the rows. Those up to `witness` set the workload, and the later ones add further columns.
 const row =
   (workload: Workload, off?: PassThroughMethod['off']) =>
   (clients: string, ...blocks: BlockParam[]): PassThroughMethod => ({

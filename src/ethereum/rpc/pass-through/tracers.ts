@@ -66,8 +66,8 @@ function objectsIn(value: unknown): readonly object[] {
 }
 
 /**
- * Returns geth's error for a mistyped or empty name, which comes from its JavaScript engine. Returns undefined
- * for a built-in tracer and for a script.
+ * Returns geth's error for a mistyped or empty tracer name, which geth evaluates as JavaScript. Returns
+ * undefined for a built-in tracer and for a script.
  */
 export function unknownTracerError(name: string): RpcError | undefined {
   if (name === '')

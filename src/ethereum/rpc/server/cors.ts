@@ -32,7 +32,10 @@ export function parseCorsOrigins({ corsOrigins }: { readonly corsOrigins: readon
   )
 }
 
-/** Returns the origins that may open a WebSocket without being listed: geth's defaults, if the list is empty. */
+/**
+ * Returns the origins that may open a WebSocket without being in `--cors-origins`. As in geth, these are
+ * localhost and this machine's name if that list is empty, and otherwise none.
+ */
 export function socketOriginsOf(corsOrigins: readonly string[], hostname: string): OriginList {
   const hosts = corsOrigins.length === 0 ? ['localhost', hostname] : []
   return new OriginList(hosts.map((host) => `http://${host}:*`).filter(isOriginPattern))

@@ -1,9 +1,12 @@
 /**
- * Backpressure for replicas and gateways: limits requests before their bodies are read.
+ * The *gate* is the admission control of replicas and gateways. It limits requests before their bodies are
+ * read.
  *
- * A request waits under memory pressure, when its caller has too many requests in flight, or when the large
- * bodies in flight exceed their size limit. The server reads little from its connection meanwhile. If the
- * request timeout passes first, its calls fail with -32002. Operator endpoints are always admitted.
+ * Each request in flight holds one of its caller's *slots*. A request waits under memory pressure, when its
+ * caller has no free slot, or when the large bodies in flight exceed their size limit. The server reads
+ * little from its connection meanwhile. If the request timeout passes first, its calls fail with -32002. A
+ * caller also has a few *spare* slots for *light reads*, such as `eth_getBalance`, so that these need not
+ * wait behind its slow calls. Operator endpoints, such as `/metrics`, are always admitted.
  */
 import { createCallerResolver } from '#base/lib/fairness/caller-address.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -79,13 +82,18 @@ export const gateOptions = {
  */
 type Wait = Promise<number | RpcHttpResponse<string>>
 
-/** Implements `HttpGate` (base/io/net/http.ts) for JSON-RPC. */
+/** Implements `HttpGate` (base/io/net/http.ts) for JSON-RPC. A `head` is a request without its body. */
 export interface RpcGate {
+  /** Admits a request at once by returning undefined, or makes it wait. */
   enter(head: Head): Wait | undefined
+  /** Is called as a body of unknown length arrives, and makes the request wait if the body has become large. */
   grown(head: Head, bodyBytes: number): Wait | undefined
+  /** Is called with the whole body of a waiting request, and admits it early if it can use a spare slot. */
   arrived(head: Head, body: Uint8Array): void
   isLowOnMemory(wantedBytes: number): boolean
+  /** Frees all that a request holds, once it has its response or its caller has disconnected. */
   left(head: Head): void
+  /** Returns the response for a request that the server drops to free memory. */
   shed(): string
   callerKeyOf(head: Head): CallerKey
   /** Returns the gate for the messages of a WebSocket that was opened by this request. */
@@ -149,14 +157,19 @@ export function createGate(
 
   const slots = new RequestSlots(options, deps)
   const subscriptions = new SubscriptionQuota()
-  /** The requests that took the slow path. Any other request holds only a slot. */
+  /**
+   * The requests that could not enter at once or have a large body, each with all that it holds or waits for.
+   * Any other request holds only a slot.
+   */
   const reservations = new Map<Head, Reservation>()
   const reserve = (head: Head): Reservation => {
     const reservation = reservations.get(head) ?? slots.reserve(nameOf(head))
     reservations.set(head, reservation)
     return reservation
   }
-  /** The requests of the fast path whose chunked body has become large. */
+  /**
+   * The requests that took a slot at once, and got a reservation only when their chunked body became large.
+   */
   const outgrown = new WeakSet<Head>()
   /** For each request that was light enough for a spare slot, the function that frees it. */
   const onSpare = new WeakMap<Head, () => void>()

@@ -1,8 +1,9 @@
 /**
  * JSON-RPC over HTTP, compatible with geth and shared by replicas and gateways.
  *
- * POST / serves JSON-RPC, GET serves the operator endpoints, and everything else is rejected with geth's
- * messages. A caller may request a minimum block (X-Min-Block), but never a specific head.
+ * POST / serves JSON-RPC, GET serves the operator endpoints such as `/ready` and `/metrics`, and everything
+ * else is rejected with geth's messages. A caller may request a minimum block (X-Min-Block), but never a
+ * specific head.
  */
 import { type ByteStream, concatStreams } from '#base/lib/byte-stream.ts'
 import type { ByteParts } from '#base/lib/bytes.ts'
@@ -183,9 +184,12 @@ export interface RenderableResponse extends Pick<RpcHttpResponse, 'taken' | 'sen
   readonly retry: boolean
   /** True if other gateways may serve a different head. */
   readonly isOwnHead?: boolean | undefined
+  /** The value of `X-Session`, which a caller sends back so that it is never served an older head. */
   readonly session?: string | undefined
   readonly block?: { readonly number: number; readonly hash: string } | undefined
+  /** The highest verified block up to `block`. */
   readonly verifiedNumber?: number | undefined
+  /** Set if a node (true) or an upstream served part of the request. */
   readonly forwarded?: boolean | 'upstream' | undefined
 }
 

@@ -1,9 +1,11 @@
 /**
- * Tracks the requests that a gate has admitted: a slot for each, by caller, and the bytes of large bodies. A
- * request that exceeds a limit waits until its deadline. Each caller has spare slots for light reads, so that
- * these need not wait behind its slow calls.
+ * Limits the requests that a server has in flight. Each request holds one of its caller's *slots*, and a
+ * large body also holds its size in bytes. A request that exceeds a limit waits until its deadline. Each
+ * caller has a few *spare* slots for *light reads*, which are cheap calls without side effects, so that these
+ * need not wait behind its slow calls.
  *
- * Every request acquires in the same order (slot, the caller's bytes, all bytes, memory), so waits cannot deadlock.
+ * Every request acquires in the same order, so waits cannot deadlock: first a slot, then bytes within its
+ * caller's limit, then bytes within the limit for all callers. Last, it waits for any memory pressure to end.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { MEMORY_POLL_INTERVAL_MS } from '#base/io/memory-guard.ts'
@@ -112,7 +114,10 @@ export class RequestSlots {
     }
   }
 
-  /** Starts the slow path for one request. */
+  /**
+   * Creates the reservation for a request that may have to wait, because `tryEnter` has failed or its body is
+   * large.
+   */
   reserve(name: string): Reservation {
     const usage = this.#usageOf(name)
     usage.count++

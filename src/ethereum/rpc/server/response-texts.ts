@@ -35,8 +35,9 @@ export type BodyHandler = (
   caller: {
     readonly signal: AbortSignal
     readonly callerKey?: CallerKey
+    /** Shared by the messages that were read together, so that they are served at the same head. */
     readonly burst?: Burst
-    /** How long the message has waited at the gate. */
+    /** How long the message has waited to be admitted. */
     readonly waitedMs?: number
   },
 ) => Promise<SocketResponse> | SocketResponse
@@ -51,7 +52,7 @@ export interface BufferContext {
   readonly quota: Semaphore
 }
 
-/** A response object or a message, whose bytes stay valid unless it is a stream. */
+/** A response object or a whole message, as parts that may be retained, or as a stream. */
 export type MessageText = ByteParts | ByteStream
 
 export interface BufferedTexts {

@@ -39,11 +39,14 @@ export interface ForwardItem {
   readonly blocks: readonly (BlockRef | undefined)[]
   /** The response to use if no other member or upstream serves the call. */
   readonly otherwise: string
-  /** The replica's oldest block when it ran the call, if it prunes blocks. Its last status may name an older one. */
+  /**
+   * The replica's oldest block when it ran the call, if it prunes blocks. The status that it last reported to
+   * the gateway may name an older one.
+   */
   readonly prunedBelow?: number
   /**
-   * Set if the replica has requested data from a node with which it may serve the call in a moment. This flag
-   * is never sent to a gateway.
+   * Set if this is a portable call whose probe or confirmations are still pending at the node, so that the
+   * replica may serve it in a moment. This flag is never sent to a gateway.
    */
   readonly awaitsEvidence?: true
 }

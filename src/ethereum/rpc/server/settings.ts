@@ -8,7 +8,10 @@ import { type Dialect, GETH_DIALECT } from '#ethereum/chain/dialect.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { TRACE_FORMATS, type TraceFormat, traceFormatField } from '#ethereum/chain/trace-format.ts'
 
-/** Largest batch response before its last call. A gateway buffers a batch, and a link holds 64 MiB. */
+/**
+ * The upper bound of `--batch-response-max-size`, which a batch may exceed by its last response. A gateway
+ * buffers a whole batch, and a link holds 64 MiB.
+ */
 const BATCH_RESPONSE_BYTES_MAX = 48 * 1024 * 1024
 
 /** The default timeout of one EVM call, as in geth. */
@@ -126,7 +129,10 @@ export type RpcSettings = Readonly<Record<Exclude<keyof SettingsOptions, 'traceF
   readonly isGasCapLowered: boolean
 }
 
-/** What the masters have announced: the strictest settings, the most generous gas cap, and the feed's trace format. */
+/**
+ * What the masters have announced about their nodes: the strictest of the nodes' settings, the highest of
+ * their gas caps, and whether the cluster serves trace_* in geth's or in reth's format.
+ */
 export type LearnedSettings = ClientSettings & {
   readonly highestGasCap?: number
   readonly traceFormat?: TraceFormat

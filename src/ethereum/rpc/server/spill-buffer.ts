@@ -5,7 +5,9 @@ import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import { retryFailure } from './retry-reasons.ts'
 
-/** The contents of a buffer, as data that can cross threads. */
+/**
+ * The contents of a buffer, as data that can cross threads: `spooledBytes` in the spool, followed by `rest`.
+ */
 export interface SpillState {
   readonly spool: Spool | undefined
   readonly spooledBytes: number

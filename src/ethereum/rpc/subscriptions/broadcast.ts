@@ -2,10 +2,11 @@
  * Fans events out to their consumers, at each reader's pace and a limited number per event loop turn. A socket
  * write takes about 10 µs, so one event for thousands of subscribers would otherwise delay every request.
  *
- * Events are published in batches, such as the matching logs of a block, which all consumers share. Each
- * owner, such as a connection, has a queue of positions in those batches, so a slow reader costs a few bytes
- * per block however large the block is. Queues are served round-robin, so an owner with thousands of
- * subscriptions does not delay the others. An owner is dropped only for falling behind.
+ * A *consumer* is one subscription, and its *owner* is usually its connection. Events are published in
+ * *batches*, such as the matching logs of a block, which all consumers share. Each owner has a queue of
+ * *positions*, each of which is one consumer's progress through one batch. So a slow reader costs a few bytes
+ * per block, however large the block is. Queues are served round-robin, so an owner with thousands of
+ * subscriptions does not delay the other owners. An owner is dropped only for falling behind.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { subscriptionLimits } from './limits.ts'
@@ -33,6 +34,7 @@ export type Backpressure = Promise<void> | undefined
 
 export interface BroadcastEvent<At> {
   readonly result: Uint8Array
+  /** Passed to `deliver` with the result. It is usually the event's cursor. */
   readonly at: At
 }
 
@@ -52,7 +54,7 @@ interface Batch<Id, At> {
   readonly publishedMs: number
   /** The number of `ids` that are already queued. */
   enqueued: number
-  /** The reference count: the number of positions in this batch, plus one while it is in the backlog. */
+  /** The reference count: the number of positions in this batch, plus one until all its `ids` are queued. */
   references: number
 }
 

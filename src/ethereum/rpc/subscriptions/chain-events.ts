@@ -1,10 +1,14 @@
 /**
- * Event system for subscriptions and filters: feeds moves of the served head into the state machine
- * (machine/subscriptions.ts) and delivers its events to consumers. A block's events are sent only after its
- * head is served.
+ * Delivers chain events to *consumers*, which are subscriptions and polled filters. Each *move* of the served
+ * head, with the blocks that it removes and adds, goes into a state machine (machine/subscriptions.ts), which
+ * turns it into events. A block's events are sent only after its head is served.
  *
- * Heads and new subscriptions are processed in arrival order. If the path between two heads is unknown, its
- * headers are read first and later inputs wait.
+ * Heads and new subscriptions wait in an *inbox*, and are processed in arrival order. If the blocks between
+ * two heads are unknown, their headers are read first and later inputs wait.
+ *
+ * Each event has a *cursor*, which marks its place among all events. A consumer can resume after a cursor,
+ * and the events that it has missed are then *replayed*. Only a few replays run at once, each with a
+ * *permit*.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -44,7 +48,10 @@ import { StateStream } from './state-changes/stream.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
 const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
-/** Blocks without an event after which a subscription receives a fresh cursor. */
+/**
+ * The number of blocks after which the subscriptions that want cursors receive a fresh one, even without an
+ * event.
+ */
 export const CURSOR_AGE_BLOCKS_MAX = 64
 
 /** A subscription or a polled filter. */
@@ -57,8 +64,8 @@ export interface Consumer {
   readonly owner?: object
   readonly callerKey?: CallerKey
   /**
-   * If true, the consumer also receives `NO_EVENT` at the start and periodically, so that it always has a
-   * recent cursor.
+   * If true, the consumer also receives `NO_EVENT`, an empty result with a cursor, at the start and
+   * periodically. It then always has a recent cursor.
    */
   readonly wantsCursors?: boolean
 }
@@ -165,8 +172,9 @@ class EventSystem implements ChainEvents {
   /** The last head that has been taken from the inbox. */
   #last: ServedPosition | undefined
   /**
-   * The recent node heads by hash. A cursor does not record the `step` of a node head, so this is the only
-   * way to order such cursors after a reorg to a shorter branch.
+   * The recent node heads by hash. Node heads share one feed position, and are ordered by a counter, their
+   * `step`. A cursor does not record it, so this cache is the only way to order such cursors after a reorg to
+   * a shorter branch.
    */
   readonly #nodeHeads = new LRUCache<string, ServedPosition>({
     max: subscriptionLimits.replayBlocksMax.value,
@@ -372,7 +380,11 @@ class EventSystem implements ChainEvents {
     return maySucceedLater ? 'later' : 'unknown'
   }
 
-  /** Returns true if a cursor is from a later head than `served`. */
+  /**
+   * Returns true if a cursor is from a later head than `served`. It never is if the finalized block has
+   * reached the cursor's heads. Two node heads are compared by their `step` if this process has served both.
+   * Otherwise the feed position decides, and then the block number.
+   */
   #isAhead(cursor: Cursor, served: ServedPosition): boolean {
     const newest = this.#newest
     if (newest?.head.hash === served.head.hash && isFinalizedPast(cursor, newest.finalized)) return false
@@ -385,8 +397,9 @@ class EventSystem implements ChainEvents {
   async #waitToResume(id: string, consumer: Resumption['consumer'], signal: AbortSignal): Promise<boolean> {
     const { callerKey, owner, onWait } = consumer
 
-    // Respond at once if a replay of the same connection is paused. That replay may be in the same JSON-RPC batch, and
-    // would then keep its permit until the batch has its response.
+    // Report the subscription as resumed at once if another replay of the same connection is paused. Both may
+    // be in one JSON-RPC batch. The paused replay would then keep its permit until the batch has its
+    // response, which in turn would wait for this subscription.
     if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) onWait()
 
     const responseTimer = this.#deps.clock.after(RESUME_RESPONSE_MS, onWait)
@@ -474,8 +487,8 @@ class EventSystem implements ChainEvents {
   }
 
   /**
-   * Sends fresh cursors, but only while no event is waiting for its block: a cursor must not overtake an
-   * event.
+   * Sends fresh cursors. Call it only while no event is waiting for its block to be read, because a cursor
+   * must not overtake an event.
    */
   #renewCursors(): void {
     if (this.#last === undefined || this.#isFinding || this.#inbox.length > 0) return

@@ -1,9 +1,11 @@
 /**
- * Finds the path between two served heads from the moves of the cluster's head, reading block headers where
- * moves are missing.
+ * Finds the *path* between two served heads: the blocks that were removed and added on the way. It uses the
+ * *moves* of the cluster's head that replicas report, each of which lists such blocks. Where moves are
+ * missing, it reads block headers.
  *
- * A block on the path is listed as a head unless it is known not to have been one. Nothing is known about blocks that
- * arrived while no master was listening, or whose moves this gateway has missed.
+ * `newHeads` subscribers are notified only of the added blocks that were a head themselves. A block counts as
+ * one unless it is known not to have been. Nothing is known about blocks that arrived while no master was
+ * listening, or whose moves this gateway has missed.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#ethereum/chain/block/head-move.ts'
@@ -39,8 +41,9 @@ export function createHeadPaths(blocks: ParentReader): HeadPaths {
   const lineage = createLineage(LINEAGE_BLOCKS_MAX)
 
   const moveOf = (change: HeadChange, from: ServedPosition, to: ServedPosition): ServedMove => {
-    // Find the position since which a block counts as a head of this move. Prefer the position at which
-    // `from` became the head, because `from.position` may be that of a later change of finality.
+    // A block that some move has passed over still counts as a head if another move has made it one since
+    // `from`. Measure that from the feed position at which `from` became the head, because `from.position`
+    // may be that of a later change of finality.
     const since = Math.min(lineage.headAt(from.head.hash) ?? from.position, from.position)
     const wasHead = ({ hash }: BlockRef): boolean =>
       hash === to.head.hash || !lineage.wasPassedOver(hash) || (lineage.headAt(hash) ?? -1) >= since

@@ -40,7 +40,10 @@ export const subscriptionLimits = {
   },
 } as const satisfies LimitTable
 
-/** After this time in a replay or in the queue for one, a subscription gets its id before the replay has ended. */
+/**
+ * A subscription that resumes after a cursor normally gets its id once its missed events have been replayed.
+ * If the replay or the wait for it takes this long, the id is sent early.
+ */
 export const RESUME_RESPONSE_MS = 5_000
 
 /** Time to read a block for subscribers; the WebSockets waiting for it are then closed with code 1013. */

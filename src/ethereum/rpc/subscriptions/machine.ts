@@ -1,6 +1,8 @@
 /**
- * Driver of the subscription state machine (machine/subscriptions.ts): feeds it inputs and performs its
- * effects, including block reads.
+ * Drives the state machine that turns changes of the served head into events for subscribers
+ * (machine/subscriptions.ts). The machine does no I/O, but returns *effects*, which this file performs:
+ * reading a block, notifying subscribers, and reporting those that were closed because they would miss an
+ * event.
  */
 import { unreachable } from '#base/lib/assert.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -16,7 +18,7 @@ import type { BlockReader } from './read-block.ts'
 export interface MachineEvents {
   readonly notify: (effect: SubscriptionEffect & { readonly kind: 'notify' }) => void
   readonly lose: (effect: SubscriptionEffect & { readonly kind: 'lose' }) => void
-  /** Called after an input if no event is waiting for its block. */
+  /** Called after an input if no event is waiting for its block to be read. */
   readonly idle?: () => void
 }
 

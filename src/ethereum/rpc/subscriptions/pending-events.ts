@@ -21,12 +21,16 @@ export interface PendingEvents {
 
 /** Relays the subscriptions that only a node has, such as `newFlashblocks`. */
 export interface ClientSubscriptions {
-  /** Returns whether a subscription of `eth_subscribe` is relayed, for an API key with these lists. */
+  /**
+   * Returns whether a subscription of `eth_subscribe` is relayed, given the methods that the caller's API key
+   * enables and denies.
+   */
   has(name: string, keyLists?: ForwardLists): boolean
   /**
-   * Reports each result until `stop` is called, once. `started` rejects with an RpcFailure if no node accepts.
+   * Reports each result until `stop` is called, which must happen only once. `started` rejects with an
+   * RpcFailure if no node accepts the subscription.
    *
-   * @throws RpcFailure at a limit
+   * @throws RpcFailure if a limit on relayed subscriptions is reached
    */
   open(params: readonly unknown[], reader: PendingReader): { readonly started: Promise<void>; stop(): void }
 }

@@ -52,7 +52,8 @@ export interface BlockReader {
 /**
  * Creates a reader whose reads end when `signal` is aborted.
  *
- * @param onOutage whether a read fails or waits if no available member has the block, and another is unavailable
+ * @param onOutage whether a read fails or waits during an *outage*: when no available member has the block,
+ * and an unavailable one may have it
  */
 export function createBlockReader(
   { request, clock, hasOutage }: { request: BodyRequester; clock: Clock; hasOutage?: () => boolean },
@@ -75,8 +76,8 @@ export function createBlockReader(
       const [item] = response?.items ?? []
       const result = await resultOf(response)
 
-      // If the block has receipts that no root commits to, request only the committed ones, because replicas lack
-      // the rest.
+      // A replica forwards the call if the node lists receipts that the block's receipts root does not commit
+      // to, because replicas lack those. In that case, request only the committed ones.
       if (!isCommittedOnly && item?.kind === 'forward' && item.reason === 'client_only') {
         body = bodyWith({ blockHash: block, committedOnly: true })
         isCommittedOnly = true
@@ -122,8 +123,8 @@ export function createBlockReader(
 /**
  * Extracts the JSON text of the result from the response to a single call with id 1, and frees the response.
  *
- * @returns undefined for an error, and `null` for a `forward` item, because the replica does not have the
- *   block
+ * @returns undefined for an error, and the text `null` if the replica asks to forward the call, because it
+ * does not have the block
  */
 export async function resultOf(response: RpcResponse | undefined): Promise<string | undefined> {
   const isLacking = response?.items[0]?.kind === 'forward'

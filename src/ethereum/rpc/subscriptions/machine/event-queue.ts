@@ -1,4 +1,8 @@
-/** Ordered queue of the block events of one subscription kind, together with the consumers of that kind. */
+/**
+ * The ordered queue of block events for one kind of subscription, such as `logs`, together with its
+ * *consumers*, the open subscriptions of that kind. Each change of the served head is a numbered *move*. An
+ * event is *due* for the consumers that were opened before its move.
+ */
 import type { BlockChange, ServedPosition } from './served-move.ts'
 
 /**

@@ -1,10 +1,10 @@
 /**
  * Block ancestry index: finds the blocks that were removed and added between two served heads.
  *
- * Replicas report each move of the cluster's head, and a gateway records the parent of every block in those
- * moves. The path between two heads follows from the parents alone, so it does not matter which moves a
- * gateway skips or which replica reported them: a block's hash fixes its parent, and replicas that disagree
- * about heads still agree about parents.
+ * Replicas report each *move* of the cluster's head, with the blocks that it removes and adds, and a gateway
+ * records the parent of every such block. The path between two heads follows from the parents alone, so it
+ * does not matter which moves a gateway skips or which replica reported them: a block's hash fixes its
+ * parent, and replicas that disagree about heads still agree about parents.
  *
  * A move also records which block became the head and at which feed position, so a gateway that skips a head
  * can still notify its subscribers of it. Every added block counts as a head, unless the move has `isDirect`

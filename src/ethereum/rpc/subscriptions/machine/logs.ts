@@ -1,5 +1,5 @@
 /**
- * Matcher for `logs` subscriptions.
+ * Matches the logs of a block against the filters of `logs` subscriptions, which are called *consumers* here.
  *
  * Consumers with equal criteria form a group. Each log is compared only with the groups that filter by its
  * address or by no address, so many subscribers to a few contracts are cheap.
@@ -105,7 +105,8 @@ export function createLogMatcher(): LogMatcher {
           logIndex: Number(logs[i]?.logIndex),
         })
 
-      // Let groups that match the same logs share one delivery, because thousands of groups may match thousands of logs.
+      // Let groups that match the same logs share one list of results, because thousands of groups may match
+      // thousands of logs.
       const deliveries = new Map<string, { readonly ids: string[]; readonly results: EventResult[] }>()
       for (const group of candidates) {
         const matching = addressesOf(group.criteria)

@@ -1,6 +1,6 @@
 /**
- * Describes one move of the served head, and derives the blocks that subscriptions and filters report for it,
- * in geth's order.
+ * Describes one *move*, a change from one served head to a later one, and derives the blocks that
+ * subscriptions and filters report for it, in geth's order.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadChange } from '#ethereum/chain/block/head-move.ts'
@@ -17,7 +17,10 @@ export interface ServedMove {
   readonly heads: readonly BlockRef[]
 }
 
-/** A served head, and the feed position at which it was served. */
+/**
+ * A served head, and the feed position at which it was served. `step` orders node heads, which share a
+ * position.
+ */
 export type ServedPosition = Pick<DecidedHead, 'position' | 'step' | 'head'>
 
 /** Reduces a head to its position and its block. */
@@ -45,6 +48,7 @@ export function reportedBlocks({ change, heads }: Pick<ServedMove, 'change' | 'h
   if (added.length > 0)
     return { blocks: [...blocks, ...added.map((block) => ({ block, isRemoved: false }))], heads }
 
-  // Report the ancestor of a rewind as a new head. Unlike geth, do not resend its logs, which were never removed.
+  // The move adds no block. If it rewinds the chain, report the block that it ends at as a new head. Unlike
+  // geth, do not resend that block's logs, which were never removed.
   return { blocks, heads: removed.length === 0 ? [] : [join] }
 }

@@ -1,11 +1,13 @@
 /**
- * Subscription state machine: turns moves of the served head into events for consumers, as geth does
- * (docs/develop/subscriptions.md).
+ * The state machine that turns *moves*, the changes of the served head, into events for *consumers*, the open
+ * subscriptions, as geth does (docs/develop/subscriptions.md). It does no I/O, but returns *effects* for its
+ * driver to perform.
  *
- * A move contains only block references. The machine requests a block's header or receipts when a consumer
- * needs them, and holds back later events of that kind until they arrive. Each consumer therefore receives
- * its events in order, without gaps or duplicates, and kinds do not wait for each other. A consumer receives
- * the events of every move after it was opened, even if older moves are still waiting for their blocks.
+ * A move contains only the numbers and hashes of blocks. The machine requests a block's header or receipts
+ * when a consumer needs them, and holds back later events of that kind (headers, logs or receipts) until they
+ * arrive. Each consumer therefore receives its events in order, without gaps or duplicates, and kinds do not
+ * wait for each other. A consumer receives the events of every move after it was opened, even if older moves
+ * are still waiting for their blocks.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type BlockEvent, EventQueue, type BlockPart, type Delivery, type Matcher } from './event-queue.ts'

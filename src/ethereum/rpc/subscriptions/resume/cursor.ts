@@ -117,7 +117,8 @@ export function stateCursorParam(text: string, index: number): Cursor {
 
 /**
  * Creates the error for a cursor that can no longer be resumed. It includes the finalized block, because logs
- * up to that block never change and the caller can restart there. The caller may hold logs of a removed block below it.
+ * up to that block never change and the caller can restart there. The message also tells the caller to
+ * discard its unfinalized logs, because they may be from a block that a reorg has removed since.
  */
 export function unknownCursor({ number, hash }: BlockRef): RpcFailure {
   const message = `unknown or expired cursor: discard the logs above the last block that you knew to be finalized, fetch them again by range up to the finalized block ${number}, then resume from there`

@@ -1,6 +1,7 @@
 /**
- * Replays the events that a resuming consumer has missed: those after its cursor, up to a served head. A block
- * is read only when the consumer has taken the events of the previous one.
+ * Replays the events that a resuming subscriber has missed: those after its *cursor*, which marks the last
+ * event that it received, up to a served head. The replay runs its own instance of the state machine that
+ * produces live events. A block is read only when the subscriber has taken the events of the previous one.
  */
 import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
 import { createMachine } from '#ethereum/rpc/subscriptions/machine.ts'
@@ -28,7 +29,7 @@ const ID = ''
 /**
  * Passes each missed event to `notify`, in order.
  *
- * @returns false if the path or one of its blocks is no longer available, or there are too many blocks
+ * @returns false if the blocks since the cursor are too many, or one of them is no longer available
  */
 export async function replay(
   missed: { readonly filter: SubscriptionFilter; readonly cursor: Cursor; readonly until: ServedPosition },
@@ -37,7 +38,8 @@ export async function replay(
 ): Promise<boolean> {
   const { filter, cursor, until } = missed
 
-  // Find two moves: the one in which the cursor lies, and the one from there to `until`.
+  // Find the removed and added blocks of two changes of the head: the one during which the cursor's event was
+  // sent, and the one from there to `until`.
   const first = await paths.find(cursor.from, cursor.to)
   const second = first && (await paths.find(cursor.to, until))
   if (first === undefined || second === undefined) return false

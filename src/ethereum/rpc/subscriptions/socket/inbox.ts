@@ -1,10 +1,13 @@
 /**
- * Starts the messages of one WebSocket in order, as far as the gate and the connection's window allow.
- * Further messages wait here, and the server stops reading when they pile up. A message's timeout starts when
- * it is next in line. Light reads may overtake waiting messages, by using the caller's spare slots.
+ * Starts the messages of one WebSocket in order, within two limits. The *gate* is the server's admission
+ * control, which limits each caller's requests in flight. The *window* limits the messages that this
+ * connection has in flight. Further messages wait here, and the server stops reading when they pile up. A
+ * message's timeout starts when it is next in line. A message with only *light reads*, which are cheap calls
+ * without side effects, may overtake waiting ones, because the gate keeps spare capacity for it.
  *
- * The window works like TCP's congestion window. It grows with each response, and shrinks if responses are large
- * or slow, so that a burst neither fills the memory with responses nor times out in the queues behind the gateway.
+ * The window works like TCP's congestion window. It grows with each response, and shrinks if responses are
+ * large or slow, so that a burst neither fills the memory with responses nor times out in the queues behind
+ * the gateway.
  */
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { ServedWebSocket } from '#base/io/net/web-socket.ts'
@@ -28,7 +31,10 @@ const STALL_MS = 1_000
  * calls.
  */
 const IDLE_MS = 1_000
-/** A backlog yields to the event loop after this time slice, since a replica responds without waiting. */
+/**
+ * The time after which starting waiting messages yields to the event loop. Nothing else would yield on a
+ * replica, which responds synchronously.
+ */
 const SLICE_MS = 10
 /** The memory of a waiting message beyond its bytes. */
 const MESSAGE_BYTES = 128

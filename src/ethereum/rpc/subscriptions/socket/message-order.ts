@@ -1,6 +1,6 @@
 /**
- * Runs the calls of one WebSocket message in order. The session serves its subscription calls, and the body handler
- * all others.
+ * Runs the calls of one WebSocket message in order. The connection's *session* serves the calls that
+ * subscribe or unsubscribe. All other calls go to the *handler*, which also serves HTTP bodies.
  *
  * A subscription call waits for the preceding calls that have side effects, so the other calls may reach the
  * handler in several parts. It does not wait for preceding reads: if they ran first, a new block could be

@@ -2,8 +2,8 @@
  * JSON-RPC session on one WebSocket.
  *
  * A message is handled like an HTTP body, with the same limits and errors, and may also subscribe. Messages
- * are processed concurrently, as far as `inbox.ts` allows. Notifications and long responses are produced at the caller's pace, so that
- * little waits in the socket.
+ * are processed concurrently, up to the limits on requests in flight (`inbox.ts`). Notifications and long
+ * responses are produced at the caller's pace, so that little waits in the socket.
  */
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import { type ByteParts, sizeOf } from '#base/lib/bytes.ts'
@@ -77,7 +77,7 @@ export interface SocketDeps {
   readonly pending?: PendingEvents | undefined
   /** Undefined on a replica. */
   readonly clientSubscriptions?: ClientSubscriptions | undefined
-  /** The lists of the caller's API key. */
+  /** The methods that the caller's API key enables and denies. */
   readonly forwardLists?: ForwardLists | undefined
   /**
    * Returns the limit that the caller's API key sets on the old blocks whose logs or traces one subscription
@@ -85,8 +85,7 @@ export interface SocketDeps {
    */
   readonly rangeBlocks?: () => number | undefined
   /**
-   * Returns the error for a subscription that is denied by the gateway's lists, or by those of the API key
-   * (`ofKey`).
+   * Returns the error for a subscription that the gateway's options deny, or the caller's API key (`ofKey`).
    */
   readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
   /** Undefined on a replica, where a `syncing` subscription gets no notifications. */
@@ -136,12 +135,14 @@ export class SocketSession {
 
   /** The `sent` callbacks of responses that the operating system may not have accepted yet. */
   #sent: (() => void)[] = []
-  /** The burst that the messages of this event loop turn share, so that they are served at the same head. */
+  /**
+   * The head that the messages of this event loop turn share, so that they are all served at the same block.
+   */
   #burst: Burst | undefined
   #isDraining = false
   #isClosed = false
 
-  /** Bytes of notifications since the caller last accepted everything. */
+  /** The bytes of notifications since the socket was last flushed. */
   #notifiedBytes = 0
   #backpressure: Backpressure
   /** Notifications of this turn. They are sent together, because a write has a high fixed cost. */
@@ -201,7 +202,10 @@ export class SocketSession {
     })
   }
 
-  /** Handles a message, or fails its calls with an error. Returns the size of the response. */
+  /**
+   * Handles a message, and returns the size of the response. `entry` is the message's admission, or else the
+   * error with which all its calls fail.
+   */
   async #onMessage(message: Uint8Array, entry: GateEntry | RpcError): Promise<number> {
     try {
       this.#confirm()
@@ -263,7 +267,8 @@ export class SocketSession {
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
 
-    // Keep the request in flight until its response is written, if that holds quota or the caller reads slowly.
+    // Keep the request in flight until its response is written, if the response holds memory of `bufferQuota`
+    // or the caller reads slowly.
     if (flushed !== undefined && (release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX))
       await flushed
     release?.()
@@ -295,8 +300,8 @@ export class SocketSession {
   }
 
   /**
-   * Returns the burst of this turn. A later message must not join it, because its caller may have seen a
-   * newer head elsewhere.
+   * Returns the object through which this turn's messages share a head. A later message must not share it,
+   * because its caller may have seen a newer head elsewhere.
    */
   #currentBurst(): Burst {
     if (this.#burst === undefined) {

@@ -1,6 +1,8 @@
 /**
  * Manages the subscriptions of one WebSocket. The response with a subscription's id must precede its first
  * notification, so notifications are held back until that response has been sent.
+ *
+ * A caller may ask for a *cursor* in each notification, after which it can later resume the subscription.
  */
 import { type ByteParts, sizeOf, toHex, utf8 } from '#base/lib/bytes.ts'
 import type { Random } from '#base/io/random.ts'
@@ -70,7 +72,10 @@ interface SubscriptionResult {
   readonly newId: string | undefined
 }
 
-/** A consumer for every kind of subscription, including pending transactions, which have no cursor. */
+/**
+ * The receiver of a subscription's events. It fits every kind, including pending transactions, which have no
+ * cursor.
+ */
 type SocketConsumer = Consumer & StateConsumer & { notify(result: Uint8Array): Backpressure }
 
 export interface SocketSubscriptionsDeps {
@@ -85,8 +90,8 @@ export interface SocketSubscriptionsDeps {
     | undefined
   readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**
-   * Resolves with false if other gateways may have served later heads, in which case the first events would
-   * go backwards.
+   * Resolves with whether a subscription may start. It may not if other gateways may have served later heads,
+   * because its first events could then be older than what the caller has seen.
    */
   readonly canStart?: (() => Promise<boolean>) | undefined
   readonly random: Random
@@ -222,6 +227,10 @@ export class SocketSubscriptions {
     return { result: JSON.stringify(id), newId: id }
   }
 
+  /**
+   * Rejects a subscription whose cursor is more blocks behind the head than the caller's API key may read,
+   * unless it is for headers only. Also rejects a `traceChain` beyond the limit for one connection.
+   */
   #checkLimits(request: SubscriptionRequest | TraceChainRequest, cursor: Cursor | undefined): void {
     const blocksMax = this.#deps.rangeBlocks?.() ?? 0
     const from = cursor === undefined ? Infinity : oldestBlockOf(cursor)
@@ -250,7 +259,7 @@ export class SocketSubscriptions {
       return mayBeHeld ? this.#held.add(id, notification) : send(notification)
     }
 
-    // Send an error in place of the result, as jsonrpsee does, and end only this subscription.
+    // Send an error in place of the result, as reth's RPC library does, and end only this subscription.
     const onError = (error: RpcError): void => {
       const notification = [startOf('eth_subscription', id), `,"error":${JSON.stringify(error)}}}`]
       void (this.#held.has(id) ? this.#held.add(id, notification) : send(notification))

@@ -1,6 +1,9 @@
 /**
- * The event of state changes, and how a filter narrows it (docs/develop/state-changes.md). A replica narrows the
- * events of a page, and a gateway narrows one unfiltered event for each of its subscribers, with the same result.
+ * The event that reports a block's changed accounts and slots to callers, and how a filter *narrows* it to
+ * the wanted keys (docs/develop/state-changes.md). A replica narrows the events that `drover_getStateChanges`
+ * returns, and a gateway narrows one unfiltered event for each of its subscribers, with the same result.
+ *
+ * A key is *plain* if it is an address or a slot, and *hashed* if only its keccak-256 hash is known.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'

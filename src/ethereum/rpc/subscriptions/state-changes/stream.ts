@@ -1,11 +1,15 @@
 /**
- * The `stateChanges` subscriptions of a process (docs/develop/state-changes.md).
+ * The `stateChanges` subscriptions of a process, which report each block's changed accounts and slots
+ * (docs/develop/state-changes.md).
  *
- * Each subscriber is at one block, and the subscribers at the same block form a batch. Whenever the served head is
- * another block, the batch reads one page of `drover_getStateChanges` from there, and each subscriber gets the part that
- * its filter selects. Following the head, resuming, and waiting for the replicas are therefore the same procedure.
+ * Each subscriber has a *cursor*, which names the block of its last event, and the subscribers at the same
+ * block form a *batch*. Whenever the served head is another block, the batch calls `drover_getStateChanges`
+ * from its cursor. That returns a *page* with the events of the next blocks, and each subscriber gets the
+ * part that its filter selects. Following the head, resuming, and waiting for the replicas are therefore the
+ * same procedure. Only a few batches that are behind the head read at once, each with a *permit*.
  *
- * Invariant: a subscriber gets the events of consecutive pages, each of which starts at the block of its last event.
+ * Invariant: a subscriber gets the events of consecutive pages, each of which starts at the block of its last
+ * event.
  */
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -33,8 +37,8 @@ import { matcherOf, narrow, type StateChange, type StateMatcher, type StatePage 
 
 const BACKLOG_BYTES_MAX = subscriptionLimits.stateBacklogBytesMax.value
 /**
- * The lag at which a connection's subscriptions pause. It is well below the lag at which the broadcast closes
- * them.
+ * The age of a connection's oldest unsent event at which its subscriptions pause. It is half of the age at
+ * which they would be closed for being too slow.
  */
 const BACKLOG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value / 2
 /**
@@ -46,8 +50,9 @@ const RETRY_MS = 200
 /** Time after which the delivery of a page yields to the event loop. */
 const SLICE_MS = 5
 /**
- * The longest time for which subscribers that have received a page wait for callers with more filters, before
- * they read the next page.
+ * A page is encoded once for each filter, beginning with the callers that have the fewest. This is the
+ * longest time for which subscribers that have their events wait for the rest, before they read the next
+ * page.
  */
 const HOLD_MS = 100
 const WAITING = utf8('{"waiting":true}')
@@ -56,7 +61,10 @@ const CURRENT = utf8('{"waiting":false}')
 export interface StateConsumer {
   /** Receives one event as JSON. The bytes are shared among all consumers with the same filter. */
   readonly notify: (result: Uint8Array, at: Cursor) => Backpressure
-  /** Receives `{ waiting }` as JSON, in order with the events, when they wait for replicas or have reached the head. */
+  /**
+   * Receives `{"waiting":true}` when events are delayed because no replica can serve them, and
+   * `{"waiting":false}` when they have reached the head. These notices arrive in order with the events.
+   */
   readonly notifyWaiting?: (result: Uint8Array) => Backpressure
   /** Receives the error that ends the subscription, after its last event. */
   readonly onError: (error: RpcError) => void
@@ -245,7 +253,11 @@ export class StateStream {
     if (due.length > 0) this.#broadcast.publish(due, [{ result, at: undefined }])
   }
 
-  /** Queues the read of a batch on behalf of these subscribers. */
+  /**
+   * Queues the read of a batch's next page on behalf of these subscribers. If the replicas lack the served
+   * head, or the batch is already there, it only reports that. A batch that has kept up with the head reads
+   * at once. Any other batch waits for a permit, in the name of each subscriber's caller.
+   */
   #start(batch: Batch, subscribers: Iterable<Subscriber>): void {
     const { cursor, isLive, waits } = batch
     if (this.#head === undefined) return this.#report(subscribers, WAITING)
@@ -387,7 +399,11 @@ export class StateStream {
     })
   }
 
-  /** Handles a failed read: splits the batch by filter, ends its subscriptions, or retries later. */
+  /**
+   * Handles a failed read. If the error may be due to the unfiltered page, each filter's subscribers read
+   * again on their own. Otherwise a *final* error (-32000) ends the subscriptions. Any other error is retried
+   * until `BLOCK_READ_TIMEOUT_MS` has passed, not counting a time in which the served head is a node head.
+   */
   #onFailure(
     { cursor, isLive = false, filterKey, failure }: Batch,
     { groups, body }: { groups: readonly Subscriber[][]; body: Uint8Array | undefined },
@@ -396,8 +412,9 @@ export class StateStream {
     const subscribers = groups.flat()
     const isFinal = error.code === CODE.server
 
-    // Let each group read with its own filter if the error may be due to keys that only some filters select. A final
-    // error with `data` is not: it is about the cursor, and names the oldest block.
+    // Let each group read with its own filter if the error may be due to keys that only some filters select.
+    // That is so for a timeout, and for a final error without `data`. One with `data` is about the cursor,
+    // and names the oldest block that can be read.
     const mayDependOnFilter = isFinal ? error.data === undefined : error.code === CODE.timeout
     if (mayDependOnFilter && groups.length > 1) {
       for (const group of groups) this.#join(group, { cursor, filterKey: (group[0] as Subscriber).filterKey })

@@ -1,11 +1,14 @@
-/** A consumer of state changes for tests. It only writes each event's values over its copy, which is keyed by hash. */
+/**
+ * A subscriber to `stateChanges` for tests. It keeps a copy of the state by writing each event's values over
+ * it, and compares that copy with the true state. The copy is keyed by the hashes of addresses and slots.
+ */
 import type { AccountChange } from '#ethereum/chain/delta/delta.ts'
 import { fromHex, toHex } from '#base/lib/bytes.ts'
 import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
 import type { StateChange } from '#ethereum/rpc/subscriptions/state-changes/change.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 
-/** The true state of a block, by plain key. */
+/** The true state of a block, by address and slot. */
 interface State {
   readonly accounts: ReadonlyMap<string, NonNullable<AccountChange['after']>>
   readonly slots: ReadonlyMap<string, ReadonlyMap<string, Uint8Array>>
@@ -24,7 +27,7 @@ export class StateMirror {
    * Applies an event, and returns a key whose value then differs from the true one, if there is any.
    *
    * @param state the true state of the event's block. The copy is filled from it at the first event, and for
-   * invalidated storage.
+   * *invalidated* storage, which a reorg has restored without the event listing its slots.
    */
   apply(change: StateChange, state: State): string | undefined {
     const truth = selected(state, this.#filter)
