@@ -1,6 +1,6 @@
-//! 256-bit arithmetic for the fast path and superblocks. WebAssembly has no 128-bit product or quotient, so revm's integers
-//! call a library function for each pair of limbs. In the WebAssembly build, the functions here avoid those calls by using only
-//! 64-bit operations.
+//! 256-bit arithmetic for the two optimised ways of running bytecode (fast_path.rs and superblocks/). A word consists of four
+//! 64-bit limbs. WebAssembly has no 128-bit product or quotient, so revm's integers call a library function for each pair of
+//! limbs. In the WebAssembly build, the functions here avoid those calls by using only 64-bit operations.
 use core::mem::transmute;
 use revm::primitives::U256;
 

@@ -1,8 +1,10 @@
-//! The exports that execute calls and blocks. The host sets an environment first. A call discards its state changes,
-//! whereas a block session accumulates them until it is finished, abandoned or replaced by a new session.
+//! The exports with which the *host*, the TypeScript code that embeds this EVM, executes calls and blocks. The host first sets
+//! an *environment*: the block's header fields and the chain's rules. A call discards its state changes. A *block session*
+//! executes a block's transactions one by one, and accumulates their changes until it is finished, abandoned or replaced by a
+//! new session.
 //!
-//! The host may suspend a call whenever the call polls it (instructions.rs). A suspended call keeps its own EVM, environment
-//! included, so that other calls can run on a new EVM until it is resumed.
+//! A running call regularly asks the host whether it may go on, and the host may then suspend it. A suspended call keeps its
+//! own EVM, environment included, so that other calls can run on a new EVM until it is resumed.
 use crate::{
     codec::{
         put_bytes, read_credits, read_environment, read_system_calls, read_transaction, write_failure, write_outcome,
@@ -161,7 +163,7 @@ fn discard(evm: &mut Evm<HostDb>) {
     drop(evm.finalize());
 }
 
-/// The memory of one frame, most of which is its stack.
+/// The memory of one call frame: a stack of 1,024 words of 32 bytes, and 1 KiB for the rest.
 const FRAME_BYTES: usize = 33 << 10;
 /// A generous estimate of the memory of one journal entry, with the account or slot that it refers to.
 const JOURNAL_ENTRY_BYTES: usize = 256;
@@ -289,7 +291,8 @@ fn run<DB: Database>(
         _ => HaltContext::default(),
     };
 
-    // Write the outcome. For a guarded execution, append what the guard has recorded.
+    // Write the outcome. A portable call runs under a guard, which may have refused it, and which has recorded the calls and
+    // features that its result depends on. Append that record, so that the host can check it.
     let out = output();
     let usage = take(&mut evm.ctx.chain.usage);
     match usage.refusal {

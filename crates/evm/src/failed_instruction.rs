@@ -178,8 +178,9 @@ impl FailedInstruction {
         Ok(self.gas - after_dynamic)
     }
 
-    /// Returns geth's `constantGas`. Where that differs from revm's static cost, it is corrected only for the instructions
-    /// whose later checks have distinct error messages.
+    /// Returns geth's `constantGas`, the part of the cost that geth charges first. revm's static cost differs from it for
+    /// several instructions. This corrects the difference only where it can change the error message, that is, where a later
+    /// check fails with something other than a plain "out of gas".
     fn constant_gas<DB: Database>(&self, context: &Ctx<DB>) -> u64 {
         match self.opcode {
             LOG0..=LOG4 => 0,
@@ -190,8 +191,11 @@ impl FailedInstruction {
         }
     }
 
-    /// Returns the dynamic gas, or the error at which geth stops calculating it. The amount is exact only for the
-    /// instructions that can still fail after paying it. For the others it is a lower bound.
+    /// Returns the dynamic gas, or the error at which geth stops calculating it. `remaining` is the gas that is left after the
+    /// constant gas.
+    ///
+    /// The amount is exact for an instruction that can still fail for another reason after paying it, such as a RETURNDATACOPY
+    /// out of bounds. For an instruction that can then only run out of gas, it is a lower bound.
     fn dynamic_gas<DB: Database>(&self, remaining: u64, context: &Ctx<DB>) -> Checked<u64> {
         let [_, b, c, ..] = self.operands;
         let end = self.memory_end().ok_or(SIZE_OVERFLOW)?;

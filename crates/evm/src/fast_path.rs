@@ -2,8 +2,8 @@
 //! instruction and keeps its counters in memory, both of which are expensive in WebAssembly.
 //!
 //! The loop exits *before* any instruction that it does not implement, that would fail, or that would expand memory.
-//! revm executes that instruction, so all errors come from revm. Step tracing disables the fast path, which lets
-//! `src/ethereum/evm/fast-path.test.ts` compare the two.
+//! revm executes that instruction, so all errors come from revm. A trace of each instruction disables the fast path, which lets
+//! `src/ethereum/evm/fast-path.test.ts` compare its results with those of revm's own loop.
 use crate::{
     arithmetic::*,
     short_keccak::{short_keccak, RATE_BYTES},
@@ -36,10 +36,10 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
     let mut gas = interpreter.gas.remaining().min(gas_max);
     let reserved = interpreter.gas.remaining() - gas;
 
-    // SAFETY: analysed bytecode is padded with a STOP after the last instruction and its immediate, so the next opcode
-    // can always be read, and jump targets are validated. `step!` checks the stack depth before any word is accessed,
-    // and the stack has capacity for STACK_LIMIT words. The memory does not grow here, so `input` stays valid, and the
-    // two do not overlap.
+    // SAFETY: analysed bytecode is padded with a STOP after the last instruction and its immediate, so the next opcode can
+    // always be read, and jump targets are validated. `step!` checks the stack depth before any word is accessed, and the stack
+    // has capacity for STACK_LIMIT words. The memory does not grow here, so `input` stays valid, and it does not overlap
+    // `memory`.
     let pc = unsafe {
         let bottom = stack.as_mut_ptr();
         let full = bottom.add(STACK_LIMIT);

@@ -1,6 +1,6 @@
 //! Writes Parity's `vmTrace` as JSON, in geth's form: each instruction has the gas that is left after it, the stack items that
 //! it pushes, and the memory or the slot that it accesses. The effects of a call include its result, so an instruction's JSON
-//! object stays open until its frame continues.
+//! object stays open until its call frame continues. In between, the callee's trace is written as the field `sub`.
 use crate::{
     failed_instruction::{FailedInstruction, Failure},
     instructions::Ctx,
@@ -22,7 +22,8 @@ use revm::{
 #[derive(Default)]
 pub struct GethVmTrace {
     frames: Vec<Frame>,
-    /// The instruction that is running, with its position and the gas that it started with.
+    /// The instruction that is running, with its position and the gas that it started with. `FailedInstruction` holds the
+    /// interpreter's state before the instruction, whether or not it goes on to fail.
     running: Option<(FailedInstruction, usize, Gas)>,
 }
 
@@ -83,7 +84,8 @@ impl GethVmTrace {
         let after = interpreter.gas;
         let halt = result.filter(|result| result.is_halt());
 
-        // Calculate the cost in regular gas and in state gas (EIP-8037). geth does not list an invalid instruction.
+        // Calculate the cost in regular gas and in state gas (EIP-8037). State gas that has "spilled" was paid out of the
+        // regular gas, and does not count as regular cost. geth does not list an invalid instruction.
         let regular = |gas: &Gas| gas.remaining().wrapping_add(gas.state_gas_spilled());
         let (cost, state_cost) = match halt.map(|halt| instruction.failure(halt, context)) {
             None => (regular(&before).wrapping_sub(regular(&after)), after.state_gas_spent() - before.state_gas_spent()),

@@ -1,6 +1,9 @@
-//! The guard of portable calls (docs/internals/portable-calls.md). It ends a run that can never be portable, and records what
-//! any other run depends on. The host checks that record against what the node has confirmed: the block's *profile* (its
-//! opcodes and prices), and *facts*, each of which confirms one kind of call to a system account.
+//! The guard of portable calls (docs/internals/portable-calls.md). It watches a *run*, one execution of such a call. It ends a
+//! run that can never be portable, and records what any other run depends on.
+//!
+//! The *host*, the TypeScript code that embeds this EVM, checks that record against what the node has confirmed: the block's
+//! call profile (its opcodes and prices), and *facts*. A fact states that one kind of call to a system account, such as one
+//! function of one contract, behaves at the node as it does here.
 use crate::{
     codec::put_bytes,
     execute::Evm,
@@ -23,7 +26,7 @@ use revm::{
 };
 use std::collections::BTreeSet;
 
-/// The deepest call that is allowed. It is below the depth of 64 that the master's probe confirms at the node.
+/// The deepest call that is allowed. The master has tested the node's EVM only up to a depth of 64.
 const DEPTH_MAX: usize = 60;
 /// The largest input of an expensive precompile, because chains limit that input differently. It is also the most that is
 /// recorded of any call's input.
@@ -58,8 +61,8 @@ type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 #[derive(Clone, Copy, PartialEq)]
 pub struct Opcodes {
     bits: [u8; 32],
-    /// True if the set includes every opcode that the fast path and superblocks run themselves. Both bypass the instruction
-    /// table, which is where unconfirmed opcodes are rejected.
+    /// True if the set includes every opcode that the two optimised interpreters (fast_path.rs and superblocks/) run
+    /// themselves. Both bypass revm's instruction table, which is where unconfirmed opcodes are rejected.
     pub allow_fast_path: bool,
 }
 
@@ -140,13 +143,13 @@ struct Callee {
     key: Vec<u8>,
     /// The position of the call's input in `Usage::inputs`.
     input: core::ops::Range<usize>,
-    /// The gas that the frame has used, or 0 if it has halted.
+    /// The gas that the call has used, or 0 if it has halted.
     gas_used: u64,
-    /// True if this frame or an enclosing one has halted. A halt consumes all gas, which hides how much the call has used.
+    /// True if this call or an enclosing one has halted. A halt consumes all gas, which hides how much the call has used.
     is_hidden: bool,
 }
 
-/// A frame that has started and not yet ended.
+/// A call frame that has started and not yet ended.
 struct OpenFrame {
     /// The number of calls that had been recorded when the frame started.
     callees_before: usize,
@@ -174,7 +177,7 @@ pub struct Usage {
     open: Vec<OpenFrame>,
 }
 
-/// Checks and records a frame that is about to start.
+/// Checks and records a call frame that is about to start.
 #[inline(never)]
 pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), Refusal> {
     let sender = evm.ctx.tx.caller;
@@ -211,7 +214,9 @@ pub fn enter<DB: Database>(evm: &mut Evm<DB>, frame: &FrameInput) -> Result<(), 
     }
 }
 
-/// Checks and records a call frame, according to the kind of its callee.
+/// Checks and records the frame of a call. A call to a precompile or to a system account with code is recorded with the key of
+/// the fact that it needs, and a call to an ordinary account without a key. The run is refused if the node might run native
+/// code where our state has no bytecode.
 fn enter_call<DB: Database>(evm: &mut Evm<DB>, call: &CallInputs, is_outermost: bool) -> Result<(), Refusal> {
     // Refuse a call to the coinbase, because BNB Smart Chain runs no frame there.
     let address = call.bytecode_address;
@@ -243,8 +248,8 @@ fn enter_call<DB: Database>(evm: &mut Evm<DB>, call: &CallInputs, is_outermost: 
 }
 
 /// Returns the part of a fact's key that distinguishes calls to a precompile whose prices may differ. For the four cheap
-/// precompiles, that is only whether the input is empty. For the others, it is the input's length and the bytes on which the
-/// price depends.
+/// precompiles, ECRECOVER to IDENTITY, that is only whether the input is empty. For all later ones, it is the input's length
+/// and the bytes on which the price depends.
 fn precompile_key(address: &Address, input: &[u8]) -> Result<Vec<u8>, Refusal> {
     let number = u16::from_be_bytes([address[18], address[19]]);
     if number <= IDENTITY {
@@ -283,8 +288,8 @@ impl Usage {
         Ok(())
     }
 
-    /// Records a call to an ordinary account. It needs no fact, but if the node's result of a sampled call differs from ours,
-    /// the host searches these records for the callee that caused the difference.
+    /// Records a call to an ordinary account, although it needs no fact. A sample of the served calls is repeated at the node,
+    /// and if a result differs, the host searches these records for the callee that caused the difference.
     fn record_ordinary(&mut self, address: Address, input: &[u8]) {
         let is_first = self.called.insert(address);
         if self.bytes() < RECORDED_BYTES_MAX {
@@ -321,8 +326,9 @@ impl Usage {
             return Ok(());
         }
 
-        // The run has ended, so check the system accounts that it has inspected. If it has also called one, that call's fact
-        // confirms the account's code hash and whether it starts warm. For any other account, both are unconfirmed.
+        // The run has ended, so check the system accounts that it has *inspected*: accessed with an instruction such as BALANCE
+        // or EXTCODESIZE. If it has also called such an account, that call's fact confirms the account's code hash and whether
+        // it starts warm. If it has not, both are unconfirmed.
         if !self.inspected_code.is_subset(&self.called) {
             return Err("no_code");
         }
@@ -361,8 +367,8 @@ impl Usage {
     }
 }
 
-/// Returns true if a frame has failed and lost all its gas. Refuses the kinds of failure that the master's probe does not
-/// compare with the node, such as exceeding a size limit, which differs between chains.
+/// Returns true if a frame has failed and lost all its gas. Refuses the run after any kind of failure that the master does not
+/// test on the node's EVM, such as exceeding a size limit, which differs between chains.
 fn is_halt(end: InstructionResult) -> Result<bool, Refusal> {
     use InstructionResult::*;
     match end {

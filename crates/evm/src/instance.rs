@@ -1,4 +1,5 @@
-//! The state of an instance, including the input and output buffers that it shares with the host.
+//! The state of one instance of the EVM. It includes the buffers for the input and output of its *exports*, the functions that
+//! the embedding TypeScript code (the *host*) calls.
 #[cfg(not(target_family = "wasm"))]
 pub use crate::native::instance;
 #[cfg(target_family = "wasm")]
@@ -48,7 +49,7 @@ pub struct Instance {
     pub(crate) environment: Field<Option<Environment>>,
     /// The EVM that runs calls. A suspended call takes it along, and the next call then builds a new one.
     pub(crate) call: Field<Option<Evm<HostDb>>>,
-    /// The EVM of the open block session.
+    /// The EVM of the open *block session*, which executes a block's transactions and accumulates their state changes.
     pub(crate) block: Field<Option<Evm<State<HostDb>>>>,
     /// The EVM of the last session, kept for reuse, because historical blocks need a session for each transaction.
     pub(crate) spare: Field<Option<Evm<State<HostDb>>>>,
@@ -56,20 +57,21 @@ pub struct Instance {
     pub(crate) suspended: Field<BTreeMap<u32, Box<SuspendedCall>>>,
 
     // The state of the current execution (instructions.rs).
-    /// The fuel that is left until the next poll of the host.
+    /// The *fuel*: how much more gas the execution may spend before it asks the host whether to continue, suspend or abort.
     pub(crate) fuel: Field<u64>,
-    /// The gas that the current frame had left when fuel was last consumed.
+    /// The gas that the current call frame had left when its spending was last deducted from the fuel.
     pub(crate) gas_mark: Field<u64>,
     pub(crate) aborted: Field<bool>,
     pub(crate) suspending: Field<bool>,
     pub(crate) fast_path_enabled: Field<bool>,
-    /// True if instructions check their operands in geth's order, and false if they fail as in revm.
+    /// True if an instruction checks that all its operands are on the stack before anything else, as in geth. If false, it
+    /// reports whichever failure revm finds first.
     pub(crate) checks_operands: Field<bool>,
     /// The error of the last precompile that failed. revm keeps it only for the outermost call, but traces report it for
     /// every frame.
     pub(crate) precompile_error: Field<String>,
-    /// True if geth's error for the last instruction is a plain "out of gas", whatever its operands. The operands must not be
-    /// recovered then (operands.rs), because an instruction that cannot pay its static cost has not popped them.
+    /// True if geth's error for the last instruction is a plain "out of gas", whatever its operands. operands.rs must then not
+    /// look for them above the top of the stack, because an instruction that cannot pay its static cost has not popped them.
     pub(crate) is_plain_out_of_gas: Field<bool>,
 }
 

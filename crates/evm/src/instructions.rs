@@ -1,8 +1,10 @@
-//! The instruction table: revm's, with overrides for timeouts, the fast path (fast_path.rs) and geth's stack errors.
+//! The instruction table: revm's, with overrides for timeouts, for geth's stack errors, and for entering the *fast path*, a
+//! loop that runs consecutive simple instructions without this table (fast_path.rs).
 //!
-//! Timeouts and time slices are based on *fuel*, a counter that decreases with the gas spent in all frames. Whenever the fuel
-//! runs out, the host is polled. The fuel is checked at every JUMPDEST (so in every loop), at calls, and after instructions
-//! that may be slow. A precompile may take several milliseconds, so all but the cheapest use up all fuel.
+//! Timeouts and time slices are based on *fuel*, a counter that decreases with the gas spent in all call frames. Whenever the
+//! fuel runs out, the EVM *polls* its host, the TypeScript code that embeds it, to ask whether it may go on. The fuel is
+//! checked at every JUMPDEST (so in every loop), at calls, and after instructions that may be slow. A precompile may take
+//! several milliseconds, so all but the cheapest use up all fuel.
 //!
 //! The host can answer a poll by suspending the execution. revm keeps all frames on the heap, so it is enough to leave
 //! the frame loop between two instructions (rules/mod.rs).
@@ -36,7 +38,8 @@ use revm::{
 pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
 type InstructionTable<DB> = EthInstructions<EthInterpreter, Ctx<DB>>;
 
-/// The gas between two polls of the host: about 2 ms of the slowest instructions, or up to 64 reads of state.
+/// The fuel between two polls of the host. It lasts for about 2 ms of the slowest instructions, or for about 60 warm reads of
+/// state, each of which takes 100 gas and `STATE_FUEL`.
 pub const FUEL_PER_POLL: u64 = 100_000;
 /// The fuel that a call and a creation consume, which equals the gas of a cold call and of a creation.
 const CALL_FUEL: u64 = 2_600;
@@ -354,7 +357,8 @@ pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> Instructi
     table
 }
 
-/// Replaces the instructions that the guard of portable calls observes (guard.rs), and removes all unconfirmed opcodes.
+/// Prepares the table for portable calls. Removes the opcodes that the node has not confirmed, and makes the instructions that
+/// read other accounts, fees or gas report to the *guard*, which records what a call's result depends on (guard.rs).
 fn add_guard<DB: Database>(table: &mut InstructionTable<DB>, confirmed: &guard::Opcodes, gas: &GasTable) {
     for (opcode, instruction) in [
         (BALANCE, slow!(inspect::<BALANCE, DB>, STATE_FUEL)),

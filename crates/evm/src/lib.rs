@@ -1,5 +1,5 @@
-//! Drover's EVM, on revm. It is built twice: as a WebAssembly module (wasm.rs), and into the Node addon (native.rs).
-//! The host is the TypeScript code in `src/ethereum/revm/`; revm reads state from it through synchronous imports.
+//! Drover's EVM, on revm. It is built twice: as a WebAssembly module (wasm.rs), and into the Node.js addon (native.rs). Its
+//! *host* is the TypeScript code in `src/ethereum/revm/`; revm reads state from it through synchronous imports.
 //!
 //! The ABI consists of raw exports and flat buffers (codec.rs), without generated bindings. An instance is
 //! single-threaded and executes one transaction at a time. Malformed input returns a status code and never panics.
@@ -37,8 +37,8 @@ mod wasm;
 pub use host::{is_invalid_input, INVALID_INPUT};
 use instance::instance;
 
-/// Sets the size limit of the bytecode cache, and which code runs as superblocks (`superblocks::Mode`). Returns the bytes
-/// that were in use before the call.
+/// Sets the size limit of the bytecode cache, and which code is translated into superblocks, a faster form of its frequently
+/// run paths (`superblocks::Mode`). Returns the bytes that were in use before the call.
 #[cfg_attr(target_family = "wasm", no_mangle)]
 pub extern "C-unwind" fn code_cache(bytes_max: usize, superblocks: u32) -> usize {
     *instance().superblocks.get() = superblocks.into();

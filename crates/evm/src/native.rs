@@ -1,6 +1,7 @@
 //! The parts of the EVM that only the native build has: instances as ordinary values, and the exports and imports in a form
-//! that the Node addon can forward (`crates/native/src/evm.rs`). Its counterpart in the host is
-//! `src/ethereum/revm/native-instance.ts`.
+//! that the Node.js addon can forward (`crates/native/src/evm.rs`). As in WebAssembly, an *export* is a function that the
+//! embedding TypeScript code (the *host*) calls, and an *import* is a function of the host that the EVM calls. The host's side
+//! is `src/ethereum/revm/native-instance.ts`.
 //!
 //! The host cannot see an instance's memory. Numbers and short values are therefore exchanged through the *window*, a small
 //! buffer that the host owns. Longer values are *lent*: the host may copy them while it handles the import.
@@ -21,7 +22,8 @@ use revm::{
 use std::{cell::Cell, ptr::null, slice};
 
 // Offsets in the window, which begins with the number of the import and its arguments, each as u32.
-/// The id under which the host has selected the run's state in the reader (state/mod.rs), or 0, as u32.
+/// The id, as u32, of the block's state that this execution reads in the *native reader*, which reads the store without calling
+/// the host (state/mod.rs). It is 0 if every read must go to the host.
 const SELECTION: usize = 28;
 /// The key that an import reads, in up to two parts of 32 bytes.
 const KEY: usize = 32;
@@ -153,7 +155,7 @@ pub(crate) mod imports {
         status
     }
 
-    /// Returns the id of the state that the host has selected in this thread's reader.
+    /// Returns the id of the state that the host has selected in this thread's native reader.
     #[inline(always)]
     fn selection() -> u32 {
         // SAFETY: the four bytes lie within the window, and the host is not running.
@@ -161,8 +163,8 @@ pub(crate) mod imports {
     }
 
     pub unsafe fn account(address: *const u8, out: *mut u8) -> i32 {
-        // Try the native reader first. Use its result for a contract only if the code is cached: the host fetches missing
-        // code by address, so it must have read the account before it is asked for the code.
+        // Try the native reader first. Use its result for a contract only if the code is cached. If the code is not, the host
+        // will be asked for it by its hash, but can fetch missing code only by address, so it must have seen the account.
         let account = with_reader(|reader| reader.account(selection(), &*address.cast()));
         let needs_no_code = |account: &Account| account[EXISTS_AT] == 0 || has_code(&B256::from_slice(&account[CODE_HASH]));
 

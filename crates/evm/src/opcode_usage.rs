@@ -1,5 +1,7 @@
-//! Records which instructions a frame executes and what they reference, for geth's `erc7562Tracer` and
+//! Records which instructions a call frame executes and what they reference, for geth's `erc7562Tracer` and
 //! `keccak256PreimageTracer` (eth/tracers/native). Both see an instruction before it runs, so one that fails counts too.
+//!
+//! The records are binary trace events. In their layouts, the kind is the first byte, and a bare number is a size in bytes.
 use crate::{
     codec::put_bytes,
     instructions::Ctx,
@@ -36,8 +38,8 @@ pub struct OpcodeUsage {
     counts: Vec<u64>,
     /// The opcodes whose count is not 0.
     counted: Vec<u8>,
-    /// The previous instruction, if it is not recorded yet. As in geth, this outlives its frame, so an instruction that fails
-    /// is recorded for the calling frame.
+    /// The previous instruction, if it is not recorded yet. As in geth, this is not cleared when a frame ends, so a pending
+    /// instruction that makes its frame fail is recorded for the calling frame.
     pending: Option<Pending>,
 }
 

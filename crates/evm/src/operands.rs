@@ -17,8 +17,11 @@ use revm::{
     Database,
 };
 
-/// Runs the current frame until it makes a call or ends. Replaces revm's loop, which does not record whether the last
-/// instruction had started to execute.
+/// Runs the current call frame until it makes a call or ends. Frequently run code runs in a translated form (superblocks/), and
+/// other code one instruction at a time.
+///
+/// This replaces revm's loop, which does not record whether the last instruction could pay its static cost. `operands` needs to
+/// know that, because an instruction that could not has popped nothing.
 pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<EthFrame>, ContextError<DB::Error>> {
     let frame = evm.frame_stack.get();
     let interpreter = &mut frame.interpreter;

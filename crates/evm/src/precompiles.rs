@@ -1,5 +1,6 @@
 //! The precompile provider: the fork's precompiles, adjusted by chain-specific rules and by state overrides that move a
-//! precompile or replace it with bytecode. Prefers the host's native implementation where there is one.
+//! precompile or replace it with bytecode. It prefers the native implementations that the *host*, the TypeScript code that
+//! embeds this EVM, offers.
 use crate::{codec::PrecompileOverride, host, instance::instance, instructions::exhaust_fuel, rules::pip88_precompile_gas};
 use revm::{
     context_interface::{
@@ -29,8 +30,9 @@ pub const BLS12_PAIRING: u16 = 0x0f;
 pub const BLS12_MAP_FP_TO_G1: u16 = 0x10;
 pub const BLS12_MAP_FP2_TO_G2: u16 = 0x11;
 
-/// The highest price of a precompile after which the host need not be polled. The fuel that the call instruction consumes
-/// covers such a precompile too (instructions.rs).
+/// The highest price of a precompile that is too quick to affect a timeout. After a more expensive one, the EVM *polls* the
+/// host at the next opportunity, to ask whether it may go on. A cheaper one is covered by the fixed amount that every call
+/// instruction counts towards the next poll (`CALL_FUEL` in instructions.rs).
 const UNPOLLED_GAS_MAX: u64 = 500;
 
 /// A precompile that differs from Ethereum's at the same fork.

@@ -1,5 +1,5 @@
-//! geth's struct logger (eth/tracers/logger): one JSON object for each executed instruction. Struct logs are by far the
-//! largest trace output, so the JSON is written here and streamed to the host in chunks.
+//! geth's struct logger (eth/tracers/logger): one JSON object for each executed instruction. Struct logs are by far the largest
+//! trace output, so the JSON is written here and streamed in pieces to the TypeScript code that embeds this EVM.
 use crate::{
     failed_instruction::{cold_account_cost, is_of_later_fork, top_of_stack, FailedInstruction},
     instructions::Ctx,
@@ -16,7 +16,7 @@ use revm::{
 };
 use std::{collections::BTreeMap, io::Write};
 
-/// Flags that select the fields of each step. They share `kinds` with the flags in tracer.rs.
+/// Flags that select the fields of each step. They are bits of `TraceOptions::kinds`, like the flags in tracer.rs.
 pub const MEMORY: u32 = 16;
 pub const STACK: u32 = 32;
 pub const STORAGE: u32 = 64;
@@ -55,7 +55,7 @@ pub struct StructLogger {
     state: Vec<u8>,
     /// Slots read or written so far.
     storage: HashMap<Address, BTreeMap<U256, U256>>,
-    /// The refund counter at the entry of each open frame.
+    /// The refund counter at the entry of each open call frame.
     refunds: Vec<i64>,
     pub refund: i64,
 }

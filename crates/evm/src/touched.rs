@@ -1,6 +1,6 @@
-//! Collects the accounts and storage slots that a transaction accesses, with their values before and after it. As in
-//! geth's access list and prestate tracers (eth/tracers), every account or slot that an instruction references counts,
-//! even in a reverted frame.
+//! Collects the accounts and storage slots that a transaction accesses, with their values before and after it. As in geth's
+//! access list and prestate tracers (eth/tracers), every account or slot that an instruction references counts, even in a
+//! reverted call frame.
 use crate::{
     codec::put_bytes,
     failed_instruction::is_of_later_fork,
@@ -63,7 +63,7 @@ impl Touched {
             self.mark(address, REACHED);
         }
 
-        // op-geth's tracer includes the base fee vault, but not the other two vaults.
+        // op-geth's tracer includes the base fee vault, but not the vaults of the L1 fee and the operator fee.
         if let (RuleSet::OpStack, Some(vault)) = (context.chain.rules.set, context.chain.rules.base_fee_recipient) {
             self.mark(vault, REACHED);
         }
@@ -93,8 +93,8 @@ impl Touched {
     }
 
     /// Computes the address that a CREATE or CREATE2 would create, if the instruction may end without starting a frame, because
-    /// geth's prestate includes that address even then. From Amsterdam on, this happens if it lacks the funds or the gas for
-    /// the new account (EIP-8037). It also happens to a CREATE2 before its fork.
+    /// geth's prestate includes that address even then. From Amsterdam on, it ends that early if it lacks the funds or the gas
+    /// for the new account (EIP-8037). So does a CREATE2 in a fork that does not have that opcode yet.
     #[inline(never)]
     pub fn before_create<DB: Database>(&mut self, opcode: u8, interpreter: &Interpreter, context: &Ctx<DB>) {
         let creator = interpreter.input.target_address();

@@ -1,6 +1,7 @@
-//! The revm `Inspector` behind all tracing. It records call frames, logs and accessed state as binary events, and
-//! drives the struct logger and `vmTrace`. Events are streamed to the host in chunks, so a trace is never held in
-//! memory here, and the host can abort the execution at any chunk. Untraced executions bypass the inspector.
+//! The revm `Inspector` behind all tracing. It records call frames, logs and accessed state as binary events, and drives the
+//! struct logger and `vmTrace`. Events are streamed in batches to the *host*, the TypeScript code that embeds this EVM. A trace
+//! is therefore never held in memory here, and the host can abort the execution at any batch. Untraced executions bypass the
+//! inspector.
 use crate::{
     codec::{put_bytes, put_operands, Status},
     failed_instruction::{is_of_later_fork, FailedInstruction},
@@ -51,8 +52,8 @@ pub const STEPS: u32 = 8;
 pub const OPERATIONS: u32 = 256;
 /// Includes the code of each frame in `vmTrace`.
 pub const OPERATION_CODES: u32 = 512;
-/// Reports the end of frames as revm does, and not as geth does: an instruction that lacks operands may report another failure
-/// first (instructions.rs), and a creation reports only code that was stored.
+/// Reports the end of frames as revm does, and not as geth does. For example, a call instruction that lacks operands may run
+/// out of gas in revm, where geth always reports the stack underflow. And a creation reports only code that was stored.
 pub const REVM_HALTS: u32 = 1024;
 /// Charges the sender no fees, and pays none to the beneficiary.
 pub const NO_FEES: u32 = 2048;
@@ -72,7 +73,8 @@ pub const EXIT: u8 = 2;
 pub const LOG: u8 = 3;
 pub const ACCOUNT: u8 = 4;
 pub const TEXT: u8 = 5;
-/// A log of the frame that has just exited: Bor's for a fee, or for a transfer that runs no code.
+/// A log that belongs to the frame that has just exited. Polygon (Bor) emits one for the fee, and for a transfer that runs no
+/// code.
 pub const LATE_LOG: u8 = 6;
 pub const OPCODE_COUNT: u8 = 7;
 pub const SLOT_ACCESS: u8 = 8;
@@ -111,7 +113,8 @@ struct GasUsed {
     total: u64,
     /// The part of `total` that paid for state gas (EIP-8037).
     spilled: u64,
-    /// The frame's state gas, from its reservoir or its gas limit. It is negative if the frame refilled more than it spent.
+    /// The frame's state gas, paid from its reservoir (the separate allowance for state gas) or from its gas limit. It is
+    /// negative if the frame got more back than it spent.
     state: i64,
 }
 
@@ -184,8 +187,8 @@ impl Tracer {
         Ok(())
     }
 
-    /// Emits the outermost frame of a transaction that failed before that frame started, as geth does. This happens to
-    /// failed deposits, and from Amsterdam on to transactions that run out of gas that early (EIP-2780).
+    /// Emits the outermost frame of a transaction that failed before that frame started, as geth does. This happens to failed
+    /// deposits of the OP Stack, and from Amsterdam on to transactions that run out of gas that early (EIP-2780).
     fn emit_unstarted_frame<DB: Database>(&mut self, context: &mut Ctx<DB>) {
         let TxEnv { caller, kind, value, gas_limit, nonce, data, .. } = context.tx.clone();
         let (opcode, to) = match kind {

@@ -12,7 +12,7 @@ use revm::{
 
 #[derive(Default)]
 pub struct VmTrace {
-    /// JSON that has not been sent to the host yet.
+    /// JSON that the tracer has not yet sent to the TypeScript code that embeds this EVM.
     pub text: Vec<u8>,
     frames: Vec<Frame>,
     /// The instruction that is running, with the gas and the memory that it started with.
@@ -33,7 +33,7 @@ struct Frame {
 }
 
 impl VmTrace {
-    /// Opens a frame. A hidden frame is not written, so the `sub` of the instruction that started it is null.
+    /// Opens a call frame. A hidden frame is not written, so the `sub` of the instruction that started it is null.
     pub fn enter_frame(&mut self, is_hidden: bool) {
         if !is_hidden {
             if let Some(parent) = self.frames.last_mut() {

@@ -1,5 +1,6 @@
 //! The parts of the EVM that only the WebAssembly module has: imports that take pointers into its memory, and exports of
-//! Ethereum's cryptography (keccak-256, SHA-256, secp256k1 recovery, precompiles).
+//! Ethereum's cryptography (keccak-256, SHA-256, secp256k1 recovery, precompiles). The *host* is the TypeScript code that
+//! instantiates the module and implements the imports.
 use crate::{
     codec::Reader,
     host::HostError,
@@ -41,9 +42,10 @@ pub mod imports {
             out: *mut u8,
             capacity: usize,
         ) -> usize;
-        /// Called whenever the fuel runs out (instructions.rs). Returns 0 to continue, 1 to abort and 2 to suspend.
+        /// Asks whether the execution may go on, after about every `FUEL_PER_POLL` gas (instructions.rs). Returns 0 to
+        /// continue, 1 to abort and 2 to suspend.
         pub fn tick() -> i32;
-        /// Delivers a chunk of complete trace events (tracer.rs). A non-zero result aborts the execution.
+        /// Delivers a batch of complete trace events (tracer.rs). A non-zero result aborts the execution.
         pub fn record(events: *const u8, length: usize) -> i32;
         /// Reports a panic message just before the trap.
         pub fn panic(text: *const u8, length: usize);

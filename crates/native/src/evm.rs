@@ -1,5 +1,9 @@
-//! Instances of the EVM (`../evm`) for `src/ethereum/revm/native-instance.ts`. An instance belongs to the thread that created it,
-//! and is freed by `evm_free`, by the garbage collector, or when its thread ends.
+//! Instances of the EVM (`../evm`) for its *host*, the JavaScript in `src/ethereum/revm/native-instance.ts`. An instance
+//! belongs to the thread that created it, and is freed by `evm_free`, by the garbage collector, or when its thread ends.
+//!
+//! As in WebAssembly, the host calls the instance's *exports*, and the instance calls the host's *imports*, for example to read
+//! state. They exchange short values through the *window*, a small buffer that the host owns. An instance *lends* longer
+//! values: the host may copy them while it handles the import.
 use crate::allocator::{replace_budget, unwind_on_failure, UNLIMITED};
 use drover_evm::native::{Host, Instance, WINDOW_BYTES};
 use napi::{
@@ -75,9 +79,9 @@ pub fn evm_budget(handle: &External<Handle>) -> f64 {
     handle.budget.get() as f64
 }
 
-/// Calls an export, and writes the length of its output to the start of the window (see `../evm/src/native.rs`). `imports` is
-/// the JavaScript function that handles all imports. After a panic, a failed allocation or an exception in `imports`, frees the
-/// instance and returns NaN; the output is then the reason.
+/// Calls an export with `input` and the numeric arguments `a`, `b` and `c`, and writes the length of its output to the start of
+/// the window. `imports` is the JavaScript function that handles all imports. After a panic, a failed allocation or an
+/// exception in `imports`, frees the instance and returns NaN; the output is then the reason.
 #[napi]
 #[allow(clippy::too_many_arguments)]
 pub fn evm_enter(

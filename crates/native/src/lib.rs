@@ -1,6 +1,6 @@
-//! A Node addon that runs the EVM and revm's precompiles natively, on libsecp256k1, blst, AWS-LC and mcl. It also provides
+//! A Node.js addon that runs the EVM and revm's precompiles natively, on libsecp256k1, blst, AWS-LC and mcl. It also provides
 //! keccak-256 and a few system calls. All threads can share the addon, because its only state is in EVM instances and in each
-//! thread's reader of state.
+//! thread's own reader of the store's accounts and slots (state.rs).
 #![feature(alloc_error_hook)]
 
 mod allocator;
@@ -62,14 +62,14 @@ pub fn keccak(data: &[u8], mut out: Uint8ArraySlice) {
 /// if the body has any other request.
 #[napi]
 pub fn scan_calls(body: &[u8], mut out: Uint32ArraySlice) -> u32 {
-    // SAFETY: JavaScript does not run during the call, and the host never passes an `out` that overlaps `body`.
+    // SAFETY: JavaScript does not run during the call, and never passes an `out` that overlaps `body`.
     json_call::scan(body, unsafe { out.as_mut() }).unwrap_or(0) as u32
 }
 
 /// Writes `data` as a JSON string in hex, which takes twice its length and 4 bytes. Does nothing if `out` has another length.
 #[napi]
 pub fn write_hex_string(data: &[u8], mut out: Uint8ArraySlice) {
-    // SAFETY: JavaScript does not run during the call, and the host allocates `out` for this result alone.
+    // SAFETY: JavaScript does not run during the call, and allocates `out` for this result alone.
     let [b0, b1, b2, digits @ .., last] = (unsafe { out.as_mut() }) else { return };
     if encode_to_slice(data, digits).is_ok() {
         [*b0, *b1, *b2, *last] = *b"\"0x\"";

@@ -1,4 +1,4 @@
-//! glibc and Linux calls that Node does not expose. They affect latency and memory use, but never a result.
+//! glibc and Linux calls that Node.js does not expose. They affect latency and memory use, but never a result.
 use napi_derive::napi;
 use std::{ffi::c_int, fs::File, os::fd::AsRawFd};
 

@@ -1,4 +1,8 @@
-//! The functions with which `src/store/native-reader.ts` feeds and uses this thread's reader of state (`../evm/src/state`).
+//! The functions with which the *host* (`src/store/native-reader.ts`) uses this thread's *reader* (`../evm/src/state`), which
+//! reads a store's accounts and slots in native code.
+//!
+//! The host gives the reader the *diff layers*: the changes of recent blocks that are not merged into the store's LMDB tables
+//! yet. It then *selects* the block whose state is read, under an id that each read repeats.
 use drover_evm::state::{self, with_reader, ReadRow, Selection, SyncedState, Table, Tables};
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi_derive::napi;
@@ -8,7 +12,8 @@ use std::{ffi::c_void, mem::transmute};
 const SLOT_AT: usize = 20;
 const VALUE_AT: usize = 52;
 
-/// Replaces the reader with an empty one.
+/// Replaces the reader with an empty one that caches up to `slots_max` slots. Its first diff layer will be that of the block
+/// after `merged_to`.
 #[napi]
 pub fn state_reset(slots_max: u32, merged_to: u32) {
     state::reset(slots_max as usize, merged_to);
@@ -26,8 +31,9 @@ pub fn state_drop_layers(merged_to: u32) {
     with_reader(|reader| Some(reader.drop_layers(merged_to)));
 }
 
-/// Selects the state after block `number`, or no state if `id` is 0. Before the host ends an LMDB transaction that `addresses`
-/// refers to, it must select another state, or none.
+/// Selects the state after block `number`, or no state if `id` is 0. `has_partial_state` is true if a key without a row may
+/// exist in the base state. Before the host ends an LMDB transaction that `addresses` refers to, it must select another state,
+/// or none.
 #[napi]
 pub fn state_select(id: u32, number: u32, has_partial_state: bool, addresses: &[f64]) {
     let selection = (id != 0).then(|| Selection { id, number, tables: tables_at(addresses, has_partial_state) });
@@ -37,8 +43,8 @@ pub fn state_select(id: u32, number: u32, has_partial_state: bool, addresses: &[
 /// Builds the tables from `addresses`, which has three numbers for each: the address of the function that reads rows, the
 /// address of the transaction, and the table's number. The transaction is 0 if the table must not be read.
 ///
-/// The five tables are, in order: accounts, storage, markers of cleared storage, and the synced state's index and packs.
-/// Returns `None` if one of the first two cannot be read.
+/// The five tables are, in order: accounts, storage, the accounts whose storage has been cleared, and the index and the data
+/// ("packs") of the state that state sync has downloaded. Returns `None` if one of the first two cannot be read.
 fn tables_at(addresses: &[f64], has_partial_state: bool) -> Option<Tables> {
     let table = |index: usize| {
         let &[read_row, transaction, number] = addresses.get(3 * index..)?.first_chunk()?;

@@ -1,5 +1,6 @@
-//! Runs an `eth_call` from the text of its request, so that the host decodes neither its JSON nor its hex
-//! (docs/internals/fast-calls.md). Its counterpart in the host is `src/ethereum/revm/json-call.ts`.
+//! Runs an `eth_call` from the text of its request, so that the *host*, the TypeScript code that embeds this EVM, decodes
+//! neither its JSON nor its hex (docs/internals/fast-calls.md). Its counterpart in the host is
+//! `src/ethereum/revm/json-call.ts`.
 //!
 //! Only a strict subset of valid requests is accepted, and no error is ever produced here. Any other request is *declined*: it
 //! takes the host's general path, which is the only one that has geth's error messages.
@@ -19,7 +20,7 @@ use revm::{
 };
 use text::{decode_address, decode_bytes, decode_quantity, Text};
 
-/// How many numbers `scan` writes for each call: one flag, and five ranges.
+/// How many numbers `scan` writes for each call: one flag, and the start and end of five ranges.
 const CALL_NUMBERS: usize = 11;
 
 /// A flag of `call_json`: run the call without its fees, as a portable call does. The host checks the fees itself.
@@ -66,8 +67,8 @@ pub fn scan(body: &[u8], out: &mut [u32]) -> Option<usize> {
     text.peek().is_none().then_some(count)
 }
 
-/// Runs the request in the input buffer as `call` runs a transaction, in the current environment and with at most
-/// `gas_max` gas. If it is declined, the output buffer is left empty.
+/// Runs the `eth_call` request in the input buffer with at most `gas_max` gas, at the block that the host has last set. The
+/// output, the result and `id` are those of `call` in execute.rs. If the request is declined, the output buffer is left empty.
 pub(crate) fn call_json(length: usize, gas_max: u64, flags: u32, id: u32) -> usize {
     let request = Request::parse(&mut Text(input(length)));
     let Some(transaction) = request.and_then(|request| to_transaction(&request.call, gas_max, flags)) else {

@@ -1,4 +1,5 @@
-//! Recognises the request of an `eth_call` without overrides. The hex strings are not decoded or checked yet.
+//! Recognises the request of an `eth_call` without overrides. The hex strings are not decoded or checked yet. Anything unusual
+//! is *declined* with `None`, which leaves the request to the general JSON-RPC parser in TypeScript.
 use super::text::Text;
 
 const ID_BYTES_MAX: usize = 128;
@@ -8,7 +9,7 @@ const BLOCK_BYTES_MAX: usize = 256;
 pub struct Request<'a> {
     pub text: &'a [u8],
     pub id: &'a [u8],
-    /// The block parameter, which is empty for `latest`. The host decodes any other block, once for each head.
+    /// The block parameter, which is empty for `latest`. The TypeScript side decodes any other block, once for each head.
     pub block: &'a [u8],
     pub call: CallObject<'a>,
 }

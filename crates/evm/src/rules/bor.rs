@@ -1,5 +1,6 @@
-//! Polygon PoS (Bor) rules. Every value transfer and every fee emits a log from the native token contract 0x…1010, and
-//! these logs are part of the receipts root. Also has the gas prices of PIP-88 and the context of system calls.
+//! Polygon PoS (Bor) rules. Every value transfer and every fee emits a log from the native token contract 0x…1010, and these
+//! logs are part of the receipts root. This file also has the gas prices of Polygon's proposal PIP-88, and the context in which
+//! system calls run.
 use crate::{execute::Evm, instructions::Ctx, precompiles::*};
 use revm::{
     context_interface::{
@@ -32,7 +33,7 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// Returns the transfer that a new frame is about to make, if any. CALLCODE transfers nothing.
+    /// Returns the transfer that a new call frame is about to make, if any. CALLCODE transfers nothing.
     #[inline(never)]
     pub fn from_frame<DB: Database>(input: &FrameInput, context: &Ctx<DB>) -> Option<Self> {
         let (from, to, wei) = match input {
@@ -142,7 +143,7 @@ fn blake2f_gas(input: &[u8]) -> u64 {
     }
 }
 
-/// The access list and transient storage that carry over to system calls. Before Austin, Bor resets both only at the
+/// The access list and transient storage that carry over to system calls. Before its Austin fork, Bor resets both only at the
 /// start of a transaction, so a system call inherits those of the preceding execution.
 #[derive(Default)]
 pub struct CarriedState {

@@ -1,6 +1,8 @@
-//! Chain-specific rules that apply within a transaction. One revm `Handler` executes all transactions, and departs from
-//! mainnet behaviour where the environment's rule set requires it. The host resolves the fork schedule and supplies the
-//! parameters (`src/ethereum/chain/fork/rule-set.ts`).
+//! Chain-specific rules that apply within a transaction. One revm `Handler` executes all transactions, and departs from mainnet
+//! behaviour where the rule set requires it. The *host*, the TypeScript code that embeds this EVM, resolves the fork schedule
+//! and supplies the parameters (`src/ethereum/chain/fork/rule-set.ts`).
+//!
+//! The handler also has its own loop over call frames, so that the host can suspend a long call and resume it later.
 mod bor;
 mod op_stack;
 
@@ -46,9 +48,10 @@ pub struct ChainRules {
     /// The account that receives the base fee, or `None` if it is burnt.
     pub base_fee_recipient: Option<Address>,
     pub precompiles: Vec<PrecompileRule>,
-    /// True if each of Bor's system calls begins with the access list and transient storage of a new transaction.
+    /// True if each system call on Polygon (Bor) begins with the access list and transient storage of a new transaction.
     pub resets_system_calls: bool,
-    /// The opcodes that may run, if executions are guarded (guard.rs).
+    /// The opcodes that the node has confirmed, which are the only ones that a portable call may run. If this is set,
+    /// executions are *guarded*: guard.rs records what each depends on, and ends one that cannot be portable.
     pub confirmed: Option<Opcodes>,
 }
 
@@ -71,7 +74,8 @@ pub struct Chain {
     /// True if the current execution has created a frame. A direct call to a precompile creates none, so the frame
     /// stack still holds a frame from an earlier execution.
     pub has_frame: bool,
-    /// True if the EVM runs a block session. Sessions do not use superblocks, because their results may prove a block.
+    /// True if the EVM executes a block's transactions, and not calls. A master may prove the block with the results, so they
+    /// never come from the translated form of the bytecode (superblocks/).
     pub is_block_session: bool,
     /// What the guard of portable calls has recorded.
     pub usage: Usage,
@@ -226,8 +230,8 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         }
     }
 
-    /// Splits the gas limit into regular gas and reservoir, as revm does, but exempts deposits from the gas cap (EIP-7825).
-    /// With the cap, a deposit's code could not spend the gas above it.
+    /// Splits the gas limit into regular gas and the reservoir for state gas (EIP-8037), as revm does, but exempts the OP
+    /// Stack's deposits from the gas cap (EIP-7825). With the cap, a deposit's code could not spend the gas above it.
     fn tx_gas(&self, evm: &mut Evm<DB>, initial: &InitialAndFloorGas) -> GasTracker {
         let Context { tx, cfg, chain, .. } = &evm.ctx;
         let cap = if matches!(chain.fee_mode, FeeMode::Deposit(_)) { u64::MAX } else { cfg.tx_gas_limit_cap() };
@@ -362,7 +366,8 @@ fn hide_empty_authorities<DB: Database>(context: &mut Ctx<DB>) -> Result<(), DB:
     Ok(())
 }
 
-/// Settles the fees that Ethereum does not have: the base fee's recipient, the OP Stack's surcharge and Bor's fee log.
+/// Settles the fees that Ethereum does not have: pays the base fee to its recipient, pays the OP Stack's L1 and operator fees
+/// (the surcharge), and emits Bor's log of the fee.
 #[inline(never)]
 fn pay_other_fees<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) -> Result<(), DB::Error> {
     // Credit the base fee, except in a call with a zero gas price, which must not load the recipient's account. A transaction
@@ -403,8 +408,8 @@ fn run_frames<const TRACED: bool, DB: Database>(
     result
 }
 
-/// Runs a frame and all its subcalls. Replaces revm's loop, which has no hook between a value transfer and the
-/// recipient's code.
+/// Runs a frame and all its subcalls, and returns `None` if they are suspended. Replaces revm's loop, which has no hook between
+/// a value transfer and the recipient's code, where Bor emits a log.
 fn frame_loop<const TRACED: bool, DB: Database>(
     evm: &mut Evm<DB>,
     first: Option<FrameInit>,

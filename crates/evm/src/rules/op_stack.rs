@@ -17,7 +17,7 @@ const OPERATOR_FEE_VAULT: Address = address!("4200000000000000000000000000000000
 pub struct Deposit {
     /// The amount that is credited to the sender, in wei.
     pub mint: U256,
-    /// True if the deposit breaks a rule that the host checks. It then fails without running.
+    /// True if the TypeScript code that submits the deposit has found that it breaks a rule. It then fails without running.
     pub is_invalid: bool,
 }
 

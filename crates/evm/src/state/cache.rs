@@ -1,8 +1,9 @@
-//! A set-associative cache of accounts or slots by plain key, so that a hit needs no keccak.
+//! A set-associative cache of accounts or slots by their unhashed key, so that a hit needs no keccak.
 //!
 //! An entry holds a value together with the range of blocks in which the key is known to have it. A read at another block
-//! extends the range if the diff layers cover the blocks in between, and none of them changes the key. Entries are therefore
-//! never invalidated, a new block needs no update of the cache, and states can be read in any order.
+//! consults the *diff layers*, which list the state changes of each recent block. It extends the range if the layers cover the
+//! blocks in between, and none of them changes the key. Entries are therefore never invalidated, a new block needs no update of
+//! the cache, and states can be read in any order.
 use super::{
     layers::{fingerprint, Layers},
     HashedKey, PlainKey, Word,
@@ -29,7 +30,7 @@ struct Entry<T> {
     address: [u8; 20],
     slot: Word,
     value: T,
-    /// Identifies the key in the diff layers.
+    /// 32 bits of the key's keccak hash, by which the diff layers index their changes.
     fingerprint: u32,
     first_block: u32,
     last_block: u32,

@@ -1,6 +1,8 @@
-//! A copy of the store's diff layers (the state changes of recent blocks), with one index over all of them. The index maps a
-//! key's fingerprint to its newest change, and each change links to the previous one. Keys with the same fingerprint share that
-//! list.
+//! A copy of the store's *diff layers*, with one index over all of them. A layer holds the state changes of one recent block,
+//! until the store merges them into its state tables on disk.
+//!
+//! The index maps a key's *fingerprint*, 32 bits of its hash, to its newest change, and each change links to the previous one.
+//! Keys with the same fingerprint share that list.
 use super::HashedKey;
 use revm::primitives::HashMap;
 use std::{collections::VecDeque, iter::successors};
@@ -42,14 +44,14 @@ impl Layer {
 pub enum Found<'a> {
     /// The value that the newest change up to that block has set, in its stored encoding.
     Value(&'a [u8]),
-    /// Only later blocks change the key. The tables cannot be used, because they may already hold one of the later values.
+    /// Only later blocks change the key. The state tables cannot be used, because they may already hold a later value.
     Later,
     /// No layer changes the key.
     Unchanged,
 }
 
 pub struct Layers {
-    /// The block before the first layer.
+    /// The block before the first layer. Its changes, and those of all earlier blocks, are in the state tables.
     merged_to: u32,
     layers: VecDeque<Layer>,
     /// The newest change for each fingerprint.
@@ -65,6 +67,10 @@ impl Layers {
     }
 
     /// Adds the layer of the next block. Returns `None` if its lists are malformed.
+    ///
+    /// `keys` has a tag byte and the hashed key for each change. `values` has three fields for each, with a length byte before
+    /// each field: the new value, the previous value and the key's preimage. `clears_storage` is true if the block has cleared
+    /// an account's storage in the base state.
     pub fn push(&mut self, mut keys: &[u8], mut values: &[u8], clears_storage: bool) -> Option<()> {
         let block = self.last_block() + 1;
         if clears_storage {

@@ -1,11 +1,14 @@
-//! Reads accounts and slots of a store without calling the host (docs/internals/fast-calls.md). Its counterpart in the host is
-//! `src/store/native-reader.ts`, and `src/store/flat-state.ts` defines what a read returns.
+//! The *reader*: reads accounts and slots of a store in native code, without calling the *host*, the TypeScript code that
+//! embeds the EVM (docs/internals/fast-calls.md). Its counterpart in the host is `src/store/native-reader.ts`, and
+//! `src/store/flat-state.ts` defines what a read returns.
 //!
-//! A read checks the cache, then the diff layers, and then the tables. It is *declined* if the key needs anything else
-//! (history, cleared storage, snapshot chunks or fetched keys), or a page that is not in memory or is damaged. The host then
-//! reads the key itself. It may guess the value or report the damage, but passes only a real value back to the cache.
+//! A read checks the cache, then the *diff layers* (the changes of recent blocks that the store has not merged into its tables
+//! yet), and then those LMDB tables. It is *declined* if the key needs anything else (state history, cleared storage, snapshot
+//! chunks or fetched keys), or a page that is not in memory or is damaged. The host then reads the key itself, and passes the
+//! value back to the cache. It does not do so if it has only guessed the value, as it may in a trial.
 //!
-//! Each thread has one reader. It follows one chain of one store, and the host resets it after a reorg or a repair.
+//! Each thread has one reader. It follows one store for as long as that only gains blocks, and the host resets it after a reorg
+//! or a repair.
 mod cache;
 mod layers;
 mod rows;
@@ -49,7 +52,7 @@ impl HashedKey {
     }
 }
 
-/// The state after one block, in one read transaction of the store.
+/// The state that the host has selected for reading: that after block `number`, in one read transaction of the store.
 pub struct Selection {
     /// The id that the host has chosen for this selection, which is never 0.
     pub id: u32,

@@ -1,5 +1,8 @@
-//! Decodes the rows of the state tables and of the synced state. Each function mirrors the file in `src/store/` that its
-//! comment names. A result of `None` means that the row is malformed; the host then reads it again and reports the damage.
+//! Decodes the rows of a store's state tables, and of the state that state sync has downloaded. The latter is stored in
+//! *packs*, rows that hold many consecutive accounts and slots, with an index that finds a key's pack.
+//!
+//! Each function mirrors the file in `src/store/` that its comment names. A result of `None` means that the row is malformed;
+//! the TypeScript code then reads it again and reports the damage.
 use super::{Account, Word, BALANCE, CODE_HASH, EXISTS_AT, NONCE};
 use revm::primitives::KECCAK_EMPTY;
 
@@ -46,8 +49,9 @@ fn right_align(digits: &[u8], out: &mut [u8]) -> Option<()> {
 
 /// Returns the number of the only pack that can hold a key, from the index row that covers it (base-state/pack-index.ts).
 ///
-/// The row has the number of its first pack, and a separator for each further pack. A separator omits the bytes that it shares
-/// with the previous one: shared 1 ‖ length 1 ‖ suffix.
+/// The row covers consecutive packs. It has the number of the first, and for each further pack a *separator*: a prefix of the
+/// pack's first key that sorts after all keys of the previous pack. A separator omits the bytes that it shares with the
+/// previous one: shared 1 ‖ length 1 ‖ suffix.
 pub fn pack_number(row: &[u8], key: &[u8]) -> Option<u32> {
     let (first, mut separators) = row.split_first_chunk()?;
     let mut number = u32::from_be_bytes(*first);
@@ -65,7 +69,8 @@ pub fn pack_number(row: &[u8], key: &[u8]) -> Option<u32> {
             break;
         }
 
-        // One that differs directly after them must be compared. One that differs even later sorts before the key.
+        // A separator that first differs from the previous one directly after the matched bytes must be compared with the key.
+        // If it first differs even later, it sorts before the key, as the previous one does.
         if usize::from(*shared) == matched {
             let unmatched = key.get(matched..)?;
             if suffix > unmatched {

@@ -1,5 +1,6 @@
-//! Reads the state tables and the synced state through our build of LMDB (`vendor/lmdb/row-reader.h`), which checks
-//! each page and never waits for the disk.
+//! Reads a store's accounts and slots through our build of LMDB (`vendor/lmdb/row-reader.h`), which checks each page and never
+//! waits for the disk. A key is looked up in the *state tables*, which have the store's own rows, and then in the *synced
+//! state*, the base state that state sync has downloaded.
 use super::{rows, HashedKey};
 use std::{ffi::c_void, ptr::null, slice};
 
@@ -54,27 +55,28 @@ impl Table {
     }
 }
 
-/// The tables of a synced state that is complete and trusted (`src/store/base-state/synced-state.ts`). It holds the keys that
-/// have no row in the state tables, sorted into *packs*, with an index that finds a key's pack.
+/// The tables of a synced state that is complete and trusted (`src/store/base-state/synced-state.ts`). Its keys are sorted into
+/// *packs*, rows with many consecutive keys, and an index finds a key's pack.
 pub struct SyncedState {
     pub index: Table,
     pub packs: Table,
 }
 
-/// The tables from which one selection reads.
+/// The tables from which the state of one block is read.
 pub struct Tables {
     pub accounts: Table,
     pub storage: Table,
     /// True if a key without a row may exist in the base state. If false, such a key is absent.
     pub has_partial_state: bool,
-    /// The markers of cleared storage, if there are any.
+    /// The table that marks each account whose storage a block has cleared, if there are any. The base state may still hold the
+    /// old slots of such an account.
     pub cleared: Option<Table>,
     pub synced: Option<SyncedState>,
 }
 
 impl Tables {
-    /// Returns a key's value in its stored encoding, which is empty if it is absent. Returns `None` if the host must
-    /// read it.
+    /// Returns a key's value in its stored encoding, which is empty if it is absent. Returns `None` if the key must be left to
+    /// the TypeScript code, which handles every case.
     pub(super) fn get(&self, key: &HashedKey) -> Option<&[u8]> {
         let table = if key.is_slot { &self.storage } else { &self.accounts };
         if let Some(row) = table.read(key.as_slice(), Search::Exact)? {
@@ -84,8 +86,8 @@ impl Tables {
             return Some(&[]);
         }
 
-        // Decline a slot if its account's storage has been cleared, or if the marker cannot be read. Whether the base state's
-        // value is still valid then depends on when the base state was read.
+        // Give up on a slot if its account's storage has been cleared, or if the marker cannot be read. Whether the base
+        // state's value is still valid then depends on when the base state was read.
         let cleared = self.cleared.as_ref().filter(|_| key.is_slot);
         if cleared.is_some_and(|markers| markers.read(&key.bytes[..32], Search::Exact) != Some(None)) {
             return None;

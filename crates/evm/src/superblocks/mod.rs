@@ -10,11 +10,11 @@
 //!
 //! **An operation never fails.** A superblock is entered only if the gas and the stack suffice for its whole path. It computes
 //! only simple instructions itself (`Opcodes::new` in guard.rs lists them), and only if they succeed. For any other
-//! instruction, it restores the interpreter's stack, gas and program counter, and lets the instruction table run it. Halts,
-//! forks, the guard and suspension therefore behave exactly as in the plain interpreter.
+//! instruction, it restores the interpreter's stack, gas and program counter, and lets revm's instruction table run it. Halts,
+//! forks, the checks of portable calls and the suspension of long calls therefore behave exactly as in the plain interpreter.
 //!
-//! Block sessions and traced runs use no superblocks. `src/ethereum/evm/superblocks.test.ts` compares runs with and without
-//! superblocks.
+//! The executions of blocks and traced calls use no superblocks. `src/ethereum/evm/superblocks.test.ts` compares calls with and
+//! without superblocks.
 mod operation;
 mod program;
 mod registers;
@@ -40,7 +40,7 @@ use std::rc::Rc;
 pub enum Mode {
     /// Only the code that calls run often.
     Hot,
-    /// All code, from its first execution on, and also in block sessions. For tests.
+    /// All code, from its first execution on, and also in the executions of blocks. For tests.
     Always,
     /// No code. For tests.
     Never,
@@ -56,7 +56,7 @@ impl From<u32> for Mode {
     }
 }
 
-/// The running frame, with the instruction table and the context that its instructions need.
+/// The running call frame, with the instruction table and the context that its instructions need.
 pub struct Frame<'a, DB: Database> {
     pub interpreter: &'a mut Interpreter,
     pub table: &'a EthInstructions<EthInterpreter, Ctx<DB>>,
@@ -70,14 +70,16 @@ impl<DB: Database> Frame<'_, DB> {
         self.interpreter.step(self.table.instruction_table(), self.table.gas_table(), self.context)
     }
 
-    /// Polls the host if the fuel has run out. The interpreter's state must be exact, because the host may suspend it.
+    /// Asks the embedding TypeScript code whether to go on, if the call has spent enough gas (its *fuel*) since it last asked.
+    /// The interpreter's state must be exact, because the call may be suspended here.
     #[inline(always)]
     fn check_fuel(&mut self) -> Result<(), InstructionResult> {
         checkpoint(&mut InstructionContext { interpreter: self.interpreter, host: self.context })
     }
 }
 
-/// Returns the program of a frame's code, or `None` if the frame must run on the plain interpreter.
+/// Returns the *program* of a frame's code, which holds its superblocks, or `None` if the frame must run on the plain
+/// interpreter. That includes a portable call for which the node has not confirmed every opcode that a superblock computes.
 pub fn program_of<DB: Database>(interpreter: &Interpreter, context: &Ctx<DB>) -> Option<Rc<RefCell<Program>>> {
     let code = &interpreter.bytecode;
     let is_confirmed = context.chain.rules.confirmed.is_none_or(|opcodes| opcodes.allow_fast_path);
@@ -96,8 +98,8 @@ pub fn program_of<DB: Database>(interpreter: &Interpreter, context: &Ctx<DB>) ->
 
 /// Runs a frame until it makes a call, ends or is suspended. Returns what its last instruction returned.
 pub fn run<DB: Database>(program: &mut Program, mut frame: Frame<'_, DB>) -> InstructionResult {
-    // Disable the fast path, so that each step through the instruction table runs exactly one instruction, as a superblock
-    // expects.
+    // Disable the fast path, the loop that otherwise runs further simple instructions after a step through the instruction
+    // table. A superblock expects each step to run exactly one instruction.
     let was_enabled = replace(instance().fast_path_enabled.get(), false);
 
     let stop = loop {

@@ -1,5 +1,9 @@
-//! The operations of a superblock. The kind of an operation is the opcode of the instruction that it computes, or one of the
-//! constants here, which no opcode uses.
+//! The operations of a *superblock*: one likely path through a contract's bytecode, translated into operations on registers. An
+//! *exit* is a point at which the superblock restores the interpreter's state, to leave the path or to let revm run one
+//! instruction.
+//!
+//! The kind of an operation is the opcode of the instruction that it computes, or one of the constants here, which no opcode
+//! uses.
 use crate::arithmetic::*;
 use core::ops::Range;
 use revm::{
@@ -10,7 +14,7 @@ use revm::{
 
 /// Reads a word of the interpreter's stack.
 pub const LOAD: u8 = 0x21;
-/// Runs an instruction from the instruction table.
+/// Lets revm's instruction table run an instruction.
 pub const STEP: u8 = 0x22;
 /// Leaves the superblock.
 pub const EXIT: u8 = 0x23;
@@ -20,7 +24,7 @@ pub const TEST_ZERO: u8 = 0x24;
 pub const TEST_LESS: u8 = 0x25;
 pub const TEST_EQUAL: u8 = 0x26;
 
-/// An index into the registers of a program, which hold constants and intermediate results.
+/// An index into the registers that a contract's superblocks share, which hold constants and intermediate results.
 pub type Register = u16;
 
 /// A position on the interpreter's stack, relative to its height at the superblock's entry. The top word is then at -1.
@@ -38,8 +42,8 @@ pub struct Operation {
     /// For a `LOAD`, the depth of its word at the superblock's entry, which is 1 for the top. For any other kind, the index of
     /// its exit in `Superblock::exits`.
     pub index: u16,
-    /// The range of `Superblock::writes` that its exit applies. It is stored here and not in the exit, so that the processor
-    /// can load the exit and its writes in parallel.
+    /// The range of `Superblock::writes` that its exit applies, which copy registers to the interpreter's stack. It is stored
+    /// here and not in the exit, so that the processor can load the exit and its writes in parallel.
     pub writes: Range<u16>,
 }
 

@@ -1,8 +1,11 @@
-//! The superblocks of one contract in one fork, and the limits on translating more.
+//! A *program*: the superblocks of one contract in one fork, and the limits on translating more. A superblock is one likely
+//! path through the bytecode, translated into operations on registers. Code without one runs in the *fast path*, an interpreter
+//! loop for simple instructions.
 //!
-//! Translation consumes the fuel of the running call, so the call's timeout and time slices apply to it. It also consumes the
-//! program's *credit*, which grows with the gas that the fast path spends on the program's code. Hostile code therefore gets at
-//! most one unit of translation work for each unit of gas, and code that rarely runs is never translated.
+//! The work of translation is measured in *fuel*, a unit that is comparable to gas. It is deducted from the fuel that the
+//! running call may spend before its next check for a timeout, so the call's timeout and time slices apply to it. It is also
+//! deducted from the program's *credit*, which grows with the gas that the fast path spends on the program's code. Hostile code
+//! therefore gets at most one unit of translation work for each unit of gas, and code that rarely runs is never translated.
 use super::{
     registers::Registers,
     superblock::Superblock,
@@ -54,7 +57,7 @@ impl Program {
         }
     }
 
-    /// Runs or translates the superblock at the frame's next instruction, or else interprets at least one instruction.
+    /// Runs or translates the superblock at the call frame's next instruction, or else interprets at least one instruction.
     #[inline(always)]
     pub(super) fn advance<DB: Database>(&mut self, frame: &mut Frame<'_, DB>) -> Result<(), InstructionResult> {
         let pc = frame.interpreter.bytecode.pc();
@@ -74,7 +77,9 @@ impl Program {
         frame.step()
     }
 
-    /// Counts a visit of an instruction that has no superblock. Returns true if one should be translated now.
+    /// Counts a visit of an instruction that has no superblock. Returns true if one should be translated now, which is at the
+    /// instruction's `HOT_VISITS`th visit. Visits count only while the program is below its size limit, and has the credit for
+    /// a path of the maximum length.
     #[inline(always)]
     fn visit(&mut self, pc: usize) -> bool {
         if self.reserved_bytes >= BYTES_MAX {

@@ -1,4 +1,6 @@
-//! Turns a path into a superblock, by removing the nodes that nothing needs and allocating registers for the others.
+//! Turns a *path*, the translation of one likely route through a contract's bytecode, into a *superblock*, the form in which it
+//! runs. A path is a list of *nodes*: operations whose operands are constants or the results of earlier nodes. This step
+//! removes the nodes that nothing needs, and allocates registers for the remaining ones.
 //!
 //! One pass from the last node to the first does both. Because the pass runs backwards, it assigns a register to a result at
 //! the result's last use, and frees the register at the node that computes the result.
@@ -9,8 +11,8 @@ use super::{
 };
 use revm::primitives::{HashMap, U256};
 
-/// The registers of a program. Its superblocks share them, so that they stay in the processor's cache. That is safe
-/// because a superblock ends at any call, and leaves no result in a register.
+/// The registers of a *program*, the set of one contract's superblocks. These share them, so that they stay in the processor's
+/// cache. That is safe because a superblock ends at any call, and leaves no result in a register.
 #[derive(Default)]
 pub struct Registers {
     pub words: Vec<U256>,
@@ -33,7 +35,8 @@ impl Registers {
         let mut writes = Vec::new();
 
         for (index, node) in path.nodes.iter().enumerate().rev() {
-            // Drop a node that has no effect, and whose result is unused.
+            // Drop a node whose result is unused, unless it has an exit: a point at which control may return to the
+            // interpreter. Only nodes with an exit have other effects.
             let result = allocator.results[index];
             if result.is_none() && node.exit.is_none() {
                 continue;

@@ -1,5 +1,8 @@
-//! Runs a superblock. The static gas of its whole path is charged at the entry, and each exit refunds the part that it has
-//! not reached. The interpreter's stack, gas and program counter are exact only at an exit.
+//! Runs a *superblock*: one likely path through a contract's bytecode, translated into operations on registers. At an *exit*,
+//! it hands control back to revm's interpreter, either for good or for one instruction from revm's instruction table.
+//!
+//! The static gas of the whole path is charged at the entry, and each exit refunds the part that it has not reached. The
+//! interpreter's stack, gas and program counter are exact only at an exit.
 use super::{operation::*, Frame};
 use crate::{
     arithmetic::{is_less, is_zero, saturating_usize, small},
@@ -41,7 +44,7 @@ pub struct Exit {
     pub unspent_gas: u32,
     /// The part of `Superblock::gas` that belongs to this instruction alone.
     pub own_gas: u16,
-    /// The first free slot of the stack.
+    /// The stack's height, relative to its height at the superblock's entry.
     pub height: Slot,
 }
 
@@ -80,8 +83,9 @@ impl Superblock {
             }
             frame.step()?;
 
-            // Leave the superblock if the gas or the fuel does not suffice for the rest of the path. That needs no further
-            // work, because the interpreter's state is exact here.
+            // Leave the superblock if the gas does not suffice for the rest of the path, or if the call has used up its fuel,
+            // the gas that it may spend between two checks for a timeout. Leaving needs no further work, because the
+            // interpreter's state is exact here.
             let remaining = frame.interpreter.gas.remaining();
             let later_gas = u64::from(exit.unspent_gas) - u64::from(exit.own_gas);
             if remaining < later_gas || consume_fuel(remaining) == 0 {

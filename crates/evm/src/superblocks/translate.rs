@@ -1,7 +1,11 @@
-//! Translates bytecode into a path of nodes in static single assignment form, by running it on a simulated stack.
+//! Translates bytecode into a *path*, by running it on a simulated stack. A path is a list of *nodes*: operations in static
+//! single assignment form. registers.rs then turns it into a *superblock*, the form in which it runs.
 //!
-//! The path follows jumps to constants, and one side of each conditional jump. It ends at a loop, at a limit, or with an
-//! instruction after which the next one is unknown.
+//! The path follows jumps to constants, and one side of each conditional jump. The other side becomes an *exit*, at which
+//! revm's interpreter takes over. The path ends at a loop, at a limit, or with an instruction after which the next one is
+//! unknown.
+//!
+//! The work of translation is counted in *fuel*, a unit that is comparable to gas.
 use super::operation::*;
 use crate::failed_instruction::is_of_later_fork;
 use revm::{
@@ -42,8 +46,8 @@ pub struct Node {
     pub operands: Vec<Value>,
     /// For a `LOAD`, the depth of its word.
     pub depth: usize,
-    /// The state to restore if the node leaves the superblock or uses the instruction table. A node without an exit has no
-    /// effect other than its result.
+    /// The state to restore if the node leaves the superblock, or lets revm's instruction table run its instruction. A node
+    /// without an exit has no effect other than its result.
     pub exit: Option<Snapshot>,
 }
 
@@ -96,7 +100,7 @@ pub fn translate(code: &Bytecode, start: usize, cfg: &CfgEnv, costs: &GasTable) 
 #[derive(Clone, Copy)]
 struct Word {
     value: Value,
-    /// True if the interpreter's stack is certain to hold the value in the same slot.
+    /// True if the interpreter's stack is certain to hold the value at the same position, so that an exit need not write it.
     is_written: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The BN254 precompiles (EIP-196 and EIP-197) on mcl. An invalid point gets the same error as from revm's default.
+//! The BN254 precompiles (EIP-196 and EIP-197) on the pairing library mcl. An invalid point gets the same error as from revm's
+//! own implementation.
 use super::failed;
 use mcl_rust::{final_exp, CurveType, Fp, Fp2, Fr, G1, G2, GT};
 use revm_precompile::PrecompileHalt;

@@ -1,5 +1,5 @@
-//! Replaces those of revm's cryptographic backends that are slower than geth's (`npm run bench -- precompiles`). revm
-//! still parses the input and charges the gas. Every backend selects its instructions at run time.
+//! Replaces those of revm's cryptographic backends that are slower than geth's (`npm run bench -- precompiles`). revm still
+//! parses the input and charges the gas. Every backend detects at run time which processor instructions it can use.
 mod bignum;
 #[cfg(target_arch = "x86_64")]
 mod bn254;
