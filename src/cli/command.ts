@@ -129,8 +129,9 @@ export async function readSources(
     ]),
   )
 
-  // Ignore the default file if the user points the command at another cluster. The command would otherwise use
-  // this cluster's credentials, masters and snapshots there, although nobody asked for that.
+  // Ignore the default file if the user points the command at another cluster, with an address that the file
+  // does not have. The command would otherwise combine that cluster with the credentials, masters and
+  // snapshots of the file's cluster, although nobody asked for that.
   const foreign =
     namedPath === undefined ? await findForeignAddress(given, file, cluster.file.machines) : undefined
   if (foreign !== undefined) {
@@ -171,7 +172,7 @@ function rejectExtraOperands(
  * accepted, because commands can share an environment.
  *
  * To keep start-up fast and small, other commands are loaded only until every variable is found, beginning
- * with those in the same group as `command`.
+ * with those whose name has the same first word as `command`, such as the other `feed` commands.
  */
 async function rejectUnknownVariables(
   command: Pick<CommandHelp, 'name' | 'options'>,
@@ -207,8 +208,10 @@ async function rejectUnknownVariables(
 }
 
 /**
- * Rejects flags that have no effect unless the switch `mode` is set. Values from the environment or the cluster
- * file are accepted, because other commands share those.
+ * Rejects any flag of `options` unless the switch that it depends on is set. `mode` is that switch's name,
+ * such as `--members`. Values from the environment or the cluster file are accepted, because other commands
+ * share those.
+ *
  * @throws Fault options/invalid
  */
 export function rejectFlagsWithout(

@@ -1,7 +1,7 @@
 /**
- * Entry point of every process and worker thread. It enables Node's compile cache, which halves the startup
- * time, and then loads the CLI or the thread's entry file (`argv[2]`). Only modules loaded afterwards are
- * cached, so this file must import almost nothing statically.
+ * Entry point of every process and worker thread. It enables the compile cache of Node.js, which halves the
+ * startup time, and then loads the CLI or the thread's entry file (`argv[2]`). Only modules loaded afterwards
+ * are cached, so this file must import almost nothing statically.
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'

@@ -37,8 +37,8 @@ export async function runProgram(argv: readonly string[], registry: Registry): P
   const { entry, args } = requireCommand(argv, registry)
   const command = await entry.load()
 
-  // Write the compile cache now. Node would write it only at exit, so on a first start every child process and
-  // thread would compile the same modules again.
+  // Write the compile cache now. Node.js would write it only at exit, so on a first start every child process
+  // and thread would compile the same modules again.
   flushCompileCache()
   await command.run(args, registry)
 }
@@ -81,8 +81,8 @@ export function requireCommand(
   const found = findCommand(argv, registry)
   if (found !== undefined) return found
 
-  // Let commander throw its error, which suggests a similar command. It gets only the names, because the other
-  // arguments may be secrets, or make it print something.
+  // Let commander throw its error, which suggests a similar command. It gets only the first two words,
+  // without any `=value`, because the other arguments may be secrets, or flags that commander would act on.
   const names = argv.slice(0, 2).map((word) => word.replace(/=.*/s, ''))
   withFaults(() => createProgram(registry).parse(names, { from: 'user' }))
   throw new Fault('options/unknown', `unknown command '${names.join(' ')}'; see --help`)

@@ -11,8 +11,8 @@ import {
 import { reportFatal } from '#service/runtime/output/fatal.ts'
 
 /**
- * How long a process waits after its parent has exited, so that a service which is still starting can install
- * its own `disconnect` handler.
+ * How long a process waits after its parent has exited, so that a service (a long-running role, such as a
+ * replica) which is still starting can install its own `disconnect` handler.
  */
 const PARENT_GRACE_MS = 1_500
 

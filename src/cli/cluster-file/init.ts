@@ -26,7 +26,7 @@ const RPC_PORT = 8545
 const SPARE_RPC_PORT = 8547
 /** The number of machines, from the first one on, that run a master. */
 const MASTER_MACHINES = 2
-/** A host name is cut to this length when it becomes the name of a machine. */
+/** The length to which this machine's host name is cut when it becomes its name in the cluster file. */
 const MACHINE_NAME_LENGTH_MAX = 36
 
 const options = {
@@ -188,7 +188,10 @@ export function renderClusterFile(values: Omit<Values, 'directory'> & { readonly
   return `${lines.join('\n')}\n`
 }
 
-/** Assigns roles to the entries of `--machines`, or to this machine alone if there are none. */
+/**
+ * Assigns roles to the entries of `--machines`, or to this machine alone if there are none. Every machine
+ * gets a replica and a gateway, the first two also a master, and the first also the dashboard.
+ */
 function planMachines(entries: readonly string[]) {
   const ownName = hostname().replace(/\..*/, '').slice(0, MACHINE_NAME_LENGTH_MAX)
   const listed = entries.length > 0 ? entries : [`${ownName}=127.0.0.1`]

@@ -16,7 +16,10 @@ export function clientCommand<const T extends OptionTable>(definition: {
   readonly name: string
   readonly description: string
   readonly examples: readonly string[]
-  /** The accepted operand patterns, such as `add NAME`. An upper-case word matches any argument. */
+  /**
+   * The accepted operand patterns, such as `add NAME`. An upper-case word matches any argument, and an empty
+   * pattern means no operands.
+   */
   readonly forms: readonly string[]
   readonly options?: T
   run(

@@ -4,7 +4,11 @@ import type { Process } from '#service/cluster-file/processes.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import type { ClientProfile, Refusal, Retention } from '#master/profile/profile.ts'
 
-/** Returns a finding unless the node, or a replica of the cluster file, keeps all blocks. */
+/**
+ * Returns a finding (a line of `drover doctor`'s report) on the old blocks that replicas prune. It is a
+ * warning if the node prunes blocks or receipts too, and only a note if the node prunes just its transaction
+ * index. There is none if the node prunes nothing, or if a replica of the cluster file keeps all blocks.
+ */
 export function checkBlockHistory(
   { blocks, storedReceipts, tx }: Pick<ClientProfile, 'blocks' | 'storedReceipts' | 'tx'>,
   file?: Pick<ClusterFile, 'machines'>,
@@ -39,12 +43,16 @@ function keepsAllBlocks({ role, options }: Process): boolean {
   const blockHistory = options['block-history']?.text
   if (blockHistory === 'all') return true
 
-  // An index replica keeps all blocks by default. Other replicas do so if they keep the state of all blocks.
+  // A replica with `--serve index`, which stores only blocks, receipts and logs, keeps all blocks by default.
+  // Other replicas do so if they keep the state of all blocks.
   if (serve === 'index') return blockHistory === undefined
   return options['state-history']?.text === 'all'
 }
 
-/** Returns whether the node has pruned some of this data, or keeps only a window of it. */
+/**
+ * Returns whether the node has pruned some of this data, or keeps it only for a fixed number of recent
+ * blocks.
+ */
 function prunes(data: Retention | Refusal): boolean {
   return data.kind === 'offered' && (data.oldest > 1 || data.window !== undefined)
 }

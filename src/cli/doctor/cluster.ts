@@ -94,7 +94,10 @@ function describeFile(file: ClusterFile): Finding[] {
   return findings
 }
 
-/** Checks every process that has an internal address or, if the file lists no machines, the seeds of `--join`. */
+/**
+ * Checks every process that has an address for traffic within the cluster. If the file lists no machines, it
+ * checks the addresses in `--join` (the gossip seeds) instead.
+ */
 async function checkProcesses({ file, machine }: ClusterContext, valuesOf: ValuesOf): Promise<Finding[]> {
   const values = valuesOf({ ...secretOptions, ...tlsOptions, join: gossipOptions.join })
   const deps: PeerDeps = { file, secret: resolveSecret(values), transport: transportFor(values) }

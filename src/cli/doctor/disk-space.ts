@@ -1,6 +1,9 @@
 /**
  * Checks, before anything is started, what the free space of a volume is enough for
  * (docs/production/requirements.md#disk-space).
+ *
+ * Each kind of write has a *floor*: the free space at which it stops, so that Drover never fills a node's
+ * disk. The floor of a copy of the state is `--min-free-disk`, and that of new blocks is a fraction of it.
  */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -17,7 +20,8 @@ export interface DiskPlan extends FloorOptions {
 }
 
 /**
- * Returns the finding on a volume.
+ * Returns the finding on a volume. It is `failed` if not even new blocks would be stored, and `limited` if
+ * the replicas' copies of the state or the master's local store would not fit above the floor.
  *
  * @param copyBytes the bytes that each copy of the state has yet to write, or 0 if that is not known
  * @param localStoreBytes the bytes that a master's local store has yet to write
@@ -64,8 +68,9 @@ export function checkDiskSpace(
 }
 
 /**
- * Returns the default of `--min-free-disk` for `path`. It is `LOW_FLOOR_BYTES` if the node would still have
- * `usualBytes` free after Drover has filled the volume of `path`, and otherwise `usualBytes`.
+ * Returns the default of `--min-free-disk` for `path`. If the node's volumes have over `usualBytes` more free
+ * space than the volume of `path`, Drover cannot fill them, and the small `LOW_FLOOR_BYTES` suffices.
+ * Otherwise the default is `usualBytes`.
  *
  * The node's free space is known only if geth's data directory is beside its IPC socket. The function
  * compares free space rather than device numbers, because different volumes can share a storage pool.

@@ -42,7 +42,10 @@ const options = {
 
 type Values = OptionValues<typeof options>
 
-/** The exit code and the last line of the report for each status. The worst status, which comes first, decides. */
+/**
+ * The exit code and the last line of the report for each status of a finding. The worst status, which comes
+ * first, decides. `client` is the line for a check of only a node, and `cluster` for that of a cluster file.
+ */
 const CONCLUSIONS = [
   {
     status: 'failed',
@@ -157,7 +160,8 @@ async function reportCluster(
     { cluster: file.cluster, machine: machine?.name },
   )
 
-  // The findings name flags, so list the keys of the cluster file that correspond to them.
+  // The findings name options by their flags, so also list the keys of the cluster file that set those
+  // options.
   const { describeKeys } = await import('#service/cluster-file/flag-keys.ts')
   const problems = findings.filter(({ status }) => status !== 'ok')
   const keys = describeKeys(problems.flatMap(({ text, remedy = '' }) => [text, remedy]))

@@ -1,6 +1,6 @@
 /**
- * Examines a node with the checks that a master makes at startup, and returns their findings. It only
- * reads from the node.
+ * Examines a node with the checks that a master makes at startup, and returns their *findings*: the lines of
+ * `drover doctor`'s report, each with a status and possibly a remedy. It only reads from the node.
  */
 import type { GenesisBlock } from '#ethereum/chain/fork/genesis.ts'
 import { describeFork } from '#ethereum/chain/fork/rules.ts'
@@ -62,7 +62,7 @@ export interface ExamineOptions {
   readonly expected: ExpectedChain | undefined
   /** Whether to prove a block, to try each change source, and to find out if replicas can sync from the node. */
   readonly isThorough: boolean
-  /** The volume whose free space is checked. The check is skipped for a dev node. */
+  /** The volume whose free space is checked. The check is skipped for the node of a development chain. */
   readonly disk?: DiskPlan | undefined
   readonly file?: ClusterFile | undefined
 }
@@ -115,7 +115,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       throw new Fault('master/client-lost', client.disconnectReason?.() ?? 'cannot connect to the node')
     }
 
-    // Fetch witnesses over a second connection, as a master does, because an oversized one closes its connection.
+    // Open a second connection for witnesses, as a master does, because an oversized witness closes its
+    // connection.
     const [client, heavy] = await Promise.all([connect(), connect()])
     await requireMethods(client, clock)
 
@@ -138,7 +139,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const isUsableRealNode = isUsable && !profile.isDev
     const isReady = isUsableRealNode && profile.notReadyReason === undefined
 
-    // Probe the sources of state changes. A quick examination does so only if a master could not work without one.
+    // Probe the change sources. An examination that is not thorough does so only if a master could not work
+    // without one, because the node offers neither witnesses nor proofs, and no genesis file is given.
     const needsChangeSource = genesis === undefined && lacksOnlyExecutionState(profile)
     const checksSources = isReady && (options.isThorough || needsChangeSource)
     const proven = new AbortController()
@@ -147,7 +149,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const sources = checksSources ? await probeChangeSources(client, proving) : undefined
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
 
-    // Try to subscribe to the node's chain notifications.
+    // Try to subscribe to the notifications in which the node pushes each new block's state changes.
     const notifications = new ChainNotifications(url, deps)
     const refusal = sources && (await notifications.subscribe())
     notifications.close()
@@ -205,7 +207,11 @@ async function checkHead(client: ExecutionClient, wallMs: number): Promise<Findi
   return finding ? [finding] : []
 }
 
-/** Checks the node's chain, and whether a new feed would have trusted rules. */
+/**
+ * Checks that the node is on the expected chain, and whether a master that starts a new feed would have
+ * trusted rules. The finding is `limited` if the rules are missing, unconfirmed or disputed, or if a fork is
+ * unknown or untested.
+ */
 async function checkRules(
   client: ExecutionClient,
   { isDev, notReadyReason }: ClientProfile,

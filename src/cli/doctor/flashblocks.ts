@@ -1,7 +1,7 @@
 /**
- * Finds out whether a node has flashblocks, by checking whether it returns the receipt of a transaction
- * before the block that includes it. This test works over any connection, whereas the flashblock
- * subscriptions need a WebSocket or IPC.
+ * Finds out whether a node has flashblocks: parts of the next block that a sequencer publishes in advance. It
+ * checks whether the node returns the receipt of a transaction before the block that includes it. This test
+ * works over any connection, whereas the flashblock subscriptions need a WebSocket or IPC.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'

@@ -6,8 +6,8 @@ import { presetNameOf } from '#ethereum/chain/fork/presets.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
 /**
- * The age at which a head counts as old, which is 50 of Ethereum's slots. A public network does not pause for
- * that long, and a clock is rarely that far off.
+ * The age at which a head counts as old, which is 50 of Ethereum's slots of 12 s. A public network does not
+ * pause for that long, and a clock is rarely that far off.
  */
 const HEAD_AGE_MS_MAX = 600_000
 

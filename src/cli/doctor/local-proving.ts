@@ -4,12 +4,16 @@ import type { Finding } from '#master/profile/findings.ts'
 import { estimateStore, STORE_BYTES_PER_LEAF } from '#store/size-estimate.ts'
 
 /**
- * The seconds needed to copy a million accounts and slots and to build their trie, with the default
- * `--sync-duty-cycle` and with 100.
+ * The seconds needed to copy a million accounts and slots and to build their trie. `byDefault` applies with
+ * the default `--sync-duty-cycle`, which makes that work pause regularly, and `fastest` with a duty cycle of
+ * 100 %.
  */
 const SECONDS_PER_MILLION = { byDefault: 85, fastest: 16 }
 
-/** Returns the finding on local proving. A master works without it, so it is always `ok`. */
+/**
+ * Returns the finding on proving blocks on a local store. A master works without one, so the status is always
+ * `ok`.
+ */
 export function describeLocalProving(
   genesisHash: string,
   profile: ClientProfile,

@@ -107,7 +107,11 @@ async function checkDisks({ processes }: Machine, { chain }: ClusterFile): Promi
   return (await Promise.all(findings)).flat()
 }
 
-/** Checks a group of directories that share a file system, or that are unwritable for the same reason. */
+/**
+ * Checks a group of directories that share a file system, or that are unwritable for the same reason. The
+ * check fails if they are unwritable or the volume is almost full. Otherwise it compares the free space with
+ * what a replica and a master in the group have yet to write.
+ */
 async function checkVolume(group: readonly Output[], chain: ClusterFile['chain']): Promise<Finding | []> {
   const topic = 'disk'
   const [first] = group

@@ -1,4 +1,7 @@
-/** Describes a chain that would be followed without rules, and advises a config file only where one can help. */
+/**
+ * Describes a chain for which a master finds no confirmed rules (its forks and their parameters), and which
+ * it would therefore follow without executing blocks. Advises a config file only where one can help.
+ */
 import { otherChain } from '#ethereum/chain/fork/fork-schedule.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -33,8 +36,8 @@ export async function describeMissingRules(
 }
 
 /**
- * Recognises BNB Smart Chain without the admin API, by calling its method `eth_getFinalizedHeader`. The
- * argument -3 requests the header that all validators have confirmed.
+ * Recognises BNB Smart Chain, whose consensus is called Parlia, without the admin API, by calling its method
+ * `eth_getFinalizedHeader`. The argument -3 requests the header that all validators have confirmed.
  */
 async function servesParlia(client: Client): Promise<boolean> {
   try {

@@ -1,4 +1,4 @@
-/** Checks that the native modules load on this machine. */
+/** Checks that Drover's native Node.js addons, such as its build of LMDB, load on this machine. */
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { silent } from '#base/io/logger.ts'
 import {

@@ -12,7 +12,9 @@ const OUTAGE_SECONDS_MIN = 120
 const SAMPLE_BLOCKS = 128
 
 /**
- * Converts the node's retention into seconds, at the pace of its latest blocks.
+ * Returns the finding on the longest safe outage. A master can catch up only while the node still has the
+ * missed blocks, their state and the trie nodes that prove them. The shortest of those three retentions
+ * counts, and is converted into seconds at the pace of the latest blocks.
  *
  * @throws the errors of ExecutionClient.request
  */
@@ -51,19 +53,25 @@ export async function checkOutage(
   return { topic, status: 'limited', text, remedy }
 }
 
-/** Returns how far below its head a node supplies the trie nodes that prove a block. */
+/**
+ * Returns for how many blocks below its head a node supplies the trie nodes that prove a block. `hasRules` is
+ * whether a master can execute this chain's blocks. If it cannot, or if the node offers neither witnesses nor
+ * proofs, the result is geth's depth: the 128 blocks whose tries geth serves over P2P.
+ */
 function provableDepth(profile: ClientProfile, hasRules: boolean): number {
   const { witness, stateproofs } = profile
 
-  // The trie sets no limit if the node's witnesses list their keys. Such a node builds witnesses from its flat history,
-  // for as long as it has the values.
+  // The trie sets no limit if the node's witnesses list the accounts and slots that their block uses. Such a
+  // node builds witnesses from its history of values, without stored tries, for as long as it has those
+  // values.
   if (witness.kind === 'offered' && witness.hasKeys) return Number.POSITIVE_INFINITY
 
   const source = hasRules ? stateSourceOf(profile) : undefined
   if (source === undefined) return TRIE_DEPTH_BLOCKS
 
   // Any other node needs its trie, which it may prune long before the values. Nodes do not report how far
-  // back they can build a witness, so assume the proof window, but at least geth's depth.
+  // back they can build a witness, so assume that it is as far as they serve `eth_getProof`, but at least
+  // geth's depth.
   return source === 'proofs' ? windowOf(stateproofs) : Math.max(TRIE_DEPTH_BLOCKS, windowOf(stateproofs))
 }
 
@@ -79,7 +87,10 @@ async function fetchBlockTimeMs(
   return (1_000 * (last.timestamp - first.timestamp)) / (last.number - first.number)
 }
 
-/** Returns for how many blocks the node keeps some data: 0 if it does not serve it, and infinity if it has no window. */
+/**
+ * Returns for how many recent blocks the node keeps some data: 0 if it does not serve it, and infinity if it
+ * is not known to prune it.
+ */
 function windowOf(retention: ClientProfile['state']): number {
   return retention.kind === 'refused' ? 0 : (retention.window ?? Number.POSITIVE_INFINITY)
 }

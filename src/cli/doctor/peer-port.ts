@@ -25,8 +25,8 @@ export interface PeerPortDeps {
 }
 
 /**
- * Returns the finding on state sync. Its status is never `failed`, because replicas also work without a
- * source.
+ * Returns the finding on state sync. Its status is never `failed`, because replicas that cannot download the
+ * full state still work, by fetching it on demand.
  */
 export async function checkPeerPort(
   client: ExecutionClient,

@@ -1,7 +1,9 @@
 /**
- * Checks another process of the cluster with a handshake on its `status` service. A process that has not
- * started is reported as `unknown`, because machines start in any order. A process that runs but rejects this
- * machine is reported as `failed`.
+ * Checks another process of the cluster, by connecting to its internal port as if to request its status. The
+ * handshake tests the credentials, and reveals the process's name, release, clock and cluster file.
+ *
+ * A process that has not started is reported as `unknown`, because machines start in any order. A process
+ * that runs but rejects this machine is reported as `failed`.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterFile, Machine } from '#service/cluster-file/cluster-file.ts'
@@ -24,8 +26,9 @@ import { STATUS_VERSIONS } from '#cluster/net/versions.ts'
 import { formatMs, inTime } from './report.ts'
 
 /**
- * How long to wait for a measurement of the round trip. It covers two heartbeats, because the first directly
- * follows the handshake, whose work inflates its round trip.
+ * How long to wait for a measurement of the round trip, which the connection takes with each of its
+ * heartbeats. It covers two heartbeats, because the first directly follows the handshake, whose work inflates
+ * its round trip.
  */
 const MEASURE_MS = 600
 /** How often that wait is repeated, because a busy member may respond to its first heartbeat late. */
@@ -44,8 +47,8 @@ const NO_RESPONSE: FaultCode = 'net/unreachable'
 type PeerFinding = Finding & { readonly code?: FaultCode }
 
 /**
- * A process to check. If the cluster file lists no machines, it is a seed of `--join`, and only its address
- * is known.
+ * A process to check. If the cluster file lists no machines, it is a *seed*: an address in `--join`, of which
+ * nothing else is known.
  */
 export interface Peer {
   readonly address: string
@@ -197,7 +200,10 @@ export function handshakeFindings(
   return { topic, status: 'limited', text, remedy: problems.map(({ remedy }) => remedy).join('; ') }
 }
 
-/** Returns true if a process has opened its port, but does not offer the service at the moment. */
+/**
+ * Returns true if a process has opened its port, but does not serve its status at the moment, because it is
+ * starting or stopping.
+ */
 export function isStarting({ code, detail }: Fault): boolean {
   return code === 'net/unreachable' && detail['stage'] === 'handshake'
 }
@@ -249,7 +255,10 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
     : found('unknown', `not started yet: ${address} closes connections, as a proxy would`)
 }
 
-/** Finds out, without credentials, what listens at an address. Returns undefined if that is unknown. */
+/**
+ * Finds out, without credentials, whether an address is the internal port of a Drover process or an HTTP
+ * port. Returns undefined if that is unknown.
+ */
 export async function identifyServer(address: string): Promise<'internal' | 'http' | undefined> {
   const port = await identifyPort(parseSocketAddress(address), { tryTls: false })
   if (port === undefined) return undefined

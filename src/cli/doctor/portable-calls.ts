@@ -1,6 +1,6 @@
 /**
- * Probes the node's head as a master does for portable calls, and reports which calls the node would still
- * serve.
+ * Runs the test calls with which a master finds out where the node's EVM agrees with Drover's (the *probe*
+ * for portable calls), and reports which calls the node would still serve.
  */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import type { CallProfile } from '#ethereum/chain/call-profile.ts'
@@ -11,8 +11,8 @@ import { probeBlock } from '#master/forwarding/portable/node-checks.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
 /**
- * The requests whose cost no replica can bound without rules. Gateways forward them to the node only with
- * `--forward-methods unboundedCalls`.
+ * The requests whose cost at the node no replica can bound without the chain's rules. Gateways forward them
+ * to the node only with `--forward-methods unboundedCalls`.
  */
 const REFUSED = [
   'the trace of a call that the node keeps, that has txIndex, or that exceeds 8 MiB',

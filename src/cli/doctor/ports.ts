@@ -1,7 +1,8 @@
 /**
  * Checks the ports of a process on this machine. If the process is not running, its ports must be free, and
- * its advertised address must lead to its internal port. The check opens a temporary listener and connects to
- * it through that address, which verifies a port mapping before the first start.
+ * its advertised address, at which other members dial it, must lead to its internal port (`--listen`). The
+ * check opens a temporary listener and connects to it through that address, which verifies a port mapping
+ * before the first start.
  */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -18,7 +19,7 @@ import type { Finding } from '#master/profile/findings.ts'
 import { textOf } from './machine.ts'
 import { greet, identifyServer, isStarting, handshakeFindings, type Peer, type PeerDeps } from './peers.ts'
 
-/** How long to wait for the token that is sent to the advertised address. */
+/** How long to wait for the random token that `dialBack` sends to the advertised address. */
 const DIAL_BACK_MS = 4_000
 
 /** Returns the findings about one process of this machine. */

@@ -1,4 +1,8 @@
-/** Chooses a start block as a master would, and proves a recent block with a transaction in the same way. */
+/**
+ * Tests whether a master could work with a node: proves a recent block that has a transaction, and chooses
+ * the start block of a new feed, both with the master's own code. The proof is a rehearsal, whose frame is
+ * discarded.
+ */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -20,8 +24,8 @@ import { inTime } from './report.ts'
 
 export const PROOF_TOPIC = 'block proof'
 /**
- * The number of recent blocks that are searched for a transaction. A master needs the state of more
- * blocks, so a usable node has the state of these.
+ * The number of recent blocks that are searched for a transaction. A master needs the state of more blocks
+ * than this, so every usable node has the state of all searched blocks.
  */
 const SEARCHED_BLOCKS_MAX = 8
 const TIMEOUT_MS = 60_000
@@ -34,9 +38,9 @@ export async function checkBlockProof(client: ExecutionClient, deps: Deps): Prom
   await using scope = openScope('prove block')
   const found = await inTime('the node', proveRecentBlock(client, deps, scope), TIMEOUT_MS).catch(toUnknown)
 
-  // Report a failure as `unknown` if a master might still succeed. A dev node's state may have been edited without a
-  // block. Unlike this check, a master with --genesis has a store, and any master can add itself as a trusted peer of a
-  // node that is at its peer limit.
+  // Report a failure as `unknown` in three cases where a master might still succeed. A development node's
+  // state may have been edited without a block. A master with --genesis proves blocks on its local store,
+  // which this check lacks. And if the node is at its peer limit, a master can add itself as a trusted peer.
   const mayWork = isDev || given?.source === '--genesis' || found.text.includes('admin_addTrustedPeer')
   if (found.status !== 'failed' || !mayWork) return found
   return { ...found, status: 'unknown', text: `a master may have other means, but here ${found.text}` }
@@ -46,7 +50,8 @@ export async function checkBlockProof(client: ExecutionClient, deps: Deps): Prom
 async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scope): Promise<Finding> {
   const { profile, clock } = deps
 
-  // Skip the optional requests for access lists, which would only reduce the number of rounds of proofs.
+  // Skip the optional calls of `eth_createAccessList`. They only predict which keys a block reads, so that
+  // fewer rounds of `eth_getProof` are needed.
   const bestEffortCalls = { request: async () => [] }
   const trialDeps = { ...deps, bestEffortCalls, executor: startExecutor(deps, scope), signal: scope.signal }
   const tryOne = createTrials(client, trialDeps)
@@ -75,7 +80,7 @@ async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scop
   }
 }
 
-/** Starts an executor on this thread. */
+/** Starts a master's executor, the part that executes and verifies blocks, on this thread. */
 function startExecutor({ clock }: Deps, scope: Scope): ExecutorClient {
   const { port1, port2 } = new MessageChannel()
   scope.defer(() => port1.close())

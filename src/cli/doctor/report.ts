@@ -1,4 +1,7 @@
-/** Runs the checks of `drover doctor` within a time limit, and turns their failures into findings. */
+/**
+ * Runs the checks of `drover doctor` within a time limit, and turns their failures into findings, the lines
+ * of its report.
+ */
 import { Fault } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Finding } from '#master/profile/findings.ts'

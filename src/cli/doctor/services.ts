@@ -178,7 +178,8 @@ export async function checkSnapshots(machine: Machine | undefined, valuesOf: Val
   const store = await openLocation(location, values, scope.signal)
   const count = (await inTime(store.address, store.list('manifests'))).length
 
-  // A folder must be writable for the current user, and for the owner of the snapshot job's data directory.
+  // A folder must be writable for the current user, and for the user who takes the snapshots. That is the
+  // owner of the data directory of `job`, the process that takes them.
   const remedy =
     'give the directory and its folders the group drover, with one ID on all machines, and mode 2770'
   const error = isFolder && job && whyUnwritable(location, { contents: 'folders' })

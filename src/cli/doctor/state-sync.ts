@@ -9,8 +9,8 @@ import { checkPeerPort, type PeerPortDeps } from './peer-port.ts'
 const topic = 'state sync'
 
 /**
- * Returns the finding on state sync. Its status is never `failed`, because replicas also work without a
- * source.
+ * Returns the finding on state sync. Its status is never `failed`, because replicas that cannot download the
+ * full state still work, by fetching it on demand.
  */
 export async function checkStateSync(
   client: ExecutionClient,

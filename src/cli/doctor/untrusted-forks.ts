@@ -1,4 +1,8 @@
-/** Describes the forks of a chain that would send calls to the node. */
+/**
+ * Describes the forks of a chain whose rules Drover does not trust, so that the node would have to serve
+ * traces, fees and some calls. A fork is *unknown* if this release has no rules for it, and *untested* if its
+ * rules have never run against a real node.
+ */
 import { lacksRules } from '#ethereum/chain/fork/fork-schedule.ts'
 import { type ChainConfig, describeFork, hasReached, type ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import type { ChainPoint } from '#ethereum/chain/fork/trust.ts'

@@ -1,7 +1,7 @@
 /**
- * `drover feed upgrade`: switches a feed to the newest record schema of this release. A process exits on
- * records that it cannot read, so the command fails while any gateway reports a replica or master without
- * support for that schema.
+ * `drover feed upgrade`: switches a feed to the newest record schema (the version of the records' encoding)
+ * of this release. A process exits on records that it cannot read, so the command fails while any gateway
+ * reports a replica or master without support for that schema.
  */
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#service/runtime/feed.ts'
@@ -52,8 +52,9 @@ export const feedUpgradeCommand = defineCommand({
       const blocker = values.override ? undefined : findUpgradeBlocker(schema, cluster, statuses)
       if (blocker !== undefined) throw new Fault('feed/upgrade', blocker, { schema })
 
-      // Append the record that raises the schema. The producer is the operator, because no master writes this
-      // one.
+      // Append the record that raises the schema. Every record names the process that wrote it, which is
+      // normally a master. This one names "operator", and has zeros in the fields that identify a master's
+      // run.
       const origin = { producer: 'operator', epoch: 0, incarnation: 0n, sequence: 0 }
       const [position] = await log.append([
         encodeRecord({ schema, cluster, ...origin, body: { kind: 'schemaRaise' } }),

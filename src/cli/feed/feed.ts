@@ -103,7 +103,8 @@ export const feedInspectCommand = defineCommand({
 })
 
 /**
- * Formats a record as one line: position, producer, epoch and content, or the error if it cannot be decoded.
+ * Formats a record as one line: its position, the master that wrote it with its epoch (each restart begins a
+ * new one), and its content. If the record cannot be decoded, the line has the error instead.
  */
 export function describeRecord({ position, bytes }: LogRecord): string {
   try {

@@ -35,7 +35,9 @@ interface BlockTime {
 /** Accumulates statistics over the records of a feed. */
 interface FeedStats {
   add(record: LogRecord): void
-  /** Describes the feed's generation. Undefined if the generation record has been trimmed. */
+  /**
+   * Describes the feed's generation. Undefined if the feed's first record, which states it, has been trimmed.
+   */
   generation(): string | undefined
   kinds(): ReadonlyMap<RecordBody['kind'], { readonly records: number; readonly bytes: number }>
   /** Returns the oldest and the newest block whose frame is complete. */
@@ -44,7 +46,10 @@ interface FeedStats {
 
 function createFeedStats(): FeedStats {
   const kinds = new Map<RecordBody['kind'], { records: number; bytes: number }>()
-  /** The parts read so far of each producer's current frame. */
+  /**
+   * A large frame spans several records, its *parts*. These are the parts read so far of each master's
+   * current frame.
+   */
   const parts = new Map<string, FramePart[]>()
   let generation: string | undefined
   /** The first and the last complete frame. */
@@ -55,7 +60,8 @@ function createFeedStats(): FeedStats {
     const known = [...earlier, part]
     parts.set(producer, known)
 
-    // Count the parts even at the last one, because the first parts of a frame may have been trimmed.
+    // A frame is complete only if all its parts were read. Its last part does not prove that, because the
+    // earlier ones may have been trimmed.
     const isComplete = known.length === part.count && part.index === part.count - 1
     if (!isComplete) return
 

@@ -107,8 +107,8 @@ export const apiKeyCommand = clientCommand({
     const warning = values.clusterFile && unenforcedWarning(values.clusterFile)
     if (warning !== undefined) process.stderr.write(`warning: ${warning}\n`)
 
-    // Generate a new key, and print it. The control store keeps only its hash. The anonymous policy has no
-    // key.
+    // Generate a new key, and print it. The control store keeps only its hash. The name `ANONYMOUS` gets no
+    // key, because its policy applies to the callers who send none.
     if (verb === 'add' && name !== ANONYMOUS) {
       installPrebuiltWasm()
       const key = randomBytes(KEY_BYTES).toString('hex')

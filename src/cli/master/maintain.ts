@@ -1,7 +1,7 @@
 /**
- * `drover maintain`: runs a command that takes a node out of service, such as a restart. It
- * first acquires a maintenance lease from the node's master, which ensures that another node is serving
- * and that no other is under maintenance.
+ * `drover maintain`: runs a command that takes a node out of service, such as a restart. It first acquires a
+ * *maintenance lease* from the node's master. The master grants that permission only if another node is
+ * serving, and no other node is under maintenance.
  */
 import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { formatColumns } from '#service/options/format.ts'
@@ -18,7 +18,9 @@ import {
   createMaintenanceClient,
 } from '#service/master/maintenance.ts'
 
-/** A command that serves as the lease's reason is cut to this length. */
+/**
+ * Without `--reason`, the command line is recorded as the reason for the lease, and is cut to this length.
+ */
 const REASON_CHARACTERS_MAX = 200
 
 const options = {

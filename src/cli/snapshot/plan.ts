@@ -60,7 +60,7 @@ const options = {
 type PlanInputs = Record<keyof typeof inputOptions, number>
 const INPUT_NAMES = Object.keys(inputOptions) as (keyof PlanInputs)[]
 
-/** Default inputs, from Ether Cattle's example. */
+/** Default inputs, from an example by Ether Cattle, the project from which Drover's design comes. */
 const ASSUMED: PlanInputs = {
   mtbfMs: 14 * 86_400_000,
   mttrMs: 45 * 60_000,
@@ -132,7 +132,10 @@ export function estimateAvailability({ mtbfMs, mttrMs, clusters }: PlanInputs) {
   return { clusters, availability: 1 - down, downMsAYear: down * YEAR_MS }
 }
 
-/** Measures the inputs that it can: the clusters as a gateway's masters, and the MTTR as the last test restore. */
+/**
+ * Measures the inputs that it can. The number of clusters is the number of masters that a gateway reports.
+ * The mean time to repair is how long `drover snapshot retain` last took to restore a snapshot as a test.
+ */
 async function measure(values: OptionValues<typeof options>): Promise<Partial<PlanInputs>> {
   installPrebuiltWasm()
   await using scope = openScope('plan')

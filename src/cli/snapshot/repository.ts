@@ -1,4 +1,8 @@
-/** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
+/**
+ * `drover snapshot list`, `verify` and `prune`: the commands that need no replica, but only the *repository*,
+ * the directory or bucket that holds the snapshots. There, each snapshot has a *manifest*, which describes it
+ * and lists its chunks.
+ */
 import { existsSync } from 'node:fs'
 import { keepOption, locationKind } from '#service/options/roles/snapshot.ts'
 import { defineCommand } from '#cli/command.ts'
@@ -80,7 +84,12 @@ function rowOf(snapshot: ListedSnapshot): string[] {
   ]
 }
 
-/** Summarizes a manifest for the list, with counts and sizes in place of its lists of chunks. */
+/**
+ * Summarizes a manifest for the list, with counts and sizes in place of its lists of chunks. `layers` counts
+ * the increments on top of the snapshot's first, full copy of the state. `isChecked` is whether this
+ * snapshot's own state root was recomputed. A master can start from it only if it has a checkpoint, a
+ * master's summary of the feed up to the snapshot.
+ */
 function summaryOf(snapshot: Manifest) {
   const {
     layers,
@@ -115,7 +124,8 @@ export const verifyCommand = defineCommand({
       const snapshot = await chooseSnapshot(repository, id)
       const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
 
-      // Skip the block history if the snapshot comes from a replica, which has it in its store and not as chunks.
+      // Skip the block history if `--snapshots` names a running replica, which keeps those blocks in its
+      // store and not as chunks.
       if (snapshot.history && locationKind(repository.first.address) !== 'peer') {
         await verifyHistory(snapshot, task)
         printLine(`verified ${countBlocks(snapshot.history)} blocks from before the feed`)

@@ -1,4 +1,7 @@
-/** `drover snapshot retain`: trims the feed behind a tested snapshot, once or on a schedule. */
+/**
+ * `drover snapshot retain`: restores a snapshot as a test, and then deletes older records from the feed, once
+ * or on a schedule.
+ */
 import { defineCommand } from '#cli/command.ts'
 import { runScheduled } from '#service/snapshot/task.ts'
 import { retainOptions, lastAtMs, retain } from '#service/snapshot/retain.ts'

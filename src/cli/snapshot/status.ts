@@ -1,6 +1,6 @@
 /**
- * The snapshot section of `drover status`: the newest snapshot, the last test restore, and whether new
- * members can still join the feed.
+ * The snapshot section of `drover status`: the newest snapshot, the last time that `drover snapshot retain`
+ * restored one as a test, and whether new members can still join the feed.
  */
 import type { FeedSettings } from '#service/runtime/feed.ts'
 import { openRepository, type LocationSettings } from '#service/snapshot/locations.ts'
@@ -56,7 +56,8 @@ async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<s
   const { first } = await feed.bounds()
   if (first === 0) return 'new replicas and masters can join at any time: the feed has not been trimmed'
 
-  // Prefer a snapshot that the feed still continues, and among those one with a checkpoint, which a master needs.
+  // Prefer a snapshot whose position the feed has not trimmed yet. Among those, prefer one with a checkpoint:
+  // a master's summary of the feed up to that position, without which a new master cannot start there.
   const covered = all.filter((one) => one.feed === identity && one.position >= first)
   const best = covered.find(({ checkpoint }) => checkpoint) ?? covered[0] ?? (all[0] as Manifest)
   const whyUnusable = await joinCheckFromRecords(feed, [best])

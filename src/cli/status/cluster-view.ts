@@ -1,4 +1,7 @@
-/** Renders the sections of `drover status` that need only the status document. */
+/**
+ * Renders the sections of `drover status` that need only `ClusterStatus`, the summary of all members' reports
+ * that the dashboard shows too.
+ */
 import { formatColumns } from '#service/options/format.ts'
 import type {
   ClusterStatus,
@@ -95,7 +98,7 @@ function controlText({ kind, members, hasQuorum, leader }: NonNullable<Network['
   return leader === null ? text : `${text}, leader ${leader}`
 }
 
-/** Counts the reachable members of a service, and names the others. */
+/** Counts the reachable members of a service, and names the unreachable ones. */
 function reachableText(members: readonly Endpoint[]): string {
   const lost = members.filter(({ isReachable }) => !isReachable).map(({ id }) => id)
   const text = `${members.length - lost.length} of ${members.length} reachable`
@@ -141,8 +144,8 @@ export function renderReads(reads: Reads | null): readonly string[] {
 }
 
 /**
- * Renders how many responses were checked against the node, and the differences that the headline does not
- * already show.
+ * Renders how many responses were compared with the node's, and the differences that were found. It omits a
+ * difference whose advice is already in the verdict at the top of the output.
  */
 export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly string[] {
   if (!selfCheck?.checked) return []
@@ -163,8 +166,8 @@ export function percent(share: number): string {
 }
 
 /**
- * Renders the sync progress of the replicas and lists what the node still serves. Returns no
- * lines for a cluster that started at genesis.
+ * Renders the replicas' progress with state sync, their tries and old blocks, and lists what the node still
+ * serves. Returns no lines for a cluster that started at genesis, for which `independence` is null.
  */
 export function renderSyncProgress(independence: Independence | null): readonly string[] {
   if (independence === null) return []
@@ -185,8 +188,9 @@ export function renderSyncProgress(independence: Independence | null): readonly 
 }
 
 /**
- * Renders the block propagation time and the request latency, if they are known. The latency is known only
- * after reports have been collected more than once, as with `--watch`.
+ * Renders how long blocks take from being first seen to being served, and the request latency, if they are
+ * known. The latency is known only after the members' reports have been collected more than once, as with
+ * `--watch`.
  */
 export function renderTimings({ blocks, traffic: { p50Ms, p99Ms } }: ClusterStatus): readonly string[] {
   const delaysMs = blocks.flatMap(({ servedAt, firstSeenAt }) =>

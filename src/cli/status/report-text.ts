@@ -7,7 +7,11 @@ import type { GossipReport } from '#cluster/gossip/inspect.ts'
 
 const RANKS_SHOWN = 5
 
-/** Renders a gossip report as a summary of the cluster. */
+/**
+ * Renders what the members have reported over gossip: the replicas' load and heads, who offers the state and
+ * snapshots, the most used methods and contracts, and the cluster-wide settings. The setting `avoid` lists
+ * members by name, so names that match no member are pointed out.
+ */
 export function reportText({
   members,
   replicas: { head, load },

@@ -105,7 +105,8 @@ async function printStatus(
     obtainReports(values, values).catch(async (error: unknown) => {
       if (faultCode(error) !== 'status/no-dns' || !isFromFile) throw error
 
-      // Fall back to the file's gateway, which may be on this machine and has already resolved the members' addresses.
+      // This machine cannot resolve the members' names, so let the cluster file's gateway collect their
+      // reports. It may be on this machine, and has already resolved their addresses.
       const relayed = await fetchReports(gatewayUrl).catch(() => Promise.reject(error))
       process.stderr.write(`DNS does not resolve the members' names here, so ${gatewayUrl} has asked them\n`)
       return relayed

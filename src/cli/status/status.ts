@@ -49,7 +49,8 @@ export interface StatusDetails {
 
 /**
  * Renders the cluster's overall health, what is unreachable, the served head, and tables of gateways,
- * replicas and masters.
+ * replicas and masters. `status` summarizes all members' reports. `report` is one gateway's own report, which
+ * is undefined if no gateway has responded.
  */
 export function renderStatus(
   { status, report }: { readonly status: ClusterStatus; readonly report: GatewayReport | undefined },
@@ -154,7 +155,8 @@ function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: num
 function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: number): string[] {
   const { shown, rest } = limitRows(report.masters, rowsMax, ({ client }) => client === 'connected')
 
-  // Omit an unreachable node, which the table shows, and the feed conditions that are already listed for replicas.
+  // Omit two kinds of conditions: that the node is unreachable, which the table already shows, and problems
+  // with the feed that are already listed for replicas.
   const isListed = (code: ConditionCode): boolean =>
     code.startsWith('feed/') && report.replicas.some(({ conditions }) => conditions.includes(code))
   const isOwn = (code: ConditionCode): boolean => code !== 'master/client-unreachable' && !isListed(code)
@@ -181,7 +183,10 @@ function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: numb
   ]
 }
 
-/** Returns `down`, `missing` or `unknown` for a member of which there is no status. */
+/**
+ * Returns `down`, `missing` or `unknown` for a member that the gateway cannot reach, as the cluster's status
+ * classifies it.
+ */
 function absenceOf({ address }: { readonly address: string }, { members }: ClusterStatus): string {
   return members.find((member) => member.address === address && member.role !== 'gateway')?.state ?? 'down'
 }
@@ -195,7 +200,8 @@ function groupedConditions(
   return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => {
     const who = listNames(same.map(({ id }) => id))
 
-    // Point to the "rules" line, because the usual remedy of this condition is to run `drover status`.
+    // Point to the "rules" line of this output. The usual text of this condition advises running `drover
+    // status`, which the user has just done.
     if (code === 'fork/no-rules' && report?.rules)
       return `  ${who}: following without trusted rules (${code}): see "rules" above`
     return conditionLines(who, [code])
@@ -233,7 +239,10 @@ function conditionLines(id: string, conditions: readonly ConditionCode[]): strin
   return conditions.map((code) => `  ${id}: ${conditionText(code)}`)
 }
 
-/** Renders a table of the masters with their states and the feed positions that they need to restart. */
+/**
+ * Renders a table of the masters with their states. A master's restart position is the oldest record of the
+ * feed that it would have to read again after a restart.
+ */
 export function renderMasters(masters: readonly MasterPosition[]): string {
   const available = masters.filter((master) => master.kind === 'ok')
   const states: Readonly<Record<string, string>> = available[0]?.states ?? {}
