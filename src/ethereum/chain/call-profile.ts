@@ -7,6 +7,9 @@
  * system account. A *sample* is a served call that the master repeats at the node; if the results differ, the
  * account at fault is *refuted*, and calls that involve it are forwarded.
  *
+ * A replica asks a master for a *check*, which is a sample or a program that confirms facts. It also asks for
+ * *reports*, which list the master's new profiles, facts and refuted accounts.
+ *
  * Release 0.3.0 has the same methods with other contents. Members of that release and of later ones ignore
  * each other's profiles, and forward their calls instead.
  */
@@ -16,8 +19,8 @@ import type { Hex } from '#base/lib/bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 
 /**
- * The version of these messages. It is part of each report, each request for one, and the fingerprint.
- * Release 0.3.0 sends no version.
+ * The version of these messages. It is part of each report, each request for one, and each profile's
+ * `fingerprint`. Release 0.3.0 sends no version.
  */
 export const PORTABLE_VERSION = 2
 
@@ -31,18 +34,22 @@ export const PORTABLE_METHODS = { report: 'portable.report', check: 'portable.ch
 export interface CallProfile {
   readonly block: BlockRef
   /**
-   * A hash of the node's behaviour. It covers the profile except for the environment, the estimates, and a
-   * gas cap that varies by block. A fact is valid for only one fingerprint.
+   * A hash of the node's behaviour: its version and active forks, `fork`, `surcharges`, `unconfirmed`, the
+   * results of its precompiles, and `gasCap` unless that varies by block. A fact is valid for only one
+   * fingerprint.
    */
   readonly fingerprint: string
   /** The Ethereum fork that fits best. */
   readonly fork: 'osaka' | 'amsterdam' | 'prague' | 'cancun'
-  /** What the node charges beyond that fork's prices. */
+  /**
+   * The gas that the node charges beyond that fork's prices for each of: a cold account, a cold storage read,
+   * a cold storage write, setting a new slot, and changing a slot.
+   */
   readonly surcharges: readonly number[]
   /**
    * The features in which the node differs from Drover's EVM: opcodes and precompiles, such as `CLZ` and
-   * `0x5`; the probe's snippets `value`, `halts` and `delegation`; and `defaultGas` or `givenGas` for the gas
-   * at a call's start.
+   * `0x5`; `value` for transfers of value, `halts` for subcalls that halt, and `delegation` for EIP-7702; and
+   * `defaultGas` or `givenGas` for the gas at the start of a call without or with a gas limit.
    */
   readonly unconfirmed: readonly string[]
   /** The values of the opcodes that read the environment. `BLOCKHASH` is that of the previous block. */
@@ -118,19 +125,20 @@ export interface Confirmation extends Comparison {
   readonly kind: 'confirmation'
   readonly facts: readonly string[]
   /**
-   * True if the program is the driver, a small contract that makes the calls under test. Its output has one
-   * row for each fact, or one row for all.
+   * True if the program is the driver, a small contract that makes the calls under test. Its output has a row
+   * for each call, with the outcome and the gas. There is either one row for each fact, or one row for all
+   * facts.
    */
   readonly isDriver: boolean
   /**
-   * The key of the sender, if a caller has chosen it. If the node refuses that sender, the facts are neither
-   * confirmed nor recorded as failed.
+   * The key that identifies the program's sender, if a caller has chosen that sender. If the node refuses
+   * calls from it, the facts are neither confirmed nor recorded as failed.
    */
   readonly sender?: string | undefined
   /**
-   * Set if the outcomes could also differ for a reason that the caller controls. A difference is then
-   * recorded under this key instead of the facts' keys, so that one caller cannot prevent the facts from
-   * being confirmed for others.
+   * Set if the outcomes could also differ for a reason that the caller controls, such as its state overrides.
+   * A difference is then recorded under this key instead of the facts' keys, so that one caller cannot
+   * prevent the facts from being confirmed for others.
    */
   readonly failureKey?: string | undefined
 }
@@ -178,6 +186,7 @@ export interface ReportCursor {
 export interface PortableReport {
   readonly version?: number
   readonly cursor: ReportCursor
+  /** True if portable calls are turned off, or suspended because too many samples have differed. */
   readonly isOff: boolean
   /** The fingerprint at the node's head. */
   readonly fingerprint?: string | undefined

@@ -6,13 +6,14 @@ import { commonDialect } from './dialect.ts'
 
 /**
  * The names of the settings:
- * - `gasCap`: the gas of a call (geth's `--rpc.gascap`).
- * - `logQueryLimit`: the addresses of a log filter, and its alternatives for one topic (`--rpc.logquerylimit`).
- * - `logRangeLimit`: `toBlock - fromBlock` of a log query (`--rpc.rangelimit`).
- * - `batchRequestLimit`: the calls of a batch (`--rpc.batch-request-limit`).
+ * - `gasCap`: the maximum gas of a call (geth's `--rpc.gascap`).
+ * - `logQueryLimit`: the maximum number of addresses in a log filter, and of alternatives for one topic
+ * (`--rpc.logquerylimit`).
+ * - `logRangeLimit`: the maximum `toBlock - fromBlock` of a log query (`--rpc.rangelimit`).
+ * - `batchRequestLimit`: the maximum number of calls in a batch (`--rpc.batch-request-limit`).
  * - `minPriorityFee`: the lowest tip that the pool accepts, in wei per gas (`--txpool.pricelimit`).
- * - `dialect`: how its responses differ from geth's (dialect.ts).
- * - `absentTraits`: the traits of a dialect that it was seen to lack.
+ * - `dialect`: a bit for each way in which the node's responses were seen to differ from geth's (dialect.ts).
+ * - `absentTraits`: the same bits, for the ways in which they were seen not to differ.
  */
 export const CLIENT_SETTINGS = [
   'gasCap',

@@ -1,15 +1,19 @@
 /**
- * A node's dialect: the ways in which its successful responses differ from geth's. A master observes them
- * (master/profile/probe-dialect.ts) and announces them with the node's settings, and replicas then respond alike.
+ * A node's dialect: the ways in which its successful responses differ from geth's. Each such way is a
+ * *trait*. A master observes them (master/profile/probe-dialect.ts) and announces them with the node's
+ * settings, and replicas then respond alike.
  */
 
 /** The bit of each trait. Bits are part of the feed's format, so a new trait takes a new one. */
 const BITS = {
   /** Transactions lack `blockTimestamp`. */
   noTransactionTimestamp: 1 << 0,
-  /** Deposits have `yParity`, and lack `to` if they create a contract. */
+  /** OP Stack deposits have `yParity`, and lack `to` if they create a contract. */
   depositParity: 1 << 1,
-  /** A deposit counts as an ordinary transaction: its receipt has the L1 fee fields, and its trace is op-revm's. */
+  /**
+   * A deposit counts as an ordinary transaction: its receipt has the L1 fee fields, and it is traced as in
+   * op-revm, the EVM of op-reth.
+   */
   ordinaryDeposits: 1 << 2,
   /** prestateTracer omits `codeHash`. */
   noCodeHash: 1 << 3,
@@ -64,8 +68,8 @@ export function withAbsentTraits(absent: Dialect, observed: ObservedTraits): Dia
 }
 
 /**
- * Returns the traits that some node has shown and no node was seen to lack. So geth's form applies where
- * nodes differ, and a node that has shown nothing about a trait does not affect it.
+ * Returns the traits that some node has shown and no node was seen to lack. Where nodes differ, replicas thus
+ * respond as geth does. A node that has shown nothing about a trait does not affect it.
  */
 export function commonDialect(
   nodes: readonly { readonly dialect?: Dialect; readonly absentTraits?: Dialect }[],

@@ -23,16 +23,19 @@ export interface StateView {
   /** Writes the slot's 32-byte value to `out`, which is zeros if the slot is absent. `slot` is 32 bytes. */
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
   /**
-   * Returns whether the account has any non-zero slot, for a delta's `cleared` list. A view that cannot tell must
-   * omit this method rather than guess.
+   * Returns whether the account has any non-zero slot. A delta must list a deleted account as `cleared`
+   * exactly if it had one. A view that cannot tell must omit this method rather than guess.
    */
   hasStorage?(address: Address): boolean
   /**
-   * Lists the account's non-zero slots by hash, and by plain key too if the view knows it. A delta needs them if its
-   * block destroys an account with storage and creates it again. Returns undefined unless the view has all of them.
+   * Lists the account's non-zero slots by hash, and by unhashed key too if the view knows it. A delta needs
+   * them if its block destroys an account with storage and creates it again. Returns undefined unless the
+   * view has all of them.
    */
   slotKeys?(address: Address): Iterable<{ readonly hash: Hash32; readonly key?: Hash32 }> | undefined
-  /** Reads by hashed address and slot, for the previous values of a delta without preimages. */
+  /**
+   * Reads by hashed address and slot. This yields the previous values of a delta that has only hashed keys.
+   */
   readonly byHash?: HashedReads
   /** Returns the code with this hash, or undefined if it is not available locally (missing). */
   code(codeHash: Hash32): Uint8Array | undefined
@@ -42,7 +45,8 @@ export interface StateView {
    */
   blockHash(number: number, out: Uint8Array): Lookup
   /**
-   * Lets the EVM read accounts and slots directly from the native store; see `HostState.select`. A view that
+   * Lets the EVM read accounts and slots directly from the store in native code, without calling this view.
+   * Returns the ID of this state there, or 0 if that is not possible; see `HostState.select`. A view that
    * wraps another may delegate this method only if it neither changes nor records the values that the store
    * has.
    */

@@ -182,9 +182,11 @@ export function nonceOf(address: Uint8Array, view: Accounts): bigint | MissingOu
 }
 
 /**
- * Returns the nonce to pass to revm, which does not validate it for calls. A new contract's address comes
- * from the account's own nonce. From Amsterdam on, however, revm 43 uses the transaction's nonce to decide
- * whether that address is new and costs state gas (EIP-8037).
+ * Returns the transaction nonce to pass to revm, which does not validate it for calls. It is 0, except for a
+ * contract creation from Amsterdam on, which gets the sender's real nonce.
+ *
+ * A new contract's address always comes from the account's own nonce. From Amsterdam on, however, revm 43
+ * uses the transaction's nonce to decide whether that address is new and costs state gas (EIP-8037).
  */
 export function creatorNonce(
   { from, to }: Message,

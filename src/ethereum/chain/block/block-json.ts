@@ -22,8 +22,8 @@ import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
 
 /**
- * Returns whether the block has a system transaction that cannot be rebuilt from JSON, so that the caller
- * must also fetch `debug_getRawBlock`.
+ * Returns whether the block has a system transaction (one of a chain's own type, such as a Polygon state
+ * sync) whose bytes cannot be rebuilt from JSON. The caller must then also fetch `debug_getRawBlock`.
  *
  * @throws Fault chain/malformed
  */

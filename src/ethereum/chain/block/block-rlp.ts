@@ -41,7 +41,8 @@ export function blockFromRlp(item: RlpItem): SenderlessBlock {
 }
 
 /**
- * Decodes a block like {@link blockFromRlp}, but keeps whatever has an unknown layout as opaque bytes.
+ * Decodes a block like {@link blockFromRlp}, but also accepts header fields, transaction types and body
+ * elements that this release does not know. It keeps their bytes without interpreting them.
  *
  * @throws Fault chain/rlp, chain/malformed
  */

@@ -16,14 +16,14 @@ export interface ClientChain {
   readonly blockTimeMs: number
   /**
    * The number of the newest block that the master has proven or has read from the feed. A block from the
-   * feed does not count if `blocks` contradict it.
+   * feed does not count if `blocks` has another hash at its height.
    */
   readonly provenNumber: number
   /**
    * True if the block after `provenNumber` on this chain is invalid. Gateways must then not follow the chain.
    */
   readonly isDisproved: boolean
-  /** The master's cap on forwarded calls. */
+  /** The maximum number of forwarded calls that the master runs at its node at once. */
   readonly callsMax: number
 }
 

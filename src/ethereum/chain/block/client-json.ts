@@ -1,7 +1,8 @@
 /**
- * What a node's JSON has that a replica cannot derive from a block without rules, such as L1 fees or
- * the fields of an unknown transaction type. It is kept as the difference from Drover's own encoding
- * (ethereum/rpc/encode/opaque-json.ts), and nothing proves it.
+ * The fields of a node's JSON that a replica cannot derive for a block for which Drover has no trusted rules,
+ * such as L1 fees or the fields of an unknown transaction type. The master compares the node's JSON with the
+ * JSON that Drover would produce for the block (ethereum/rpc/encode/opaque-json.ts), and puts the differences
+ * into the frame. Nothing proves them.
  */
 import { type JsonObject, jsonHash, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { type Hex, utf8 } from '#base/lib/bytes.ts'
@@ -29,7 +30,10 @@ export interface BlockJsonChanges extends LogChanges {
   readonly block: FieldChanges
   /** The changes to the response of `eth_getHeaderBy*` and to `newHeads` notifications. */
   readonly header: FieldChanges
-  /** The hashes of transactions that the node lists although no root commits to them. Only a node serves these. */
+  /**
+   * The hashes of transactions that the node lists although no root in the header commits to them, such as
+   * Polygon's older state syncs. Only a node serves these transactions.
+   */
   readonly uncommitted?: readonly Hex[]
   /**
    * `withdrawalsRoot` has an unknown meaning or name, so no withdrawals are proven and only a node serves the block.
@@ -45,8 +49,8 @@ export interface ClientJson extends BlockJsonChanges {
 }
 
 /**
- * Maximum size of the changes to a block's transactions and receipts, which is half of V8's longest string. A
- * gigagas of transfers on the OP Stack needs 15 MiB.
+ * Maximum size of the changes to a block's transactions and receipts, which is half of V8's longest string.
+ * For comparison, an OP Stack block with a billion gas of transfers needs 15 MiB.
  */
 const BYTES_MAX = 256 * 2 ** 20
 /**
@@ -56,7 +60,7 @@ const BYTES_MAX = 256 * 2 ** 20
 const BLOCK_BYTES_MAX = 4 * 2 ** 20
 
 /**
- * Checks that replicas can receive, store and serve what a node has added.
+ * Checks that the differences are small enough for replicas to receive, store and serve.
  *
  * @throws Fault chain/malformed
  */

@@ -1,6 +1,8 @@
 /**
  * The result of fork choice at one feed position: the head, safe and finalized blocks. Heads are ordered by
- * feed position and step, never by block number. See `docs/internals/fork-choice.md`.
+ * feed position, never by block number, because a reorg can lower the number. A node head has no record on
+ * the feed, so it keeps the position of the last head from the feed, and a counter, its *step*, orders it.
+ * See `docs/internals/fork-choice.md`.
  */
 import { type BlockRef, sameBlock } from './block-ref.ts'
 
@@ -24,15 +26,19 @@ export interface DecidedHead {
 }
 
 /**
- * The feed positions at which fork choice last lowered the head and the safe block, and the highest block numbers from
- * which it has ever lowered them.
+ * A summary of all rollbacks on the feed, which are the records that lowered the number of the head or of the
+ * safe block. `head` and `safe` are the feed positions of the last rollback of each. `headFrom` and
+ * `safeFrom` are the highest block numbers from which each has ever been lowered.
  */
 export type Rollbacks = Readonly<Record<'head' | 'safe' | 'headFrom' | 'safeFrom', number>>
 export const NO_ROLLBACKS: Rollbacks = { head: 0, safe: 0, headFrom: 0, safeFrom: 0 }
 
 /**
  * Returns true if `next` has a lower head or safe block than `served`, and no rollback on the feed explains
- * that. If `next` is the later of the two heads, this means that the feed has lost the record that decided
+ * that. A rollback explains it if one came after the position of `served`, and one began at or above the
+ * served block's number. If `rollbacks` is unknown, the result is false.
+ *
+ * If `next` is the later of the two heads, true means that the feed has lost the record that decided
  * `served`.
  */
 export function fallsShortOf(
@@ -75,9 +81,13 @@ export function sameHead(a: DecidedHead, b: DecidedHead): boolean {
 }
 
 /**
- * Returns true if `next` may follow `served`, when at least one of them is a node head. Feed positions then
- * do not order the blocks. So only the direct successor of `served`, which was chosen with knowledge of it,
- * may have a lower block. Any other head must be later and must not be lower.
+ * Returns true if `next` may follow `served`, when at least one of them is a node head. Feed positions alone
+ * then do not show which block is newer, so there are two cases:
+ *
+ * - If `next` has exactly the step that `stepAfter` gives it, it was chosen with knowledge of `served`. It
+ * may then have any block, even a lower one.
+ * - Otherwise `next` must be later by position or step, and its block must not be lower. At the same height,
+ * a head from the feed must also have the same block.
  */
 export function mayFollowNodeHead(served: DecidedHead, next: DecidedHead): boolean {
   const isSamePosition = next.position === served.position

@@ -1,4 +1,7 @@
-/** The result type of block and header validation: a header field that differs from its expected value. */
+/**
+ * The result of a failed check of a block or header: a header field that differs from the value computed for
+ * it.
+ */
 export interface Difference {
   /** The name of the header field. */
   readonly field: string

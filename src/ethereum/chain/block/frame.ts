@@ -38,8 +38,9 @@ export interface Block {
 }
 
 /**
- * Proof levels: how thoroughly a frame's delta was verified, weakest first
- * (`docs/concepts/guarantees.md#what-is-verified`).
+ * Proof levels: how thoroughly a frame's delta was verified (`docs/concepts/guarantees.md#what-is-verified`).
+ * `none` means not at all, `receipts` covers everything but the state root, and `root` covers the whole
+ * block. No master of this release produces `hash`, which counts like `root`.
  *
  * The last two mark the frames of a gap. After a `healing` frame, the state is still incomplete and does not
  * match that frame's block. After a `healed` frame, it matches again.
@@ -62,7 +63,18 @@ export function isProven(level: Level): boolean {
   return level !== 'none'
 }
 
-/** The source from which a master computed the delta. */
+/**
+ * The sources from which a delta can be computed:
+ * - `bal`: the block's access list (EIP-7928).
+ * - `witness`: executing the block on a witness.
+ * - `execute`: executing it on a local store or on a replica's state.
+ * - `trace`: executing it on unproven state from a dev node.
+ * - `file`: the frame was not derived by a master, as for a genesis or an older block without its delta.
+ * - `proofs`: executing it on state from `eth_getProof`.
+ * - `outcome`: a list of changes that reth reports.
+ * - `hints`: comparing the two state tries, with proofs of the keys that the block has probably written.
+ * - `walk`: comparing the two state tries over the node's P2P port.
+ */
 export const SOURCES = [
   'bal',
   'witness',
@@ -90,9 +102,11 @@ export interface Frame {
    */
   readonly before?: ValuesBefore
   /**
-   * How the senders were obtained: `recovered` from their signatures, or `claimed`. Claimed senders may have
-   * come from the node, and executing the block has verified them. In a frame without rules, `claimed` means
-   * that some transactions have no signature that Drover can read, so that their senders are unproven.
+   * How the senders were obtained. `recovered` means from their signatures.
+   *
+   * `claimed` senders may have come from the node, and executing the block has verified them. In a frame with
+   * `withoutRules`, however, `claimed` means that some transactions have no signature that Drover can read,
+   * so that their senders are unproven.
    */
   readonly senders: 'recovered' | 'claimed'
   readonly source: Source
@@ -106,7 +120,10 @@ export interface Frame {
   readonly clientJson?: ClientJson
 }
 
-/** A frame without its state changes, as backfill and snapshots store older blocks. */
+/**
+ * A frame without its state changes. Older blocks that a replica fetches or takes from a snapshot have this
+ * form.
+ */
 export type BlockFrame = Pick<Frame, 'block' | 'receipts' | 'withoutRules' | 'clientJson'>
 
 /** Returns the number and hash of a header as a block reference. */

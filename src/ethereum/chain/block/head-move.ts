@@ -22,6 +22,9 @@ export interface HeadMove {
   readonly position: number
   /** `cut` if there are too many blocks to list; the receiver must request them by range. */
   readonly change: HeadChange | 'cut'
-  /** Set if the added blocks below the new head are known not to have been heads. Otherwise each may have been one. */
+  /**
+   * Set if the node went from the old head to the new one in one step, so that the added blocks in between
+   * were never its head. If it is absent, each of them may have been the head.
+   */
   readonly isDirect?: true
 }

@@ -33,7 +33,10 @@ export function hasUnknownParts({
 /**
  * Checks a body against the roots in its header.
  *
- * @param json.block how the node's JSON names the header's fields, where it departs from Ethereum's order
+ * @param json.block how the node's JSON differs from Drover's reading of the header, which shows the real
+ * `withdrawalsRoot` on a chain that orders its header fields differently
+ * @param json.lacksWithdrawals set if `withdrawalsRoot` has an unknown meaning on this chain. A body that
+ * ends after its ommers then passes without a check of that root.
  * @returns the first mismatch, or undefined
  */
 export function opaqueBodyDifference(
@@ -72,9 +75,10 @@ function withdrawalsDifference(block: SenderlessBlock, { set, omit }: FieldChang
   const root = set?.['withdrawalsRoot'] ?? (inPosition && toHex(inPosition))
 
   if (withdrawals?.length === 0) {
-    // Accept an empty list without comparing it only where the root is known to have another meaning. The
-    // empty list alone is no evidence of that, because a node could then hide withdrawals. The type of the
-    // first transaction is evidence, because the transactions root proves it.
+    // Accept an empty list without comparing it only where the root is known not to be that of a list: at
+    // genesis, if it is zero, or on a chain that redefines it, as the OP Stack does. The type of the first
+    // transaction identifies such a chain, and the transactions root proves that type. Accepting every empty
+    // list would let a node hide withdrawals.
     const isRedefined = systemTypeOf(transactions[0]?.raw[0] ?? 0)?.commitments !== undefined
     if (isRedefined || header.number === 0 || root === ZERO_ROOT) return undefined
   }

@@ -45,11 +45,18 @@ export function receiptsRootAndBloom(receipts: readonly Receipt[]): ReceiptsComm
 export interface ReceiptsCommitment {
   readonly root: Uint8Array
   readonly bloom: Uint8Array
-  /** Each receipt as `encodeReceipt` returns it, but short-lived. */
+  /**
+   * Each receipt as `encodeReceipt` returns it. The arrays share a larger buffer, so do not keep them or send
+   * them to another thread.
+   */
   readonly encoded: readonly Uint8Array[]
 }
 
-/** Returns the receipt as the receipts root covers it: without its extra fields, if its type leaves those out. */
+/**
+ * Returns the receipt as the receipts root covers it. Some transaction types add fields to their receipts
+ * (`extra`) that the root leaves out, such as the nonce of an OP Stack deposit before Canyon. Those are
+ * removed.
+ */
 function committed(receipt: Receipt): Receipt {
   if (receipt.extra === undefined || systemTypeOf(receipt.type)?.isInRoot?.(receipt.extra) !== false)
     return receipt
@@ -79,7 +86,10 @@ export function requestsHash(requests: readonly Uint8Array[]): Uint8Array {
   return sha256(concatBytes(...requests.filter(({ length }) => length > 1).map((request) => sha256(request))))
 }
 
-/** Computes the root of a small, full state. Zero slots are skipped. */
+/**
+ * Computes the state root from all accounts and slots of a state that is small enough for memory. Zero slots
+ * are skipped.
+ */
 export function stateRoot(accounts: readonly AccountChange[], slots: readonly SlotChange[]): Uint8Array {
   const storage = Map.groupBy(slots, ({ address }) => toHex(address))
 

@@ -27,7 +27,8 @@ export function blockDifference(block: Block): Difference | undefined {
   if (hasUnknownParts({ block, receipts: [] }))
     return { field: 'layout', expected: 'unknown fields or transactions', computed: 'those of a known fork' }
 
-  // On some chains, the type of the first transaction gives these two header fields another meaning.
+  // On the OP Stack, `withdrawalsRoot` and `blobGasUsed` can have another meaning. The type of the first
+  // transaction identifies such a chain, and supplies the values to expect.
   const redefined = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
   // A genesis has no withdrawals, so any `withdrawalsRoot` is accepted.
   const isGenesis = header.number === 0 && withdrawals?.length === 0
@@ -59,8 +60,8 @@ export function receiptsDifference(
   { root, bloom } = receiptsRootAndBloom(receipts),
 ): Difference | undefined {
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
-  // Skip the gas from Amsterdam on, because a block's gas is then the larger of two sums that the receipts do not
-  // contain (EIP-8037).
+  // Skip the gas from Amsterdam on. A block's gas is then the larger of its regular gas and its state gas
+  // (EIP-8037), and the receipts contain neither sum.
   const isGasInReceipts = header.blockAccessListHash === undefined
 
   return (

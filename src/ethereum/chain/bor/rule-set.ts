@@ -1,6 +1,11 @@
 /**
- * The rule set of Polygon PoS, up to the Salvador fork. The rules up to Dandeli have been tested against a
- * real bor node. Those of the later forks were written from bor's source and the PIPs.
+ * The rule set of Polygon PoS, whose node is bor, up to the Salvador fork. The rules up to Dandeli have been
+ * tested against a real bor node. Those of the later forks were written from bor's source and Polygon's
+ * improvement proposals (PIPs).
+ *
+ * A *sprint* is a run of consecutive blocks by one producer, and a *span* is a longer range with one set of
+ * producers. A *state sync* delivers an event from the bridge on Ethereum, through the *state receiver*
+ * contract.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import { compareField } from '#ethereum/chain/block/difference.ts'
@@ -33,7 +38,8 @@ export const BOR_FORKS = [
   'lisovoPro',
   'giugliano',
   'chicago',
-  // Valencia limits the events that a producer includes. Uburu and Salvador replace code through `blockAlloc`.
+  // Valencia limits the state syncs that a producer includes. Uburu and Salvador replace code through
+  // `blockAlloc`.
   'valencia',
   'austin',
   'uburu',
@@ -110,8 +116,11 @@ function baseFeeDenominator({ has }: BorParameters, parentNumber: number): bigin
 }
 
 /**
- * Returns the steps that run after a block's transactions. Before Madhugiri, the first block of a sprint may
- * commit a span and state syncs, which only the state root reflects.
+ * Returns the steps that run after a block's transactions, or the reason why the block cannot be executed.
+ *
+ * Until both Rio and Madhugiri are active, the first block of a sprint may make system calls that commit a
+ * span and state syncs. The block does not record them, so it can be executed only if they come with it as
+ * `systemCalls`.
  */
 function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAlloc }: BorParameters) {
   const mayCommit = !(has('rio') && has('madhugiri')) && header.number % sprintBlocks === 0

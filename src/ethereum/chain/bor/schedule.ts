@@ -25,8 +25,8 @@ export const borFamily: ChainFamily = {
     ...BOR_FORKS.map((fork) => `bor.${fork}Block`),
   ],
   untestedKeys: BOR_FORKS.slice(BOR_FORKS.indexOf('valencia')).map((fork) => `bor.${fork}Block`),
-  // Replicas do not need `blockAlloc`: it takes effect after a block's transactions, so no call or trace
-  // depends on it.
+  // Replicas do not need `blockAlloc`, which replaces the code of contracts at given blocks. It takes effect
+  // after a block's transactions, so no call or trace depends on it.
   parameterKeys: ['sprint', 'burntContract', 'coinbase', 'stateReceiverContract'],
   read,
 }
@@ -67,7 +67,7 @@ function read(json: JsonObject): ChainConfig {
     }
 
     const unmerged = older.simulatedRules({ number: from, timestamp: 0, merged: false }).fork
-    // Lisovo added CLZ, the last part of Osaka's EVM.
+    // The Lisovo fork added the opcode CLZ, which was the last part of Osaka's EVM that Polygon lacked.
     const fork = has('lisovo') ? 'osaka' : (SHARED_FORKS.findLast((one) => has(one)) ?? unmerged)
     return [from, { chainId: older.chainId, fork, set: borRuleSet({ has, ...values, ...fixed }) }]
   })

@@ -1,6 +1,8 @@
 /**
- * Polygon's state sync transaction, type 0x7f (PIP-74). From Madhugiri on, a block's bridge events form its
- * last transaction, whose payload is a list of `[id, receiver, data, Ethereum transaction hash]`.
+ * Polygon's state sync transaction, type 0x7f (PIP-74), which delivers events from the bridge on Ethereum.
+ * From the Madhugiri fork on, a block's events form its last transaction, whose payload is a list of `[id,
+ * receiver, data, Ethereum transaction hash]`. The node passes each event to the *state receiver*, a system
+ * contract, which then calls the event's own receiver.
  */
 import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'

@@ -66,7 +66,10 @@ export class JsonDocument {
     return new Map(fields.map(([folded, { values }]) => [folded, values]))
   }
 
-  /** Decodes a value. Integers beyond 2^53 become bigints. */
+  /**
+   * Decodes a value. Integers beyond 2^53 become bigints. Repeated keys are merged in objects that are less
+   * than `STRUCT_DEPTH_MAX` levels deep, and deeper ones are left to JSON.parse.
+   */
   value(field: Field, what: string, depth = 0): unknown {
     const at = field[0] as number
     if (this.#bytes[at] !== OPEN_OBJECT || depth === STRUCT_DEPTH_MAX) return this.#decode(at, this.#end(at))

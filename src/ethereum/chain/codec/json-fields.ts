@@ -50,7 +50,7 @@ const WORD_MAX = 2n ** 256n - 1n
 
 /**
  * Parses a hex quantity of at most 256 bits. Decimal numbers and decimal strings are accepted too, because
- * files contain them.
+ * genesis files and chain configs contain them.
  *
  * @throws Fault chain/malformed
  */

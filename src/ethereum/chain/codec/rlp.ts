@@ -18,11 +18,12 @@ export interface RlpLimits {
 }
 
 /**
- * Returns the default limits for an input. They are not fixed, because on some chains only gas limits the
- * size of a block or receipt. They only keep memory in proportion to the input.
+ * Returns the default limits for an input. They grow with the input, because on some chains only gas limits
+ * the size of a block or receipt. They allow one item for every 6 bytes, which is as dense as a valid receipt
+ * gets: an empty log has 4 items in 24 bytes.
  */
 function limitsFor({ length }: Uint8Array): RlpLimits {
-  return { bytesMax: length, itemsMax: Math.max(2_000_000, Math.ceil(length / 6)) } // an empty log has 4 items in 24 bytes
+  return { bytesMax: length, itemsMax: Math.max(2_000_000, Math.ceil(length / 6)) }
 }
 
 /** Encodes an item as RLP into a new array. */
@@ -32,7 +33,10 @@ export function encodeRlp(item: RlpItem): Uint8Array {
   return out
 }
 
-/** Encodes an item into a {@link shortLived} array, for RLP that is hashed or copied immediately. */
+/**
+ * Encodes an item into a {@link shortLived} array, which is part of a shared buffer and must not be kept. Use
+ * it for RLP that is hashed or copied immediately.
+ */
 export function shortLivedRlp(item: RlpItem): Uint8Array {
   const out = shortLived(encodedLength(item))
   write(item, out, 0)

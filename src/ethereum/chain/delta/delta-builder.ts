@@ -1,6 +1,11 @@
 /**
  * Builds canonical deltas from unordered changes, validates untrusted deltas, and reads single entries from a
- * delta's columns.
+ * delta.
+ *
+ * A delta has a *row* for each changed account or slot, and stores each field as a *column*: one byte array
+ * with that field of all rows. A canonical delta has each key once, sorted by its keccak-256 hash. The
+ * *plain* keys, which are the unhashed addresses and slot keys, are optional, and are called the delta's
+ * *preimages*.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -179,7 +184,10 @@ export function slotAt(delta: Delta, i: number): SlotChange {
   }
 }
 
-/** Writes the account at index `i` to `out`, in the layout of `StateView.account`. */
+/**
+ * Writes the account at index `i` to `out`: 8 bytes of nonce, 32 of balance and 32 of code hash, as
+ * `StateView.account` does.
+ */
 export function readAccount(columns: AccountColumns, i: number, out: Uint8Array): Lookup {
   const { exists, nonces, balances, codeHashes } = columns
   if (exists[i] !== 1) return Lookup.absent

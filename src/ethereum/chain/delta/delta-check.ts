@@ -1,6 +1,9 @@
 /**
  * Checks that a delta is canonical, as far as that is possible without the state. Canonical deltas with the
  * same changes have the same bytes, and no part of a delta contradicts another.
+ *
+ * A delta stores each field of its accounts and slots as a *column*: one byte array with a fixed width for
+ * each entry. Its `cleared` lists the accounts whose whole storage the block removes.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { compareBytes, equalBytes, toHex } from '#base/lib/bytes.ts'
@@ -28,7 +31,8 @@ export function deltaProblem(delta: Delta): string | undefined {
 }
 
 /**
- * Checks that `before` is well formed and has one entry for each account and slot of the delta.
+ * Checks that `before`, the values that a delta replaces, is well formed and has one entry for each account
+ * and slot of the delta.
  *
  * @returns a description of the first violation, or undefined
  */

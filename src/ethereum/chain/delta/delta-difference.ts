@@ -17,8 +17,8 @@ export interface DeltaDifference {
 
 /**
  * Finds the first key that differs between two deltas. Accounts are compared first, then slots, cleared
- * storage and codes, each in the order of their hashed keys. The key is shown by its hash unless a delta that lists it
- * has preimages.
+ * storage and codes, each in the order of their hashed keys. The key is shown by its hash, unless a delta
+ * that lists it also has the unhashed keys (`preimages`).
  *
  * @returns undefined if the deltas are equal
  */

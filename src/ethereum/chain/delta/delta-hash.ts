@@ -14,8 +14,8 @@ export function deltaHash(delta: Delta): Uint8Array {
 }
 
 /**
- * Serializes a delta for hashing, into a short-lived array. Different deltas never have the same bytes,
- * because the length of each section follows from the sections before it.
+ * Serializes a delta for hashing. The result is part of a shared buffer, and must not be kept. Different
+ * deltas never have the same bytes, because the length of each section follows from the sections before it.
  */
 export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Array {
   return shortLivedJoin([

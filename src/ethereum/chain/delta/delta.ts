@@ -1,11 +1,13 @@
 /**
  * The delta: a block's net state change. It depends only on the states before and after the block. An account
- * is listed iff its existence, nonce, balance or code hash differs, and a slot iff its value differs. As in the
- * state trie, accounts and slots are identified by the keccak-256 hashes of their keys, and entries are sorted by
- * those hashes. Honest masters therefore produce identical deltas, even from a source that has no plain keys.
+ * is listed iff its existence, nonce, balance or code hash differs, and a slot iff its value differs. As in
+ * the state trie, accounts and slots are identified by the keccak-256 hashes of their keys, and entries are
+ * sorted by those hashes. Honest masters therefore produce identical deltas, even from a source that lacks
+ * the *plain* keys, which are the unhashed addresses and slot keys.
  *
  * A delta is stored as columns rather than objects, because columns can be hashed, sent and stored without
- * conversion.
+ * conversion. A column is one byte array with one field of all entries: `n × 32` below means 32 bytes for
+ * each entry.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 

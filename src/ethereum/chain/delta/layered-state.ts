@@ -14,11 +14,16 @@ interface Entry<Columns> {
 
 interface Storage {
   readonly slots: Map<string, Entry<SlotColumns>>
-  /** The account's storage in the base state was deleted. */
+  /**
+   * True if a delta has deleted the account's storage, so that its slots in the underlying state no longer
+   * count.
+   */
   readonly isCleared: boolean
 }
 
-/** Layers deltas over a base state. They are read in place, so the caller must not modify them. */
+/**
+ * Layers deltas over an underlying state, `base`. They are read in place, so the caller must not modify them.
+ */
 export class LayeredState implements StateView {
   readonly #base: StateView
   readonly #accounts = new Map<string, Entry<AccountColumns>>()

@@ -1,6 +1,8 @@
 /**
- * An in-memory state overlay for changes that are not stored, such as state overrides or those of a partly executed
- * block. Keys stay plain, so nothing is hashed.
+ * An in-memory state overlay for changes that are not stored, such as state overrides or those of a partly
+ * executed block. It looks changes up by address and slot key, so nothing is hashed. "Base state" here means
+ * the state below the overlay, and the class is unrelated to the staged state of a replica that copies reth's
+ * database.
  */
 import { copyOf, equalBytes, shortLived } from '#base/lib/bytes.ts'
 import { addressKey, wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -11,7 +13,10 @@ import { ACCOUNT_BYTES, Lookup, type StateView } from '#ethereum/chain/state-vie
 
 interface Account {
   readonly address: Address
-  /** The account in the layout of `StateView.account`, or undefined if it was deleted. */
+  /**
+   * The account's nonce, balance and code hash, as `StateView.account` writes them, or undefined if it was
+   * deleted.
+   */
   readonly record: Uint8Array | undefined
 }
 

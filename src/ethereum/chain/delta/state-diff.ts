@@ -1,6 +1,7 @@
 /**
- * Builds a block's delta from the values of its keys before and after it. The sources that execute nothing use this,
- * so that they all apply the same definition of a delta (`docs/internals/feed.md` §3).
+ * Builds a block's delta from the values of its keys before and after it. All change sources that do not
+ * execute the block use this, so that they apply the same definition of a delta (`docs/internals/feed.md`
+ * §3).
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import type { AccountLeaf } from '#ethereum/chain/proof/account-leaf.ts'

@@ -4,7 +4,8 @@ import { assert } from '#base/lib/assert.ts'
 import type { Delta, ValuesBefore } from './delta.ts'
 
 /**
- * Reads the previous value of every account and slot that a delta changes, by hash if it has no preimages.
+ * Reads the previous value of every account and slot that a delta changes. It reads by address and slot key
+ * if the delta has those (`preimages`), and otherwise by their hashes.
  *
  * @param view the state before the delta; none of the delta's keys may be missing from it
  */

@@ -126,8 +126,9 @@ function ruleSetBeforeMerge(config: JsonObject, mergeBlock: number | undefined):
 }
 
 /**
- * Returns an unknown fork if the code size limit (EIP-170) does not activate together with EIP-158, as it does in
- * Drover's EVM. geth 1.17.11 can schedule it separately.
+ * Checks that the code size limit (EIP-170) activates together with EIP-158, as it does in Drover's EVM. geth
+ * 1.17.11 can schedule it separately. In that case the result is one made-up fork that no release knows, so
+ * that Drover has no trusted rules from the point at which the two differ. Otherwise the result is empty.
  *
  * @throws Fault chain/malformed
  */
@@ -143,13 +144,16 @@ export function separateEip170(config: JsonObject): ScheduledFork[] {
 
 /**
  * Rejects a schedule that geth also rejects: one in which a fork activates before its predecessor, or without
- * it. This is separate from parsing, because trace prestates contain partial schedules of real chains.
+ * it. Only genesis files get this check. It is separate from parsing, because a config from another source
+ * may have only a part of a real chain's schedule.
  *
  * @throws Fault chain/malformed
  */
 export function checkForkOrder(value: unknown): void {
   const config = normalizeConfig(value)
-  // BPO3 to BPO5 follow Amsterdam since geth 1.17.10, and precede it in older releases. Both orders are valid.
+  // The blob-parameter forks BPO3 to BPO5 follow Amsterdam since geth 1.17.10, and precede it in older
+  // releases. Both orders are valid, so check the timestamp forks once without those three, and once without
+  // Amsterdam.
   const times = ['shanghaiTime', ...BLOB_FORKS]
 
   for (const keys of [
@@ -213,7 +217,13 @@ export function schedulesMerge(config: JsonObject): boolean {
   return total !== undefined && (Number(total) === 0 || isSet('mergeNetsplitBlock') || isSet('shanghaiTime'))
 }
 
-/** Returns the number of the first block after the Merge, or undefined if the config does not specify it. */
+/**
+ * Returns the number of the first block after the Merge, or undefined if the config does not specify it. The
+ * first of these that applies decides: a terminal total difficulty of 0, the known block of a public chain,
+ * `mergeNetsplitBlock`, and `terminalTotalDifficultyPassed`.
+ *
+ * @throws Fault chain/malformed if the config schedules a fork that needs the Merge, but not the Merge itself
+ */
 function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
   const total = config['terminalTotalDifficulty'] ?? undefined
   // Number() may round a large total difficulty (mainnet's), but only the comparison with zero matters here.

@@ -1,6 +1,11 @@
 /**
  * Checks a config of an Ethereum chain against the node's `eth_config` (EIP-7910), and completes it.
  *
+ * That response, the *report*, has an *entry* for the current fork, and for the next and the last upcoming
+ * one. An entry gives a fork's time, fork id, precompiles, system contracts and blob parameters, but no name.
+ * A fork is *unknown* if this release has no rules for it, and *unnamed* if it also has only a placeholder
+ * key in the config, because it was learned from a report.
+ *
  * The config may lack the current fork, which is then added. After that its fork id must equal the reported
  * one, which shows that no earlier fork is missing or at another time. For upcoming forks, the node's report
  * takes precedence: forks that it does not report are removed, and forks that only it reports are added.
@@ -57,8 +62,9 @@ export function agreeWithReport(candidate: ChainConfig, report: Report, chain: R
     if ('config' in agreement || unknown.length === 0) return agreement
   }
 
-  // Report no difference, because an active unknown fork may explain it. Still add the reported forks as unknown ones,
-  // because the operator may trust the active fork, and later forks must then be noticed.
+  // The config has an active unknown fork, which may explain any difference, so report none. Still add the
+  // reported forks as unknown ones. The operator may later declare the active fork harmless, and the forks
+  // after it must then still end the trust in the rules.
   const entries = [current, ...report.upcoming].filter(({ at }) => at > start)
   return { config: withUnnamedForks(candidate, entries) }
 }
@@ -118,9 +124,9 @@ function withUpcomingForks(
   for (const entry of upcoming) {
     if (isUnknownAt(config, previous.at)) return { config: withUnnamedForks(config, [entry]) }
 
-    // Try all known forks up to this entry, then only those at its time, then none, and take the first choice
-    // that fits the fork ids. No fork can lie before the report's next fork, so that entry skips the first
-    // choice.
+    // Choose which of the `known` forks to restore. Try all of them up to this entry, then only those at its
+    // time, then none, and take the first choice that fits the fork ids. The report's next fork has no other
+    // fork before it, so the first choice is not tried for that entry.
     const isNext = entry === upcoming[0]
     const between = known.filter(
       ({ key, at }) => at > previous.at && at <= entry.at && config.json[key] === undefined,
@@ -131,8 +137,8 @@ function withUpcomingForks(
       .find((one) => one !== undefined)
     if (extended === undefined) return { config, uncertainFrom: isNext ? entry.at : previous.at + 1 }
 
-    // Mark the config as uncertain from the first known fork between the two entries, because a fork id confirms the time
-    // of such a fork, but not what it changes.
+    // If a restored fork lies between the two entries, mark the config as uncertain from that fork on. A fork
+    // id confirms the time of such a fork, but not what it changes.
     const unconfirmed = timesOf(extended).find(
       (at) => at > previous.at && at < entry.at && !isUnknownAt(extended, at),
     )
@@ -158,8 +164,12 @@ function withUpcoming(
 }
 
 /**
- * Makes the config have the entry's rules at its activation time, or returns why it cannot. A fork that the
- * config lacks is unknown if its addresses are those of no supported fork, or if it shows no change at all.
+ * Changes the config so that it has the entry's rules at the entry's activation time, or returns why it
+ * cannot.
+ *
+ * If the config has no fork at that time, the entry is added as an unknown fork in two cases: its precompiles
+ * and system contracts match no supported fork, or it shows no change at all, so that it changes something
+ * that `eth_config` does not describe.
  *
  * @param position `first` if the entry has been active for as long as the config describes the chain
  */

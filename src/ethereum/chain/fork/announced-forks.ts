@@ -1,6 +1,11 @@
 /**
- * Computes the forks that a master announces in its heartbeats, so that replicas arrive at its node's rules
- * from the config that they started with.
+ * Computes the forks that a master announces in its heartbeats on the feed. Replicas start with the feed's
+ * original config, and add the announced forks to it, so that they arrive at the rules of the master's node.
+ *
+ * The list can have three special entries. A *cancellation* removes a fork. A *replacement config* takes the
+ * place of the feed's whole config. A *mismatch entry* says that replicas cannot arrive at the node's rules
+ * from its time on, so that they must forward calls. An *unknown* fork is one that this release has no rules
+ * for, and the rules of an *untested* one have never run against a real node.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import { forksIn } from './fork-keys.ts'
@@ -49,8 +54,9 @@ export interface FeedRules {
  * forward calls. The result always has fewer than `ANNOUNCED_FORKS_MAX` entries, so that the caller can add
  * one.
  *
- * @param known.named forks whose keys the node has confirmed. Any other blob-parameter fork was numbered by
- * this master, which may have missed one, so it is announced without its number.
+ * @param known.named forks whose keys the node has confirmed. For any other blob-parameter fork, this master
+ * has chosen the number in its key, as in `bpo3Time`. The master may have missed an earlier one, so the fork
+ * is announced without a number.
  * @param known.activated keys of forks that replicas may have stored as active
  */
 export function forksToAnnounce(
@@ -91,15 +97,17 @@ export function forksToAnnounce(
 }
 
 /**
- * Returns the timestamp from which the config that replicas would arrive at differs from the master's, or undefined if
- * they agree. A difference that has no time of its own is dated `since`.
+ * Returns the timestamp from which `result`, the config that replicas would arrive at, differs from the
+ * master's `config`, or undefined if they agree. For a difference that is not tied to a timestamp, such as
+ * another parameter of the chain, it returns `since`, the time from which both configs are meant to be right.
  */
 function disagreementFrom(result: ChainConfig, config: ChainConfig, since: number): number | undefined {
   if (hasIncompleteForks(result) || result.noRules !== config.noRules) return since
   if (configText(ownRulesIn(result.json)) !== configText(ownRulesIn(config.json))) return since
 
-  // Look for an unknown fork that only one side has. A fork of the feed's config can hide an unnamed fork at the same
-  // time, or be unknown itself.
+  // Look for an unknown fork that only one side has. That happens if the feed's config has an unknown fork of
+  // its own, or if it has a fork at the same time as one that is announced without a name, which is then not
+  // added.
   const inResult = result.unknownForks.map(describeFork)
   const inConfig = config.unknownForks.map(describeFork)
   const unshared = [...config.unknownForks, ...result.unknownForks].find(

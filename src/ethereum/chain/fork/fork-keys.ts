@@ -68,7 +68,16 @@ function find(section: JsonObject, parents: readonly string[]): Found[] {
   })
 }
 
-/** Returns the suffix that a key lacks, or an empty string if it holds no fork. */
+/**
+ * Returns the suffix, `Time` or `Block`, that a key lacks, or an empty string if the key holds no fork.
+ *
+ * A name that ends in a unit, such as `Height`, decides by itself. Otherwise a number in the range of
+ * `TIMESTAMPS` is a time. A smaller number is a fork only inside a section that is not known to hold
+ * parameters: 0 then counts as a time, and any other value as a block number.
+ *
+ * @param section the top-level section that contains the key, or undefined if the key itself is at the top
+ * level
+ */
 function suffixOf(name: string, value: unknown, section: string | undefined): string {
   if (/(Timestamp|_time|_timestamp)$/.test(name)) return 'Time'
   if (/(Height|Transition|_block)$/.test(name)) return 'Block'

@@ -1,6 +1,11 @@
 /**
- * Parses a genesis `config` in geth's format into the chain's rules. No rule is guessed: from an unknown fork on, and
- * on a chain without a rule set, `rulesAt` throws. Such blocks are followed without rules (docs/concepts/guarantees.md#forks-and-rules).
+ * Parses a genesis `config` in geth's format into the chain's rules. No rule is guessed: from an unknown fork
+ * on, and on a chain without a rule set, `rulesAt` throws. Masters still prove and publish such blocks, but
+ * the node serves most of what needs their rules (docs/concepts/guarantees.md#forks-and-rules).
+ *
+ * A *family* is a group of chains with one config format: Ethereum, the OP Stack or Polygon. A fork is
+ * *unknown* if this release has no rules for it, and *untested* if its rules have never run against a real
+ * node.
  */
 import { borFamily } from '#ethereum/chain/bor/schedule.ts'
 import { jsonBigint, type JsonObject, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -149,7 +154,10 @@ export function scheduledValuesIn(json: JsonObject): ScheduledFork[] {
   return scheduled
 }
 
-/** Returns the config without the entries of the family's own section that replicas do not need. */
+/**
+ * Returns the config without those entries of the family's own section, such as `config.bor`, that replicas
+ * do not need.
+ */
 export function configForReplicas(json: JsonObject): JsonObject {
   const section = familyKey(json)
   if (section === undefined) return json

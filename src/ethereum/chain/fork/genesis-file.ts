@@ -1,6 +1,7 @@
 /**
  * Parses a genesis file in geth's format into the chain config, the initial state and the same header that
- * geth builds. A file that geth accepts either gets geth's hash or is refused with the name of the key.
+ * geth builds. If geth accepts a file, Drover either computes the same genesis hash, or refuses the file and
+ * names the key that it does not support.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, fromHex, utf8 } from '#base/lib/bytes.ts'
@@ -26,8 +27,8 @@ const DEFAULT_DIFFICULTY = 131_072n
 const INITIAL_BASE_FEE = 1_000_000_000n
 
 /**
- * Parses a genesis file, given as text or UTF-8. Its `config` may be the name of a preset. The result refers to the
- * file's bytes, from which it decodes the state on demand.
+ * Parses a genesis file, given as text or UTF-8. Its `config` may be the name of a built-in config, such as
+ * `mainnet`. The result refers to the file's bytes, from which it decodes the state on demand.
  *
  * @throws Fault chain/genesis, chain/unsupported-rules, chain/unknown-fork
  */
@@ -177,7 +178,10 @@ function checkLondon({ json }: ChainConfig, rules: Rules): void {
   )
 }
 
-/** Adjusts the later header fields to the chain's rule set. */
+/**
+ * Returns the header fields added from London on, adjusted to the ways in which the chain's header differs
+ * from Ethereum's.
+ */
 function ownFields(fields: GenesisFields, rules: Rules, alloc: GenesisAlloc): Partial<HeaderFields> {
   const { requests, withdrawalsAccount } = rules.set
   const { requestsHash: hash, ...others } = laterFields(fields, rules)
@@ -189,8 +193,9 @@ function ownFields(fields: GenesisFields, rules: Rules, alloc: GenesisAlloc): Pa
 }
 
 /**
- * Returns the header fields added from London on. geth also keeps a base fee before London and excess blob gas
- * before Cancun. It then encodes the missing `blobGasUsed` like 0.
+ * Returns the header fields added from London on. Like geth, it also keeps a base fee that the file sets
+ * before London, and excess blob gas that it sets before Cancun. In the second case `blobGasUsed`, which
+ * precedes that field in the header, is encoded as 0.
  */
 function laterFields(fields: GenesisFields, rules: Rules): Partial<HeaderFields> {
   const baseFeePerGas =

@@ -1,7 +1,12 @@
 /**
  * Handles forks that are scheduled after a cluster was created. A feed or genesis file keeps its original
- * config. Masters learn of later forks from their nodes and announce them in heartbeats, and each
- * process merges them into that config.
+ * config. Masters learn of later forks from their nodes and announce them in heartbeats, and each process
+ * merges them into that config.
+ *
+ * Two announced entries are not real forks. A *replacement config* (`CONFIG_KEY`) takes the place of the
+ * whole config. A *mismatch entry* (`MISMATCH_KEY`) says that the node may have other rules from its time on.
+ * An *unknown* fork is one that this release has no rules for. Marking it as *trusted* means assuming that it
+ * changes nothing.
  */
 import { toJsonInteger } from '#base/lib/json-integer.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -156,7 +161,10 @@ function addUnnamed(json: JsonObject, fork: ScheduledFork): JsonObject {
   return add(json, { ...fork, key: `bpo${last + 1}Time` })
 }
 
-/** Returns a fork's path in the config. A scheduled value lies in a table by block number, as in `bor.coinbase.100`. */
+/**
+ * Returns a fork's path in the config. An entry with a `value` changes a parameter at a block, and lies in a
+ * table by block number, as in `bor.coinbase.100`.
+ */
 function pathOf({ key, at, value }: ScheduledFork): string {
   return value === undefined ? key : key.replace(/Block$/, `.${at}`)
 }

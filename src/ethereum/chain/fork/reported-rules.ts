@@ -138,7 +138,8 @@ export function configAtFork(fork: ReportedFork, chainId: unknown): Record<strin
 
 /**
  * Builds a config in geth's format from the current entry of `eth_config`. It applies that entry's rules from
- * genesis, because the response has no earlier ones, and records from when they are known to be right.
+ * genesis, because the response has no earlier ones. The key `reportedSince` records the entry's activation
+ * time, before which the config may be wrong.
  */
 export function reportedConfig({ closestFork, chainId, depositContract, blob, at }: ReportEntry): JsonObject {
   return {

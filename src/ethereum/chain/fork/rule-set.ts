@@ -56,13 +56,14 @@ export interface RuleSet {
    */
   after?(block: Block): readonly ProtocolStep[] | { readonly reason: string }
   /**
-   * True if the node returns transactions that no block contains, so that older blocks cannot be backfilled
-   * from it.
+   * True if the node lists transactions that the block's transactions root does not cover, such as Polygon's
+   * state syncs before Madhugiri. A replica then cannot fetch such a block from the node for its block
+   * history.
    */
   readonly hasUnprovenTransactions?: boolean
   /**
-   * Execution requests from Prague on (EIP-7685). `empty`: the header hashes an empty list. `absent`: it has
-   * no hash.
+   * Execution requests from Prague on (EIP-7685). `collected`: they are gathered as on Ethereum. `empty`: the
+   * header hashes an empty list. `absent`: it has no hash.
    */
   readonly requests: 'collected' | 'empty' | 'absent'
 
@@ -71,7 +72,11 @@ export interface RuleSet {
    * block's first.
    */
   receiptFields?(first: Uint8Array, dialect: Dialect): (transaction: Uint8Array) => RpcFields | undefined
-  /** How the chain's node suggests a tip, and its minimum in wei per gas. */
+  /**
+   * How the chain's node suggests a tip, and its minimum in wei per gas. `percentile` is geth's oracle, which
+   * samples the tips of recent blocks. `capacity` is op-geth's, which suggests the minimum unless the last
+   * block was nearly full.
+   */
   readonly tips: { readonly by: 'percentile' | 'capacity'; readonly min: bigint }
   /**
    * Methods to forward, because only the chain's node can serve them exactly. `block options` are the
@@ -81,8 +86,8 @@ export interface RuleSet {
 }
 
 /**
- * Read access to the state between two transactions. A key that the local state lacks reads as 0, and the
- * next transaction is then not run.
+ * Read access to the state between two transactions. A key that the store lacks reads as 0. That value does
+ * no harm, because execution then stops before the next transaction.
  */
 export interface BlockState {
   nonce(address: Address): bigint
@@ -96,7 +101,10 @@ export interface TransactionOptions {
   readonly nonce?: bigint
   /** Replaces the gas that execution actually used. */
   readonly gasUsed?: bigint
-  /** See `Receipt.extra`. */
+  /**
+   * The fields that the transaction's type adds to its receipt, such as a deposit's nonce. See
+   * `Receipt.extra`.
+   */
   readonly receiptExtra?: readonly bigint[]
   /**
    * System calls that run instead of the transaction, which succeeds, uses no gas and collects their logs.

@@ -56,14 +56,14 @@ export interface TimeFork {
 export const FORK_KEY = /^.{1,100}(Time|Block)$/
 
 /**
- * The key of an entry that is announced like a fork, but means that the node may have other rules
- * from its time on. It acts as an unknown fork for as long as it is announced.
+ * The key of an entry that a master announces on the feed like a fork, but that means that its node may have
+ * other rules than replicas from that time on. It acts as an unknown fork for as long as it is announced.
  */
 export const MISMATCH_KEY = 'mismatchTime'
 
 /**
- * The key of an entry that is announced like a fork, but whose value is a whole config as JSON. It replaces the
- * feed's config for as long as it is announced.
+ * The key of an entry that a master announces on the feed like a fork, but whose value is a whole config as
+ * JSON. It replaces the feed's config for as long as it is announced.
  */
 export const CONFIG_KEY = 'configTime'
 
@@ -78,8 +78,8 @@ export interface ScheduledFork {
   /** Present where the fork sets blob parameters. */
   readonly blob?: BlobParameters
   /**
-   * Present where a master announces a fork that is unknown to it or untested. True if the master
-   * nevertheless trusts the nearest rules after that fork (`trust.ts`).
+   * Present where a master announces a fork that is unknown to it, or whose rules have never run against a
+   * real node. True if the master nevertheless trusts the nearest rules after that fork (`trust.ts`).
    */
   readonly isTrusted?: boolean
 }
@@ -98,7 +98,9 @@ export interface ChainFamily {
   lacksRules?(key: string, config: JsonObject): boolean
   /** Returns whether, from this fork on, no release is meant to have the chain's rules. */
   endsRules?(key: string): boolean
-  /** The keys of the family's own section that replicas need, other than forks. */
+  /**
+   * The keys of the family's own config section, such as `config.bor`, that replicas need, other than forks.
+   */
   readonly parameterKeys?: readonly string[]
   /**
    * Parses a config of this family.

@@ -5,12 +5,14 @@
  * Rules are trusted unless the block has reached a fork that is unknown or has never run against a real node,
  * or an earlier block failed execution although it was valid.
  *
- * An unknown fork counts as harmless if blocks after it had been executed under trusted rules before the fork
- * was first seen, or if a known fork has followed it. Blocks that execute correctly after a fork was seen are
- * counted, but do not restore trust, because they need not use what the fork has changed. The operator must
- * then trust the rules with `--trust-rules-at`. That option takes effect only when the chain reaches the
- * block that it names, so a huge value cannot trust future forks in advance. The next failed block withdraws
- * it.
+ * An unknown fork is one that this release has no rules for. It counts as harmless if blocks after it had
+ * been executed under trusted rules before the fork was first seen, or if a known fork has followed it.
+ * Otherwise it is *doubted*. Blocks that execute correctly after a fork was seen are counted, but do not
+ * restore trust, because they need not use what the fork has changed.
+ *
+ * The operator must then trust the rules with `--trust-rules-at`. That option takes effect only when the
+ * chain reaches the block that it names, so a huge value cannot trust future forks in advance. The next
+ * failed block withdraws it.
  *
  * The evidence is a `RulesRecord`. Every master publishes its own in its heartbeats and merges those on the
  * feed, so the evidence outlives restarts and lost data directories.
@@ -36,8 +38,8 @@ export interface ExecutedBlock extends ChainPoint {
 }
 
 /**
- * A block that failed execution or broke a header rule, although it is valid: it was proven, or the node had
- * long built on it.
+ * A block that failed execution or broke a header rule, although it is valid: its state changes were proven
+ * in another way, or the node had long built on it.
  */
 export interface FailedBlock extends ExecutedBlock {
   /** The value of `--trust-rules-at` that the failure has withdrawn. */
@@ -89,7 +91,10 @@ export class RulesTrust {
 
   /** Caches `nearestConfig` for the last config. */
   #nearest: { readonly of: ChainConfig; readonly config: ChainConfig } | undefined
-  /** The count for `RulesRecord.matched`, with the number of unknown and untested forks that its blocks had reached. */
+  /**
+   * The count for `RulesRecord.matched`, with the number of unknown and untested forks that the counted
+   * blocks had reached. The count starts again when that number changes.
+   */
   #matched: { readonly count: number; readonly forks?: number } | undefined
 
   /** @param trustedAt the value of `--trust-rules-at` */
@@ -232,8 +237,9 @@ export class RulesTrust {
   }
 
   /**
-   * Returns whether a reorg has undone the unknown fork that explains a failure, and `block` continues the blocks
-   * that were proven under trusted rules.
+   * Returns whether a failure does not concern `block`, because a reorg has taken the chain back before its
+   * likely cause. That is so if the failed block had reached an unknown fork that `block` has not, and
+   * `block` is at most one higher than the last block that was proven under trusted rules.
    */
   #isBeforeCause({ unknownForks }: ChainConfig, block: ChainPoint, failure: FailedBlock): boolean {
     return (

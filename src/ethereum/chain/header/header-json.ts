@@ -27,8 +27,11 @@ const KNOWN = new Set([
 ]) // biome-ignore format: one table
 
 /**
- * Decodes the header of a JSON-RPC block and verifies it against the block's `hash` field. If the known fields
- * do not have that hash, the unknown ones are appended in every order, because forks append their fields.
+ * Decodes the header of a JSON-RPC block and verifies it against the block's `hash` field.
+ *
+ * If the known fields do not have that hash, a fork that this release does not know may have appended fields
+ * to the header. So it tries appending the JSON's unknown fields, in every selection and order, until the
+ * hash matches.
  *
  * @throws Fault chain/malformed, chain/header-mismatch
  */
@@ -49,8 +52,8 @@ export function headerFromJson(value: unknown): Header {
 }
 
 /**
- * Maximum number of unknown fields whose orders are tried. Four fields form 64 sequences. If a header has
- * more, a master fetches its RLP instead.
+ * Maximum number of unknown fields whose orders are tried. Four fields form 4 + 12 + 24 + 24 = 64 sequences
+ * of one to four fields. If a header has more, a master fetches its RLP instead.
  */
 const UNKNOWN_FIELDS_MAX = 4
 

@@ -83,8 +83,8 @@ export function headerFromFields(fields: HeaderFields): Header {
 }
 
 /**
- * Adds the RLP and hash to trusted header fields without validating them. The RLP is short-lived; see {@link
- * shortLivedRlp}.
+ * Adds the RLP and hash to trusted header fields without validating them. The RLP is part of a shared buffer,
+ * so the header must not be kept for long or sent to another thread.
  */
 export function withHash(fields: HeaderFields): Header {
   const rlp = shortLivedRlp(gaplessItemsOf(fields))

@@ -1,7 +1,7 @@
 /**
- * Checks a header against its parent and the rules (Yellow Paper §4.4.4 and the EIPs named below). Needed for
- * chains that no node has validated. Seals, the difficulty of proof of work, and the commitments
- * to the block's own content are not checked.
+ * Checks a header against its parent and the rules (Yellow Paper §4.4.4 and the EIPs named below). The full
+ * check is for a block that no node has validated, such as one that a caller submits for tracing. Seals, the
+ * difficulty of proof of work, and the commitments to the block's own content are not checked.
  */
 import { toHex } from '#base/lib/bytes.ts'
 import { nextExcessBlobGas } from '#ethereum/chain/block/fees.ts'
@@ -41,8 +41,9 @@ export function headerDifference(header: Header, parent: Header, rules: Rules): 
 }
 
 /**
- * Validates the fields from which fees are predicted: the gas limit, the base fee, the excess blob gas, and the extra
- * data, which holds fee parameters on some chains. Execution takes them as given, so it cannot notice other rules.
+ * Validates the fields from which fees are predicted: the gas limit, the base fee, the excess blob gas, and
+ * the extra data, which holds fee parameters on some chains. Execution takes these fields as given, so only
+ * this check notices if the chain computes them by other rules than Drover's.
  */
 export function feeMarketDifference(header: Header, parent: Header, rules: Rules): Difference | undefined {
   const baseFee = isActive(rules, 'london') ? rules.set.nextBaseFee(parent) : undefined

@@ -38,7 +38,8 @@ export const DEPOSIT: SystemType = {
     }
   },
   receiptExtra: ['depositNonce', 'depositReceiptVersion'],
-  // Regolith added the nonce and Canyon the version. The receipts root covers them only from Canyon on.
+  // The Regolith fork added the nonce to a deposit's receipt, and Canyon the version. The receipts root
+  // covers them only from Canyon on, which is when the receipt has both.
   isInRoot: ({ length }) => length > 1,
   nonceIn: ([nonce]) => nonce,
   commitments({ header: { requestsHash, withdrawalsRoot }, transactions, withdrawals }) {
@@ -48,8 +49,9 @@ export const DEPOSIT: SystemType = {
         (sum, { type, raw }) => (type === TYPE ? sum : sum + footprint(raw, scalar)),
         0n,
       ),
-      // Accept the header's own `withdrawalsRoot` from Isthmus on, which the requests hash indicates. The
-      // field is then a storage root, which cannot be verified without the state.
+      // Accept the header's own `withdrawalsRoot` from the Isthmus fork on, which is when headers have a
+      // `requestsHash`. The field is then the storage root of a contract, which cannot be verified without
+      // the state.
       ...(requestsHash && withdrawalsRoot && withdrawals?.length === 0 && { withdrawalsRoot }),
     }
   },

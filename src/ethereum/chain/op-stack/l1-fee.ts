@@ -1,7 +1,8 @@
 /**
  * Computes the fees that an OP stack transaction pays on top of gas (specification: "L1-Cost fees" and
- * "Operator fee"). The first deposit of each block writes the L1 prices to a contract. Execution reads them
- * from that contract, and receipts from the deposit.
+ * "Operator fee"). The first deposit of each block writes the L1 prices to the L1Block contract. Execution
+ * reads the prices from that contract, whereas the fields of receipts are computed from the deposit's data.
+ * The formulas depend on the OP stack fork, such as Bedrock, Ecotone or Jovian.
  */
 import type { RpcFields } from '#ethereum/chain/transaction/system-type.ts'
 import type { Payment } from '#ethereum/revm/evm-values.ts'
@@ -28,7 +29,8 @@ const ATTRIBUTES_BYTES = { bedrock: 260, jovian: 178 }
 /**
  * Returns a function that computes the L1 and operator fees of an encoded transaction in one block.
  *
- * @param slot reads the L1Block contract. A witness contains only the slots that op-geth reads.
+ * @param slot reads the L1Block contract. It is called only for slots that op-geth reads too, because a
+ * witness contains no others.
  */
 export function surcharges(fork: OpFork, slot: (key: bigint) => bigint): (raw: Uint8Array) => Payment {
   const prices = storedPrices(fork, slot)
@@ -120,7 +122,10 @@ export function footprintScalar(attributes: Uint8Array): bigint {
   return attributes.length === ATTRIBUTES_BYTES.jovian ? bigintFrom(attributes.subarray(-2)) : 0n
 }
 
-/** Computes a transaction's data availability footprint in gas (Jovian). */
+/**
+ * Computes a transaction's data availability footprint (Jovian): its estimated compressed size in bytes,
+ * times the gas per byte.
+ */
 export function footprint(raw: Uint8Array, scalar: bigint): bigint {
   return scalar === 0n ? 0n : (estimatedSize(raw) / MILLION) * scalar
 }

@@ -56,7 +56,12 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
 }
 
 /**
- * Returns the per-transaction options of a block. L1 prices are read once, after the deposits that set them.
+ * Returns a function that gives the options for executing each transaction of one block.
+ *
+ * An ordinary transaction pays the L1 and operator fees. Their prices are read once, at the first such
+ * transaction, because the deposits before it set them. A deposit mints ether instead, and runs with its
+ * sender's current nonce. Before Regolith it counts as using its whole gas limit, or no gas if it is a system
+ * deposit. From Regolith on its receipt records the nonce, and from Canyon on also the receipt version 1.
  */
 function transactionOptionsOf(
   fork: OpFork,
@@ -84,8 +89,8 @@ interface FeeMarket {
 }
 
 /**
- * Length of `extraData` by version. Holocene: `0 ‖ denominator 4 ‖ elasticity 4`. Jovian: version 1, with the
- * minimum base fee (8) appended.
+ * Length of `extraData` in bytes, by the version in its first byte. Version 0 (Holocene) has 1 + 4 + 4 for
+ * the version, the denominator and the elasticity. Version 1 (Jovian) appends 8 for the minimum base fee.
  */
 const EXTRA_BYTES = [9, 17]
 
@@ -108,7 +113,8 @@ function extraDifference(extraData: Uint8Array, fork: OpFork): Difference | unde
 
 /**
  * Computes the base fee of the child of `parent`. From Jovian on, `blobGasUsed` holds the block's data
- * availability footprint, which replaces the gas used if it is larger.
+ * availability footprint, which is the size of its transactions on L1, expressed as gas. It replaces the gas
+ * used if it is larger.
  */
 function baseFeeAfter(parent: Header, { baseFeeMin = 0n, ...market }: FeeMarket): bigint {
   const { gasUsed, blobGasUsed = 0n } = parent

@@ -19,8 +19,8 @@ const PAIRED_FORKS: Readonly<Record<string, string>> = {
 }
 /**
  * Matches the forks whose rules this release lacks. Lagoon, first called Interop, refunds gas after
- * execution, and Base's forks add precompiles with state. They must be listed, because many of their blocks
- * still execute correctly under the earlier rules.
+ * execution, and Base's forks add precompiles with state. They must be listed so that they are never taken
+ * for harmless, because many of their blocks still execute correctly under the earlier rules.
  */
 const WITHOUT_RULE_SET = /^(lagoonTime$|interopTime$|base\.)/
 /**
@@ -43,8 +43,9 @@ export const opStackFamily: ChainFamily = {
     const paired = PAIRED_FORKS[key]
     if (paired === undefined) return WITHOUT_RULE_SET.test(key)
 
-    // An Ethereum fork has no rules unless it activates together with its OP stack fork. Base has Osaka without Karst,
-    // and on its built-in chains reth names no OP stack fork after Regolith.
+    // Drover has no rules for an Ethereum fork unless it activates together with its OP stack fork. There are
+    // two known cases in which it does not: Base has Osaka without Karst, and for its built-in chains reth
+    // reports no OP stack fork after Regolith.
     return activationOf(json, key) !== activationOf(json, paired)
   },
   // No release is meant to support Base's own forks, because that would take a second implementation of its token standard.

@@ -28,7 +28,8 @@ export function accountLeaf(rlp: Uint8Array): AccountLeaf {
 }
 
 /**
- * Returns the fields of an account, in full or in snap's slim format.
+ * Returns the fields of an account, in full or in the slim format of the snap protocol, where an empty
+ * storage root or code hash is an empty string.
  *
  * @throws Fault chain/malformed if it has more fields than an Ethereum account
  */

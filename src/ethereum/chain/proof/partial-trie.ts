@@ -31,11 +31,11 @@ export interface LeafChange {
   readonly value: Uint8Array | undefined
 }
 
-/** A trie that resolves its nodes from a set of preimages, and throws {@link MissingNode} where one is lacking. */
+/** A trie that looks up its nodes by hash in `nodes`, and throws {@link MissingNode} where one is lacking. */
 export class PartialTrie {
   readonly #nodes: Preimages
   #root: Child | undefined
-  /** Hashes of unknown siblings that replaced a collapsed branch, by deleted key. See `#collapse`. */
+  /** See {@link assumed}. */
   readonly #assumed = new Map<string, Hex>()
 
   constructor(root: Uint8Array, nodes: Preimages) {
@@ -109,8 +109,9 @@ export class PartialTrie {
   }
 
   /**
-   * Hashes of unknown nodes that were assumed to be branches, by the `wordKey` of the deleted sibling. If an
-   * assumption is false, the root is wrong.
+   * The hashes of unknown nodes that were assumed to be branches, by the `wordKey` of the key whose deletion
+   * needed them. When a deletion leaves a branch with one child, that child takes its place, in a way that
+   * depends on the child's type. If the child was not supplied and is not really a branch, the root is wrong.
    */
   get assumed(): ReadonlyMap<string, Hex> {
     return this.#assumed

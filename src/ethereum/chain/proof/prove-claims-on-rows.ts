@@ -1,6 +1,7 @@
 /**
- * Proves a block's claimed changes on a stored trie, as prove-claims.ts does on the nodes of a witness. The values before
- * the block are that trie's leaves, and the delta must turn it into the block's state root.
+ * Proves a block's *claims*, the state changes that a node reports for it, on a trie that is stored as
+ * database rows. prove-claims.ts does the same on the nodes of a witness. The values before the block are
+ * that trie's leaves, and applying the changes to it must yield the block's state root.
  */
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpBytes } from '#ethereum/chain/codec/rlp-fields.ts'
@@ -43,8 +44,8 @@ export function proveClaimsOnRows(
 ): RowsVerdict {
   if (hasDuplicates(claims)) return { kind: 'wrong', reason: 'an account is listed twice' }
 
-  // Prefetch all paths concurrently, because reading the leaves would otherwise wait for one page after
-  // another.
+  // Prefetch all paths concurrently, because reading the leaves would otherwise wait for one database page
+  // after another to come from disk.
   if (trie.pageCache !== undefined) prefetchPaths(trie, hashedKeysOf(claims))
 
   let wipedSlots = 0

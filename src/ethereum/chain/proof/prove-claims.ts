@@ -1,7 +1,8 @@
 /**
- * Proves a block's claimed changes on the known nodes of its parent's tries. The claims become a delta, and that
- * delta must turn the parent's state root into the block's. Nodes are looked up by hash, so the values before are
- * proven too, and a hidden, added or altered change cannot pass.
+ * Proves a block's *claims*, the state changes that a node reports for it, on the known nodes of its parent's
+ * tries. The claims become a delta, and that delta must turn the parent's state root into the block's. Nodes
+ * are looked up by hash, so the values before are proven too, and a hidden, added or altered change cannot
+ * pass.
  */
 import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -27,7 +28,10 @@ export type ClaimsVerdict =
 export type UnprovenClaims =
   /** The parent's nodes on the way to these keys are missing. */
   | { readonly kind: 'missingPaths'; readonly keys: KeySet; readonly reason: string }
-  /** The root differs, perhaps because the siblings of these deleted keys are missing (`collapsed-nodes.ts`). */
+  /**
+   * The root differs, perhaps only because nodes are missing. Deleting each of these keys left a branch with
+   * one child, which was not supplied and was assumed to be a branch too (`collapsed-nodes.ts`).
+   */
   | { readonly kind: 'missingSiblings'; readonly keys: KeySet; readonly reason: string }
   | { readonly kind: 'wrong'; readonly reason: string }
 

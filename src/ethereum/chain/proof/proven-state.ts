@@ -21,8 +21,8 @@ import { Preimages } from './preimages.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 /**
- * End offsets of the fields in an account record. Leaf integers have no leading zeros, so they are
- * right-aligned.
+ * End offsets of the nonce and the balance in the bytes that `account` writes. A leaf's integers have no
+ * leading zeros, so they are right-aligned there.
  */
 const NONCE_END = 8
 const BALANCE_END = 40
@@ -40,7 +40,10 @@ interface Slot {
   readonly value: Uint8Array | undefined
 }
 
-/** An unknown sibling node of a deleted account or slot. */
+/**
+ * A trie node that the witness lacks, and that was assumed to be a branch. Deleting this account or slot left
+ * it as the only child of its parent, which then collapses in a way that depends on the child's type.
+ */
 export interface AssumedNode {
   readonly hash: Hex
   readonly address: Hex

@@ -53,8 +53,9 @@ export function neededHash(subtree: Child | undefined): Uint8Array | undefined {
 /**
  * Compares the top nodes of a pair, and returns either the leaves that differ or the pairs one nibble below.
  *
- * A leaf or an extension that an insertion has moved down is recognised by its hash at the new depth, so the other
- * trie's copy of it is never needed.
+ * A leaf or an extension counts as a branch with one child, whose hash is computed for the next depth. If an
+ * insertion has only moved such a node down in the other trie, the hashes are then equal, so the moved node
+ * never has to be fetched.
  *
  * @param ourNode the RLP of the node with the `neededHash` of that side, which the caller has verified
  * @throws Fault chain/malformed

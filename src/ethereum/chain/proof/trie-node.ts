@@ -1,7 +1,8 @@
 /**
- * The node types of a partial trie. A child remains an unresolved reference in its parent's RLP until a key's
- * path leads through it. A modified node has no reference until the root is computed, so each node is hashed
- * once per batch of changes.
+ * The node types of a partial trie, one of which only some nodes are known. A parent holds a *reference* to
+ * each child: the child's hash, or its RLP if that is shorter. A child is *resolved*, that is decoded, only
+ * when a key's path leads through it. A modified node has no reference until the root is computed, so each
+ * node is hashed once per batch of changes.
  */
 import { payloadFrom, payloadTo } from '#ethereum/chain/codec/rlp-scan.ts'
 import { embed, extensionRlp, leafRlp } from '#ethereum/chain/trie/reference.ts'

@@ -24,7 +24,10 @@ export function encodeReceipt(receipt: Receipt): Uint8Array {
   return shortLivedReceipt(receipt, logsBloom(receipt.logs)).slice()
 }
 
-/** Encodes a receipt whose bloom is already known, into a {@link shortLived} array. */
+/**
+ * Encodes a receipt whose bloom is already known. The result is part of a shared buffer ({@link shortLived}),
+ * and must not be kept.
+ */
 export function shortLivedReceipt(receipt: Receipt, bloom: Uint8Array): Uint8Array {
   if (receipt.raw !== undefined) return receipt.raw
 

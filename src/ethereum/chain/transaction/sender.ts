@@ -20,9 +20,11 @@ import { signingHash, yParityOf } from './transaction-rlp.ts'
 const S_MAX = 0x7fffffffffffffffffffffffffffffff5d576e7357a4501ddfe92f46681b20a0n
 
 /**
- * Recovers the sender from a transaction's signature. A system transaction carries its sender explicitly.
+ * Recovers the sender from a transaction's signature. A system transaction, such as an OP stack deposit,
+ * carries its sender explicitly.
  *
- * @returns undefined if the signature is invalid under the rules of `fork`, or the transaction is opaque
+ * @returns undefined if the signature is invalid under the rules of `fork`, or the transaction's type or
+ * layout is unknown
  */
 export function recoverSender(transaction: Transaction, fork: Fork = 'homestead'): Address | undefined {
   if (isSystem(transaction)) return isOpaque(transaction) ? undefined : transaction.from

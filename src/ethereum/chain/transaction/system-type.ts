@@ -27,13 +27,13 @@ export interface SystemType {
   fromJson?(json: JsonObject): Uint8Array
   /** Returns the JSON-RPC fields that Ethereum's transactions lack. */
   rpcFields?(raw: Uint8Array, extra: readonly bigint[]): RpcFields
-  /** Set for a type whose JSON and traces depend on a node's traits for deposits (dialect.ts). */
+  /** Set for OP stack deposits, whose JSON and traces differ between kinds of node (dialect.ts). */
   readonly isDeposit?: true
   /** Set if a transaction of this type cannot be traced, because it represents several calls. */
   readonly isUntraced?: true
   /**
-   * Lists the calls that an untraced transaction makes, as JSON. Tracing these calls indicates which keys the
-   * transaction writes.
+   * Lists the calls that an `isUntraced` transaction makes, as JSON. A master has the node trace these calls
+   * instead, to learn which keys the transaction probably writes.
    */
   innerCalls?(raw: Uint8Array): Readonly<Record<'from' | 'to' | 'data', string>>[]
   /** JSON-RPC names of the integers that its receipt may have after the logs, in their order. */
@@ -43,7 +43,8 @@ export interface SystemType {
   /** Returns the nonce that the transaction ran with, if its receipt records it. */
   nonceIn?(extra: readonly bigint[]): bigint | undefined
   /**
-   * Returns the correct values of header fields whose meaning changes in a block that starts with this type.
+   * Returns the values to expect in `withdrawalsRoot` and `blobGasUsed`, on a chain that gives them another
+   * meaning than Ethereum does. It is called for a block whose first transaction has this type.
    */
   commitments?(block: Block): Pick<Header, 'withdrawalsRoot' | 'blobGasUsed'>
 }

@@ -37,7 +37,10 @@ export function decodeTransaction(raw: Uint8Array): Transaction {
   return decodeKnownTransaction(raw, keccak256(raw))
 }
 
-/** Decodes a transaction of a proven block. One of unknown type or layout is returned as opaque. */
+/**
+ * Decodes a transaction of a proven block. One of unknown type or layout is returned as opaque, with only its
+ * bytes and hash.
+ */
 export function decodeAnyTransaction(raw: Uint8Array, hash = keccak256(raw)): Transaction {
   return unlessFault(() => decodeKnownTransaction(raw, hash)) ?? { raw, hash, ...OPAQUE }
 }

@@ -25,7 +25,10 @@ interface Common {
    * blobs.
    */
   readonly raw: Uint8Array
-  /** keccak-256 of `raw`. In a block without rules, a transaction without a signature has the node's hash. */
+  /**
+   * keccak-256 of `raw`. In a block without trusted rules, a transaction whose recipient, value and input
+   * Drover cannot read has the hash that the node reports instead.
+   */
   readonly hash: Hash32
   readonly nonce: bigint
   readonly gasLimit: bigint

@@ -1,6 +1,11 @@
 /**
- * The storage format of a trie branch node. With sizes in bytes, a row is `RLP length 2 ‖ bitmap of leaf
- * children 2 ‖ RLP ‖ for each present child: length 1, rest of its reference`.
+ * The format in which a branch node of a trie is stored as a database row. For each child, the row holds a
+ * *reference* (`reference.ts`), which has two parts. The *embedding* is the child as the branch's RLP
+ * contains it: its hash, or its own RLP if that is shorter. The *rest* is what the hash does not reveal: a
+ * leaf's key and value, or the nibbles of the extension that leads to the next branch.
+ *
+ * With sizes in bytes, a row is `RLP length 2 ‖ bitmap of leaf children 2 ‖ RLP ‖ for each present child:
+ * length 1, rest`.
  *
  * The row contains the RLP exactly as it is hashed. In the common case, a changed child keeps its length, so
  * the update overwrites 32 bytes and leaves the other children untouched.
@@ -19,7 +24,10 @@ import {
 
 const HEAD_BYTES = 4
 const HASH_BYTES = 32
-/** Enough for sixteen embeddings with their prefixes, sixteen of the largest accounts, and the headers. */
+/**
+ * The largest row has 4 bytes of header, 3 + 16 × 33 + 1 of RLP, and 16 rests of 144 bytes. Such a rest is a
+ * leaf with the largest account: 1 for the length, 32 for the key, 1 for a flag and 110 for the value.
+ */
 const ROW_BYTES_MAX = 2_840
 /**
  * RLP prefixes: an empty string, a string of 32 bytes, a list shorter than 56 bytes, and lists with one and
@@ -201,7 +209,7 @@ function itemBytes(prefix: number): number {
   return prefix - LIST + 1
 }
 
-/** Encodes a branch as a stored row, into a short-lived array. */
+/** Encodes a branch as a stored row. The result is part of a shared buffer, and must not be kept. */
 export function encodeBranch(branch: Branch): Uint8Array {
   const rlp = branchRlp(branch)
   let length = HEAD_BYTES + rlp.length

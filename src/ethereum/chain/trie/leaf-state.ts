@@ -1,6 +1,6 @@
 /**
- * Reads accounts and slots from the leaves of a stored trie. The state root proves these values, but not
- * those in a flat copy of the state.
+ * Reads accounts and slots from the leaves of a stored trie. A store also has the *flat state*, a table of
+ * the same values by key. That is faster to read, but the state root proves only the values in the trie.
  */
 import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
 import { readAccount } from '#ethereum/chain/delta/delta-builder.ts'
@@ -62,9 +62,9 @@ export function leafState(
 }
 
 /**
- * Updates the tries like `updateStateTrie`, and compares `before` with the leaves that the delta replaces.
- * The new root does not prove the previous values, because a block may overwrite a value without depending on
- * it.
+ * Applies a delta to the tries, and checks `before`, the values that the delta is said to replace, against
+ * the old leaves. The new root does not prove those values, because a block may overwrite a value without
+ * depending on it.
  */
 export function replaceLeaves(
   rows: TrieRows,

@@ -1,4 +1,8 @@
-/** Reads the leaves of a stored trie in the order of their hashed keys. */
+/**
+ * Reads the leaves of a stored trie in the order of their hashed keys. Each branch is a database row, which
+ * holds its leaves and the extensions below it. `owner` is the key prefix that selects the account trie or
+ * one storage trie.
+ */
 import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
 import { BranchRow } from './branch-row.ts'
 import { nibbleAt, setNibble } from './nibbles.ts'

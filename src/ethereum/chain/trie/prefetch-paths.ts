@@ -1,7 +1,7 @@
 /**
- * Prefetches the rows that an update of the state trie will read. Rows are keyed by path, so the descent for
- * each changed key can start at the depth where it diverges from the previous key, and all descents can run
- * concurrently.
+ * Loads the database rows that an update of the state trie will read into the page cache. Each branch is a
+ * row, keyed by its path. So the *descent* to each changed key need not start at the root: it starts at the
+ * depth where the key diverges from the previous one, and all descents can run concurrently.
  *
  * A branch that the update reaches only by splitting or joining an extension may not be prefetched. It is
  * usually on the same page as a row that is.
@@ -11,7 +11,7 @@ import { nibbleAt, sharedNibbles } from './nibbles.ts'
 import { extensionOf, isLeaf, type Reference } from './reference.ts'
 import { ACCOUNTS, branchKey, rootKey, storageOwner, type TrieReader } from './rows.ts'
 
-/** The depth of the row that holds a trie's root reference. */
+/** The depth given to a trie's extra row above the root, which holds the reference to the root node. */
 const ROOT = -1
 
 interface Keyed {
@@ -19,7 +19,7 @@ interface Keyed {
 }
 
 interface Descent {
-  /** The owner of the storage trie, or undefined for the account trie. */
+  /** The hashed address of the account whose storage trie this is, or undefined for the account trie. */
   readonly account: Uint8Array | undefined
   /** The hashed key whose path is loaded, or undefined if only the root is needed. */
   readonly key: Uint8Array | undefined

@@ -22,6 +22,7 @@ import { readBranch } from './update.ts'
  * Builds the proof for a key and returns the RLP of each node, root first. As in geth, a node shorter than 32
  * bytes is embedded in its parent and not listed.
  *
+ * @param owner the prefix of the trie's rows, which selects the account trie or one storage trie
  * @param key the hashed key, 32 bytes
  */
 export function prove(rows: TrieReader, owner: Owner, key: Uint8Array): Uint8Array[] {

@@ -1,12 +1,15 @@
 /**
- * Child references of the stored trie, and the RLP encoding of its nodes. With sizes in bytes, a reference is
- * `kind and embedding length 1 ‖ rest length 1 ‖ embedding ‖ rest`. The embedding is the child as it appears
- * in its parent's RLP.
+ * Child references of the stored trie, and the RLP encoding of its nodes. Only branches are stored as
+ * database rows, and a *reference* is what a row holds about one child. With sizes in bytes, it is `kind and
+ * embedding length 1 ‖ rest length 1 ‖ embedding ‖ rest`. The *embedding* is the child as it appears in its
+ * parent's RLP: its hash, or its own RLP if that is shorter. The *rest* depends on the kind of child.
  *
  * For a leaf, the rest is `hashed key 32 ‖ flag 1 ‖ value`, so a leaf needs no row and a trie needs no other
  * source. The flag is 1 if the value ends with an empty storage root and an empty code hash, which most
  * accounts have and which are then omitted. An extension shares one reference with the branch below it: the
  * rest is the extension's nibbles, and the row is stored at the branch's path.
+ *
+ * A *short-lived* result is part of a shared buffer, and must not be kept.
  */
 import { keccak256, transientKeccak256 } from '#ethereum/revm/keccak.ts'
 import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'

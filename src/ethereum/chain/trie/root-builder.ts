@@ -69,6 +69,7 @@ export class RootBuilder {
 
   /**
    * Adds the node at the first `nibbles` of `path` without its leaves.
+   *
    * @param reference the hash of the node, or its RLP where that is shorter
    */
   subtree(path: Uint8Array, nibbles: number, reference: Uint8Array): void {

@@ -1,12 +1,13 @@
 /**
- * The path-based storage layout of tries. Each branch is a row keyed by its path, and the root's reference
- * has its own row. Leaves and extensions have no rows (`reference.ts`). The rows therefore depend only on the
- * state, not on its history, and undoing a block only restores references. The account trie and all storage
- * tries share one key space.
+ * The path-based storage layout of tries. Each branch is a database row keyed by its path. The row holds a
+ * *reference* to each child (`reference.ts`): the child's hash, together with a leaf's key and value or an
+ * extension's nibbles. Leaves and extensions thus have no rows, and the reference to the root has a row of
+ * its own. The rows depend only on the state, not on its history, and undoing a block only restores
+ * references. The account trie and all storage tries share one key space.
  *
- * Keys are `owner ‖ nibbles, one per byte ‖ kind (1 byte)`. The kind is larger than any nibble, so a branch
- * sorts directly after all rows below it. The rows that one leaf changes are thus close together in a sorted
- * store, and a trie traversal reads its rows in order.
+ * Keys are `owner ‖ nibbles, one per byte ‖ kind (1 byte)`, where the *owner* is a prefix that identifies the
+ * trie. The kind is larger than any nibble, so a branch sorts directly after all rows below it. The rows that
+ * one leaf changes are thus close together in a sorted store, and a trie traversal reads its rows in order.
  */
 import { assert } from '#base/lib/assert.ts'
 import { toHex } from '#base/lib/bytes.ts'

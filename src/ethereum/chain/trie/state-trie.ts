@@ -1,6 +1,6 @@
 /**
  * Applies a block's delta to the state trie: first to the storage tries of the changed accounts, then to the
- * account trie.
+ * account trie. The tries are stored as database rows, one for each branch (`rows.ts`).
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
@@ -13,7 +13,10 @@ import { prefetchPaths } from './prefetch-paths.ts'
 import { ACCOUNTS, ownerKey, pathOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, updateTrie } from './update.ts'
 
-/** The distance of the storage root from the end of an account's RLP. */
+/**
+ * The distance of the storage root from the end of an account's RLP: its own 32 bytes, and 1 + 32 for the
+ * code hash.
+ */
 const STORAGE_ROOT_FROM_END = 65
 
 /** The changes to one account and its storage. */
@@ -21,8 +24,8 @@ export interface HashedChanges {
   /** The hash of the address. */
   readonly key: Uint8Array
   /**
-   * The account's new record of `ACCOUNT_BYTES`. `deleted` does not remove the storage, for which `isCleared`
-   * must be set.
+   * The account's new nonce, balance and code hash, in `ACCOUNT_BYTES` bytes. `deleted` does not remove the
+   * storage, for which `isCleared` must be set.
    */
   account: Uint8Array | 'unchanged' | 'deleted'
   /** If true, the storage is removed before `slots` are applied. */
@@ -65,7 +68,8 @@ export function updateHashedState(
 /**
  * Groups a delta by account, in the order of the trie.
  *
- * @param keys receives the key arrays of the result, in the order of the delta's rows
+ * @param keys receives the very arrays that are the `key`s of the result, in the order of the delta's
+ * accounts and slots. A caller can then tell by identity which entry of the delta a changed leaf belongs to.
  */
 export function groupByAccount(
   { accounts, slots }: Delta,
@@ -96,7 +100,7 @@ export function groupByAccount(
   return grouped
 }
 
-/** Groups plain changes by account, and hashes and sorts their keys. */
+/** Groups changes by account, and hashes and sorts their addresses and slot keys. */
 export function hashChanges({ accounts, slots, cleared }: StateChanges): HashedChanges[] {
   const hashed = new HashedChangesBuilder()
   for (const address of cleared) hashed.of(address).isCleared = true
@@ -223,7 +227,7 @@ function byKey(a: { readonly key: Uint8Array }, b: { readonly key: Uint8Array })
   return compareBytes(a.key, b.key)
 }
 
-/** The staged changes to each trie, by `ownerKey`. */
+/** Changed rows that are held in memory and not stored, for each trie by its `ownerKey`. */
 export type StagedTries = ReadonlyMap<string, StagedTrie>
 
 /**

@@ -1,7 +1,12 @@
 /**
  * Applies a batch of leaf changes to a stored trie in one traversal. Each branch on their paths is read,
  * hashed and written once. The result is the canonical trie (Yellow Paper appendix D) of the remaining
- * leaves, in the layout of `rows.ts`.
+ * leaves.
+ *
+ * Only branches are stored as database rows (`rows.ts`), under a key prefix that identifies the trie, its
+ * *owner*. A row holds a *reference* to each child: the child's hash, together with a leaf's key and value,
+ * or with the nibbles of the extension that leads to the next branch. A reference thus depends on the depth
+ * from which it leads.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { assert, assertStored } from '#base/lib/assert.ts'

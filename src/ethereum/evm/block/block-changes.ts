@@ -12,9 +12,11 @@ import type { Failure } from './system-calls.ts'
 const ZERO = new Uint8Array(32)
 
 /**
- * Builds a block's delta from its net changes. A delta does not mark an account that was destroyed and
- * created again as `cleared`, but lists the slots that differ. Returns a failure if the view cannot list that
- * account's old slots.
+ * Builds a block's delta from its net changes.
+ *
+ * `changes.cleared` has every account whose storage was removed, but a delta's `cleared` may have only
+ * accounts that no longer exist. For an account that was destroyed and created again, the delta instead lists
+ * each slot that differs. Returns a failure if the view cannot list that account's old slots.
  *
  * @param view the parent state
  */
@@ -50,7 +52,8 @@ export function deltaFrom(changes: StateChanges, view: StateView): Delta | Failu
 }
 
 /**
- * Returns the net changes of an EVM session. For an account in `cleared`, they list all non-zero slots.
+ * Returns the net changes of an EVM session, which is all that ran between `evm.begin` and `evm.finish`. For
+ * an account in `cleared`, they list all non-zero slots.
  *
  * @param view the state before the session
  */
@@ -63,8 +66,8 @@ export function changesFrom(changes: BlockChanges, view: StateView, rules: Rules
     const { address } = change
     if (change.changed || removesEmpty(change, view))
       accounts.push({ address, after: change.exists ? change : undefined })
-    // List the slots even if a wiped account is not cleared: its storage was all zeros, so each of them has
-    // changed.
+    // The EVM may have wiped an account that had no storage, which then does not count as cleared. Its listed
+    // slots are still all changes, because each was zero before.
     if (clears(change, view, rules)) cleared.push(address)
     for (const { key, value } of change.slots) slots.push({ address, key, value })
   }

@@ -1,6 +1,6 @@
 /**
  * Finalizes a block after its transactions: credits withdrawals or proof-of-work rewards, then runs the rule
- * set's closing steps.
+ * set's closing steps, which are system calls or replacements of contract code on chains such as Polygon.
  */
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'

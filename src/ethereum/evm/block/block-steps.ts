@@ -1,7 +1,8 @@
 /**
- * Executes a block in steps: each transaction runs in its own session, on the state that the earlier ones
- * left. This is needed for receipts with intermediate state roots (before Byzantium), and for state changes
- * outside transactions (the DAO fork).
+ * Executes a block in steps. Normally a whole block runs in one EVM *session*, which collects its changes and
+ * returns them only at the end. Here each transaction runs in its own session, on the state that the earlier
+ * ones left. This is needed for receipts with intermediate state roots (before Byzantium), and for state
+ * changes outside transactions (the DAO fork).
  */
 import type { StateChanges } from '#ethereum/chain/delta/delta.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'

@@ -1,4 +1,7 @@
-/** Executes one transaction of a block in the open EVM session and builds its receipt. */
+/**
+ * Executes one transaction of a block on an EVM that holds the changes of the earlier ones, and builds its
+ * receipt.
+ */
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
@@ -12,7 +15,10 @@ export interface BlockGas {
   state: bigint
 }
 
-/** Appends the receipt of transaction `i`, and adds to the block's gas. */
+/**
+ * Runs transaction `i`, appends its receipt to `made.receipts`, and adds its gas to `made.gas`. Returns a
+ * failure if it cannot be executed.
+ */
 export function transact(
   run: TransactionRunner,
   block: Block,

@@ -51,7 +51,7 @@ const U64_MAX = (1n << 64n) - 1n
 const BLOB_FEE_EXPONENT_MAX = 88n
 
 export interface ExecutionOptions {
-  /** The rows of the parent's state trie. Blocks before Byzantium are rejected without them. */
+  /** The parent's state trie, as it is stored. Blocks before Byzantium are rejected without it. */
   readonly trie?: TrieReader | undefined
   /** Called before each transaction and periodically while code runs. It may throw to abort execution. */
   readonly pace?: Pace
@@ -94,7 +94,10 @@ export function executeBlock(
   }
 }
 
-/** Executes the whole block in one EVM session, which is abandoned if the block fails. */
+/**
+ * Executes the whole block in one EVM session, which collects the changes of all transactions and is
+ * abandoned if the block fails.
+ */
 function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Failure | BlockResult {
   const evm = threadEvm()
   evm.bind(view, environmentOf(block.header, rules, 'transaction'), pace)

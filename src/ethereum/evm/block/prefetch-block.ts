@@ -1,7 +1,8 @@
 /**
- * Loads the state that a block will read into the page cache, with many reads in flight (decision 96). Each
- * transaction runs as a call on the parent's state, and is repeated for as long as it reads pages that are
- * not in memory. All outcomes are discarded.
+ * Loads the state that a block will read from disk into the page cache, with many reads in flight (decision
+ * 96). Each transaction runs as a call on the parent's state. It does not wait for a page that is not in
+ * memory, but requests it, and is repeated until all the pages that it reads are there. All outcomes are
+ * discarded.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
@@ -18,8 +19,9 @@ import { isOutOfRange, transactionFor } from './transaction-runner.ts'
 
 /**
  * The gas limit of one prefetch run. The `warm` limit applies until the first page miss, because until then
- * the runs only test whether the state is in memory. The block's gas limit does not bound the work, because a
- * transaction may use far more gas on the parent's state than it does within the block.
+ * the runs only test whether the state is in memory. After a miss, the `cold` limit applies. The block's gas
+ * limit does not bound the work, because a transaction may use far more gas on the parent's state than it
+ * does within the block.
  */
 const GAS_MAX = { warm: 200_000n, cold: 1n << 24n }
 
@@ -31,8 +33,8 @@ interface PrefetchDeps {
 }
 
 /**
- * Prefetches the state for a block's transactions and withdrawals. The block need not be valid. No EVM
- * session may be open.
+ * Prefetches the state for a block's transactions and withdrawals. The block need not be valid. This thread's
+ * EVM must not be in the middle of another block.
  *
  * @throws WOULD_BLOCK if called within a run that may not wait for the disk, Fault wasm/trap, and anything
  * that `view` or `pace` throws

@@ -60,7 +60,10 @@ export function collectRequests(
   return requests
 }
 
-/** Returns the requests with the first one replaced by the deposits in these receipts. */
+/**
+ * Returns the requests with the first one, which is that of type 0 for deposits, replaced by the deposits in
+ * these receipts.
+ */
 export function withDeposits(
   requests: readonly Uint8Array[],
   receipts: readonly Receipt[],

@@ -1,6 +1,7 @@
 /**
- * Runs what precedes a block's first transaction: the rule set's opening steps and the system calls of
- * EIP-4788 and EIP-2935.
+ * Runs what precedes a block's first transaction: the system calls of EIP-4788 and EIP-2935, and before them
+ * the rule set's *opening steps*. Those are state changes of one chain's protocol, such as a contract that an
+ * OP stack fork installs.
  */
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'

@@ -1,6 +1,7 @@
 /**
- * Runs a block's transactions in the open EVM session, applying the options that the chain's rule set defines
- * for each.
+ * Runs a block's transactions on an EVM that keeps their changes between them. For each it applies the
+ * options that the chain's rule set defines, such as an L1 fee, a deposit's minted ether, or system calls
+ * that run in its place.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
@@ -57,7 +58,7 @@ export function transactionRunner(
 }
 
 /**
- * Adapts the EVM session to `BlockState`.
+ * Lets a rule set read the state that the EVM holds between two transactions.
  *
  * @param missing collects the keys that are not available locally
  */

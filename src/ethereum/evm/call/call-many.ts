@@ -1,9 +1,10 @@
 /**
- * Executes the bundles of `eth_callMany` as reth 2.5.1 does. Each call sees the state that the previous ones left, and
- * the block with its own bundle's overrides. Overridden block hashes last until the end of the request.
+ * Executes the bundles of `eth_callMany` as reth 2.5.1 does. A bundle is a list of calls with its own block
+ * overrides. Each call sees the state that all previous ones left, but only the block overrides of its own
+ * bundle. The exception is overridden block hashes, which last until the end of the request.
  *
- * Unlike `eth_call`, a call pays no fees and needs no funds to start, its nonce is ignored, and an override leaves
- * precompiles and the fork's rules as they are.
+ * Unlike `eth_call`, a call pays no fees and needs no funds to start, its nonce is ignored, and an override
+ * leaves precompiles and the fork's rules as they are.
  */
 import type { Bundle, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { checksumAddress } from '#ethereum/chain/codec/checksum.ts'

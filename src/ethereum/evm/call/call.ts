@@ -147,7 +147,8 @@ export function toCallOutcome(
       return { kind: 'halted', reason, gasUsed, gasSpent, settlement }
     }
     case 'invalid':
-      // preCheck covers all of geth's checks, so revm or its guard is stricter than geth here.
+      // preCheck covers all of geth's checks. So either revm is stricter than geth here, or this is a
+      // portable call that has used something which the node has not confirmed.
       return { ...rejectCall(outcome.reason), suppliedGas: message.gas }
     case 'missing':
       return outcome

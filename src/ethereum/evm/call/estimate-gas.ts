@@ -26,7 +26,10 @@ type Failed = {
 
 export type Estimate =
   | { readonly kind: 'estimated'; readonly gas: bigint }
-  /** `gas required exceeds allowance (N)`. */
+  /**
+   * The call runs out of gas even with `allowance`, the highest limit allowed. geth reports `gas required
+   * exceeds allowance (N)`.
+   */
   | { readonly kind: 'exceeds'; readonly allowance: bigint }
   /** The sender cannot pay for the value or the blobs. `reason` is geth's message. */
   | { readonly kind: 'noFunds'; readonly reason: string }

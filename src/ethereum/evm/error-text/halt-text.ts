@@ -13,7 +13,7 @@ const CHARGED_IN_STEPS = [0xf1, 0xf2, 0xf4, 0xfa, 0xff]
 
 const WRITE_PROTECTION = 'write protection'
 const CODE_STORE_OUT_OF_GAS = 'contract creation code storage out of gas'
-/** The error of a deposit that is included in its block although it could not start. */
+/** The error of an OP stack deposit that is included in its block although it could not start. */
 export const FAILED_DEPOSIT = 'failed deposit transaction'
 
 /** geth's messages, by revm's halt reason. */
@@ -42,7 +42,7 @@ const TEXTS: Record<string, string> = {
 const PROTECTED_BY_GAS: readonly number[] = [0x55, 0xf0, 0xf1, 0xf5, 0xff]
 
 /**
- * Returns geth's error message for a halted frame.
+ * Returns geth's error message for a call frame that has halted.
  *
  * @param creates whether the frame is a contract creation
  * @param spec the fork, as a revm `SpecId`
@@ -57,8 +57,8 @@ export function haltText(
   if (known === WRITE_PROTECTION && PROTECTED_BY_GAS.includes(opcode)) return `out of gas: ${known}`
   if (known !== undefined) return known
 
-  // geth repeats the prefix if the gas runs out while it is still computing the instruction's cost. Our EVM
-  // signals that case by reporting the operands.
+  // geth writes `out of gas` twice if the gas runs out while it is still computing the instruction's cost.
+  // Drover's EVM signals that case by reporting the operands.
   if (reason.startsWith('OutOfGas') && CHARGED_IN_STEPS.includes(opcode) && operands.length > 0)
     return 'out of gas: out of gas'
 

@@ -1,8 +1,14 @@
 /**
- * Builds the checks that the node runs for portable calls (docs/internals/portable-calls.md). A *fact* is
- * something that a guarded run depends on and that the node must confirm, such as the behaviour of a system
- * account. A *confirmation* checks facts that are still unknown, and a *sample* repeats a call that was
- * already served. Each check is a program, which runs on Drover's EVM first to produce the expected output.
+ * Builds the checks that the node runs for portable calls (docs/internals/portable-calls.md).
+ *
+ * A *run* is an execution of a caller's call under the *guard*, which refuses what the block's profile has
+ * not confirmed. A *fact* is something else that the run depends on and that the node must confirm: the
+ * behaviour of a system account as a *callee* (any account that the run calls), as the recipient or as the
+ * sender, or the call's *form* (which optional fields it has, and what kind of gas limit). A *confirmation*
+ * checks facts that are still unknown. A *sample* repeats a call that was already served. If the node's
+ * result differs, the account at fault is *refuted*, and calls that involve it are forwarded.
+ *
+ * Each check is a *program*, an `eth_call` that runs on Drover's EVM first to produce the expected output.
  * Many use the *driver*, a contract that calls a list of accounts and reports each one's result and gas
  * (probe.ts).
  */
@@ -34,7 +40,7 @@ const SPARE_GAS = 200_000
 /** The most callees in one confirmation, and the most confirmations for one call. Later calls confirm the rest. */
 const CONFIRMED_MAX = { callees: 200, checks: 8 }
 
-/** The block at which checks run. Its profile must be its own, not a borrowed one. */
+/** The block at which checks run. It must have a profile of its own, and not use that of an earlier block. */
 export interface CheckSite {
   readonly block: GuardedBlock
   readonly context: GuardContext
@@ -113,7 +119,8 @@ export function* sampleOf(run: GuardedRun, context: GuardContext): Steps<Sample>
  * @param unknown the keys of the facts that are not confirmed yet
  * @param options.needsResultOnly true if the caller gets only the run's output, so that an equal result is
  * enough
- * @param options.failureKey see {@link Confirmation}
+ * @param options.failureKey the key under which a failed check is recorded if the caller could have caused
+ * the failure, so that it does not block the facts for other callers
  * @returns undefined if one of the facts cannot be confirmed by any check
  */
 export function* confirmationsFor(
@@ -251,8 +258,9 @@ function* confirmCallees(
   const whole = program && (yield* runDriver(program, site))
   if (whole === undefined) return [undefined]
 
-  // Leave the callees that the whole call does not show to a further round. They may halt only there, for
-  // example because the call gives them too little gas.
+  // The driver's output does not show the gas of a callee that halts within the whole call, for example
+  // because the call gives it too little gas. Such a callee may not halt when it is called separately, so try
+  // those again in a further round.
   const inCall = keys.filter((key) => whole.shown.has(key))
   const rest = callees.filter(({ key }) => !whole.shown.has(key))
   if (inCall.length === 0) return [undefined]
@@ -294,7 +302,10 @@ interface DriverRun {
   readonly program: Program
   readonly outcome: CallOutcome
   readonly usage: Usage | undefined
-  /** The system callees whose gas is part of the output. */
+  /**
+   * The keys of the system callees whose gas is part of the output. A callee is not among them if it or a
+   * call that encloses it has halted.
+   */
   readonly shown: ReadonlySet<string>
 }
 

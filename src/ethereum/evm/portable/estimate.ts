@@ -1,8 +1,9 @@
 /**
- * Estimates gas for portable calls (docs/internals/portable-calls.md). It runs geth's search under the guard
- * and without fees, and then judges the last successful run as a portable call with that gas limit. geth and
- * reth both end their search within 1.5 % of the lowest sufficient limit, so the result is within 1.6 % of
- * the node's.
+ * Estimates gas for portable calls (docs/internals/portable-calls.md). It runs geth's search without fees and
+ * under the *guard*, which refuses a run that uses anything the block's profile has not confirmed. The
+ * estimate is served only if the last successful run could itself be served as a portable call with that gas
+ * limit. geth and reth both end their search within 1.5 % of the lowest sufficient limit, so the result is
+ * within 1.6 % of the node's.
  */
 import type { Steps } from '#base/lib/steps.ts'
 import type { CallOutcome } from '#ethereum/evm/call/call.ts'
@@ -83,7 +84,14 @@ function upperBound({ call }: PortableRequest, block: GuardedBlock, context: Gua
   return limits.reduce((least, limit) => (limit < least ? limit : least))
 }
 
-/** Returns true if the node, whose search may start with another limit, could come to another result. */
+/**
+ * Returns true if the node, whose search may start with another limit, could come to another result. It
+ * judges by the run with the highest limit.
+ *
+ * A run *sees* its gas if it reads GAS or a subcall halts, and is *near* the limit if it spends more than a
+ * quarter of it. A revert depends on the limit in either case, because more gas might avoid it. A success
+ * does only if both hold.
+ */
 function dependsOnBound({ gas, outcome }: Tried, { call }: PortableRequest): boolean {
   if (outcome.kind !== 'returned' && outcome.kind !== 'reverted') return false
 

@@ -1,8 +1,13 @@
 /**
- * Runs a call under a block's profile, and decides whether its result may be served once the node has
- * confirmed the facts that it depends on. The conditions are those of docs/internals/portable-calls.md. The
- * guard in the EVM (crates/evm/src/guard.rs) aborts a run that violates one, and reports what a completed run
- * has depended on.
+ * Runs a portable call under a block's profile, and decides whether its result may be served. The profile
+ * comes from the *probe*, a set of test programs that shows in which opcodes and prices the node agrees with
+ * Drover's EVM. The *guard* is the list of conditions under which a run relies on nothing else
+ * (docs/internals/portable-calls.md). Its part in the EVM (crates/evm/src/guard.rs) aborts a run that
+ * violates one, and reports the run's *usage*: the features and accounts that it has depended on. This file
+ * checks the remaining conditions.
+ *
+ * A run that passes may still need *facts*, which are further details that the node must confirm before the
+ * result is served, such as the behaviour of a system account that it calls.
  */
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
@@ -18,7 +23,10 @@ import type { GuardedBlock } from './guarded-block.ts'
 import { PROBED_GAS } from './probe.ts'
 import { type PortableRequest, type PreparedCall, prepareCall } from './request.ts'
 
-/** The forward reason for each condition, by the EVM's name for it. */
+/**
+ * The reason that is reported when a call is forwarded because it violates a condition, by the EVM's name for
+ * that condition.
+ */
 export const REFUSALS = {
   opcode: { kind: 'refused', reason: 'call_opcode' },
   halt: { kind: 'refused', reason: 'call_halt' },
@@ -33,8 +41,8 @@ export type Refusal = (typeof REFUSALS)[keyof typeof REFUSALS]
 /** An upper bound, across all forks, of the minimum gas for a transaction and its input (EIP-7976). */
 const FLOOR_GAS = { base: 21_000n, perByte: 64n }
 /**
- * The largest call that is served, because a larger one could never be sampled within the node's budget.
- * `bytes` covers its input, overrides and output.
+ * The largest call that is served. A share of served calls is repeated at the node to compare the results,
+ * and a larger one would never fit the budget for that. `bytes` covers its input, overrides and output.
  */
 export const SERVED_MAX = { gas: 100_000_000n, bytes: 2 * 1024 * 1024 }
 /**
@@ -68,14 +76,16 @@ export type GuardOutcome = GuardedRun | Refusal | MissingOutcome
 
 /** What a run needs the node to confirm. Most runs need nothing. */
 export interface Needs {
+  /** The run's calls to system accounts. */
   readonly callees: readonly Callee[]
   /** The first of `callees`, if the call goes straight to it. Some nodes intercept only such a call. */
   readonly recipient: Callee | undefined
+  /** The sender, if the caller has chosen it and it is a system account. */
   readonly sender: Hex | undefined
   readonly form: CallForm | undefined
 }
 
-/** The properties of a call, apart from its accounts and its code, that the block probe does not cover. */
+/** The properties of a call, apart from its accounts and its code, that the probe does not cover. */
 export interface CallForm {
   readonly fields: PreparedCall['fields']
   /** `high` is a limit above the one that the probe confirms, up to the node's cap. */
@@ -166,6 +176,11 @@ export function* execute({ prepared, block, gas }: Attempt, context: GuardContex
 /**
  * Decides whether a finished run may be served, by checking the conditions that the EVM's guard does not.
  *
+ * The run must have returned or reverted, within `SERVED_MAX`. It ran without fees, so if the call has any,
+ * the run must not have read them, and the sender must be able to pay. It may depend on its exact gas only if
+ * the probe has confirmed the gas that a call starts with. It counts as depending on that if it reads GAS, a
+ * subcall halts, the caller has chosen the limit, or it spends more than a quarter of the limit.
+ *
  * @param limit.paidGas the gas for which the node makes the sender pay in advance
  * @param limit.isLimited true if the caller has chosen the gas limit, so that all of it may be needed
  */
@@ -212,7 +227,7 @@ export function refusalOf(reason: string): Refusal {
   return Object.hasOwn(REFUSALS, reason) ? REFUSALS[reason as keyof typeof REFUSALS] : REFUSALS.request
 }
 
-/** Returns the address in a callee's key. */
+/** Returns a callee's address, with which its key begins. */
 export function addressOf({ key }: Callee): Hex {
   return key.slice(0, 42) as Hex
 }

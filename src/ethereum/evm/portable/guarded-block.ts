@@ -1,4 +1,8 @@
-/** Prepares a block's profile for guarded runs, or borrows an ancestor's while the block has none of its own. */
+/**
+ * Prepares a block's profile for running portable calls. They run under the EVM's *guard*, which aborts a
+ * call at any opcode that the profile has not confirmed to behave as on the node. Until the master has probed
+ * a block and so made its profile, the block may *borrow* that of an ancestor.
+ */
 import type { CallProfile } from '#ethereum/chain/call-profile.ts'
 import { hasReached } from '#ethereum/chain/fork/rules.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -11,7 +15,10 @@ import { environmentOf, originOf } from './profile.ts'
 /** The maximum distance, in blocks, to an ancestor whose profile a block may borrow. */
 export const BORROWED_BLOCKS = 8
 
-/** What only a block's own probe can confirm: the environment, apart from the timestamp and the chain id, and exact gas. */
+/**
+ * What only a block's own profile can confirm: the opcodes that read the block's environment, apart from the
+ * timestamp and the chain id, and the exact gas that a call starts with, without and with a gas limit.
+ */
 const NOT_BORROWED = ['NUMBER', 'COINBASE', 'PREVRANDAO', 'GASLIMIT', 'BASEFEE', 'BLOBBASEFEE', 'BLOCKHASH', 'defaultGas', 'givenGas'] // biome-ignore format: one table
 
 /** A profile, prepared for runs at one block. */
@@ -66,7 +73,8 @@ export function borrowBlock<Profile extends CallProfile>(
   const { profile } = lender
   if (profile.laterForks.some((fork) => hasReached(header, fork))) return undefined
 
-  // Take the timestamp from the header, but only if the lender's opcode agreed with its own header.
+  // Take the timestamp from this block's header. It counts as confirmed only if, at the ancestor, the node's
+  // TIMESTAMP returned the timestamp in the header.
   const hasHeaderTime = Number(profile.environment.TIMESTAMP) === lender.header.timestamp
   const borrowed: Profile = {
     ...profile,
@@ -74,7 +82,7 @@ export function borrowBlock<Profile extends CallProfile>(
     environment: {
       ...profile.environment,
       TIMESTAMP: `0x${header.timestamp.toString(16)}`,
-      COINBASE: toHex(header.beneficiary), // the guard lets no frame run there
+      COINBASE: toHex(header.beneficiary), // the guard aborts a call to this address
     },
     unconfirmed: [...profile.unconfirmed, ...NOT_BORROWED, ...(hasHeaderTime ? [] : ['TIMESTAMP'])],
     hasEstimates: false,

@@ -1,7 +1,10 @@
 /**
- * The programs of portable calls (docs/internals/portable-calls.md). Each is an `eth_call` with state overrides, which
- * the node and Drover's EVM both run. The driver calls a list of items, each in its own frame, and returns one row for
- * each. The items of the block probe are snippets that cover every opcode.
+ * The *programs* of portable calls (docs/internals/portable-calls.md). Each is an `eth_call` with state
+ * overrides, which the node and Drover's EVM both run so that their results can be compared.
+ *
+ * The *driver* is a contract that makes a list of calls, the *items*, and returns one *row* with the outcome
+ * of each. The *block probe* is the set of programs that a master sends at each block. Its items are
+ * *snippets*, small contracts that together cover every opcode.
  */
 import type { Program, ProgramAccount, ProgramCall } from '#ethereum/chain/call-profile.ts'
 import { fromHex, type Hex } from '#base/lib/bytes.ts'
@@ -40,7 +43,10 @@ const HALTING = spare(0xfffa)
 const DELEGATING = spare(0xfff9)
 const REFUNDED = spare(0xfff8)
 
-/** The values that replace a caller's own in a check. The sender's account never has this nonce. */
+/**
+ * The values that stand in for a caller's own when the node is asked to confirm how it treats such a field.
+ * The sender's account never has this nonce, so the test shows whether the node checks a call's nonce.
+ */
 export const EXAMPLE = {
   sender: spare(0xfffb),
   balance: `0x${'ff'.repeat(16)}`,
@@ -155,8 +161,8 @@ export const PRICES = {
 }
 
 /**
- * The ways to halt that the guard allows in a subcall. `HALTING_CODE` runs in a static call, and selects one
- * by the size of its input.
+ * The ways in which a subcall of a portable call may halt. `HALTING_CODE` runs in a static call, and selects
+ * one by the size of its input.
  */
 const HALTS = ['INVALID', ':loop @loop JUMP', '1 JUMP', 'POP', '1 0 0 RETURNDATACOPY', '1 1 SSTORE', '0 0 0 0 1 ADDRESS 0 CALL', '0xffffffff MLOAD'] // biome-ignore format: one table
 const HALTING_CODE = assemble(`${times(HALTS.length, (i) => `CALLDATASIZE ${i} EQ @halt${i} JUMPI`)}
@@ -238,7 +244,8 @@ export interface BlockProbe {
   >
   /**
    * The snippets, followed by the calls to precompiles. The latter have no name and confirm nothing, but
-   * their results are part of the profile's fingerprint.
+   * their results are part of the profile's fingerprint, the hash by which a change in the node's behaviour
+   * is noticed.
    */
   readonly items: readonly (Item & { readonly name?: string })[]
 }

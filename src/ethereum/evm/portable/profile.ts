@@ -1,7 +1,12 @@
 /**
- * Derives a block's profile from the node's outputs of the probe. The environment and the prices are taken from those
- * outputs, and the probe is then run here under each recent fork. An opcode is confirmed if its snippet has the same
- * output and gas under the fork that fits best.
+ * Derives a block's profile for portable calls from the node's outputs of the *probe* (probe.ts). In the
+ * probe, a contract called the *driver* calls many small contracts, the *snippets*, and returns a *row* with
+ * the output and gas of each.
+ *
+ * The environment and the prices of state access are taken from the node's outputs, and the probe is then run
+ * here under each recent fork. *Surcharges* are what the node charges beyond that fork's prices. An opcode is
+ * confirmed if its snippet has the same output and gas under the fork that fits best. The profile's
+ * *fingerprint* is a hash of the node's behaviour, which changes when that does.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import {
@@ -23,7 +28,10 @@ import { blockProbe, PRICES, type Row, rowsOf } from './probe.ts'
 import { type ProgramContext, runProgram } from './program.ts'
 
 const FORKS = ['osaka', 'amsterdam', 'prague', 'cancun'] as const
-/** The snippets that must be confirmed for any call to be portable. */
+/**
+ * The snippets that must be confirmed for any call to be portable. `base` covers the stack, memory and jumps,
+ * and `depth` covers nested calls.
+ */
 const ESSENTIAL = ['base', 'depth', 'CALL']
 /**
  * The largest plausible difference between the node's price and ours. A larger one is the output of a snippet

@@ -1,4 +1,7 @@
-/** Runs the programs of portable calls on Drover's EVM, and converts a caller's call into one. */
+/**
+ * Runs a *program* on Drover's EVM, and converts a caller's call into one. A program is an `eth_call` in JSON
+ * that the node runs too, so that the two results can be compared for portable calls.
+ */
 import type { AccountOverride, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
 import type { Program, ProgramAccount, ProgramCall } from '#ethereum/chain/call-profile.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
@@ -22,7 +25,10 @@ export interface ProgramContext {
   readonly isSliceOver?: (() => boolean) | undefined
 }
 
-/** Runs a program without fees. The guard applies only if the environment has it. */
+/**
+ * Runs a program without fees. It is aborted at an opcode that the node has not confirmed only if the
+ * environment has `confirmedOpcodes`.
+ */
 export function* runProgram({ call, overrides = {} }: Program, context: ProgramContext): Steps<CallOutcome> {
   const { environment, gas: cap, origin } = context
   const overridden = overrideState(withoutSpareAccounts(context.view), stateOf(overrides), undefined)

@@ -1,6 +1,8 @@
 /**
- * Decides whether the fields and the state overrides of a call can be portable, and prepares the call for guarded runs.
- * A call always runs without its fees, so the guard later refuses a run that could have noticed them.
+ * Decides whether the fields and the state overrides of a call can be portable, and prepares the call to run.
+ * It will run under the *guard* (guard.ts), which refuses a run that depends on anything the node has not
+ * confirmed. A call always runs without its fees, so the guard also refuses a run that could have noticed
+ * them.
  */
 import type { AccountOverride, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
@@ -36,7 +38,10 @@ export interface PreparedCall {
 
 interface OverriddenState {
   readonly view: StateView
-  /** The overridden accounts that were ordinary before. An override can make one look like a system account. */
+  /**
+   * The overridden accounts that were not system accounts before. An override can make one look like a system
+   * account.
+   */
   readonly ordinary: ReadonlySet<string>
   /** The system accounts whose code is replaced. */
   readonly replaced: readonly Hex[]
@@ -62,9 +67,9 @@ const PLACEHOLDERS: ReadonlySet<string> = new Set([
 const NONE: ReadonlySet<string> = new Set()
 
 /**
- * Maps each optional field of a call to an example value, with which a check confirms that the node treats
- * the field as geth does. One check thus covers all amounts and nonces. A function returns undefined if the
- * call's own value is not portable.
+ * Maps each optional field of a call to an example value. To confirm that the node treats the field as geth
+ * does, Drover sends it a test call with that value, so one test covers all amounts and nonces. A function
+ * returns undefined if the call's own value is not portable.
  */
 const EXAMPLES: Readonly<Record<string, (call: CallInput, given: unknown) => unknown>> = {
   value: ({ value }) => (value ? EXAMPLE.value : '0x0'),
@@ -133,7 +138,13 @@ function validFeeCap(call: CallInput, { environment, header }: GuardedBlock): bi
   return coversBaseFee && tip <= feeCap ? feeCap : undefined
 }
 
-/** Applies the state overrides and classifies their accounts. Returns undefined if they are not portable. */
+/**
+ * Applies the state overrides and classifies their accounts. Returns undefined if they are not portable.
+ *
+ * An ordinary account may have any override. A system account may have one only if it has code or is one of
+ * the `PLACEHOLDERS`, because it may otherwise be a precompile, and only if the override neither sets its
+ * nonce nor removes its code.
+ */
 function applyOverrides(
   { state, overridesJson }: PortableRequest,
   { profile }: GuardedBlock,

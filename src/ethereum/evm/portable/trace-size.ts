@@ -1,7 +1,7 @@
 /**
- * Bounds the size of a trace before the node is asked for it, by running the caller's calls under the guard.
- * No parameter limits the memory of a node's call tracer, but a portable call runs the same way on the node,
- * so the size measured here is a bound there too (P11).
+ * Bounds the size of a trace before the node is asked for it. No parameter limits the memory of a node's call
+ * tracer. So the replica first runs the caller's calls as portable calls, and counts what a tracer would
+ * write. A portable call runs the same way on the node, so the size measured here is a bound there too.
  */
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
 import { complete } from '#base/lib/steps.ts'
@@ -19,7 +19,9 @@ import {
 import type { GuardedBlock } from './guarded-block.ts'
 import { type PortableRequest, type PreparedCall, prepareCall } from './request.ts'
 
-/** The most JSON that a tracer writes for a frame, a log, an account or a slot, apart from their data. */
+/**
+ * The most JSON that a tracer writes for a call frame, a log, an account or a slot, apart from their data.
+ */
 const ENTRY_BYTES = 512
 /** The most that `erc7562Tracer` writes for one access to a slot or to code. It lists them anew in each frame. */
 const ACCESS_BYTES = 160
@@ -31,10 +33,11 @@ class TooLarge extends Error {
 }
 
 /**
- * Runs calls in sequence, each on the state that the earlier ones leave. All have the same overrides, which apply once.
+ * Runs calls in sequence, each on the state that the earlier ones leave. All have the same overrides, which
+ * apply once.
  *
  * @param context.bytesMax the most JSON that any one tracer may write
- * @returns the runs, or the first condition that one fails
+ * @returns the runs, or the reason why one of the calls is not portable or the trace is too large
  * @throws Fault wasm/trap, and anything that `view` or `pace` throws
  */
 export function runWithinSize(

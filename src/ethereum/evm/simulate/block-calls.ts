@@ -1,6 +1,6 @@
 /**
- * Runs the calls of one simulated block in the open EVM session, collecting their results and tracking the
- * remaining gas.
+ * Runs the calls of one block of `eth_simulateV1` on an EVM that keeps their changes between them, collecting
+ * their results and tracking the remaining gas.
  */
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
@@ -181,8 +181,11 @@ export class BlockCalls {
   }
 
   /**
-   * Returns the gas available to the next call. From Amsterdam on, a validated call spends at most the
-   * EIP-7825 cap on execution, and the rest on state.
+   * Returns the gas available to the next call.
+   *
+   * From Amsterdam on, a block counts execution gas and state gas separately (EIP-8037), and the call must
+   * fit what is left of both. A validated call, however, spends at most the EIP-7825 cap on execution. If
+   * that much execution gas is left, only the state gas limits it.
    */
   #gasLeft(): bigint {
     const { gasLimit, spec } = this.#environment
@@ -196,8 +199,8 @@ export class BlockCalls {
 }
 
 /**
- * The bytes that a log counts for apart from its data. This is half of its JSON length, because data also
- * counts in bytes and not in hex digits.
+ * The bytes that a log counts for apart from its data. The budget counts bytes of data, each of which takes
+ * two hex digits in JSON, so this is half the JSON length of a log's other fields.
  */
 const LOG_BYTES = 300
 

@@ -1,7 +1,8 @@
 /**
- * Caches the header and system calls of a simulation's first block. Most simulations start with a block
- * without header overrides. Its header and system calls are the same for all simulations on one base and cost
- * more than a token transfer, so they are computed once.
+ * Caches the header and system calls of the first block of an `eth_simulateV1` request. Most simulations
+ * start with a block without header overrides. Its header and system calls are then the same for all
+ * simulations on one *base*, the real block on which they build. They cost more than a token transfer, so
+ * they are computed once, by running an empty block.
  *
  * This is correct if the user's calls touch no account that the system calls read, because then their order
  * does not matter. The user's calls see those accounts as missing, and a simulation that needs one restarts
@@ -50,7 +51,8 @@ export class EmptyBlockCache {
     if (options.config.json !== this.#config) this.#entries.clear()
     this.#config = options.config.json
 
-    // The key includes the state root, because a re-derived frame may change a block's state.
+    // The key includes the state root, because the stored state of a block can change if its frame is derived
+    // again.
     const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${options.simulation.validation}`
     const known = this.#entries.get(key)
     if (known === undefined && this.#entries.size === ENTRIES_MAX)
@@ -72,7 +74,7 @@ function runEmpty(
   options: RunOptions,
 ): CachedEmptyBlock | undefined {
   const draft = draftOf(first, base.header, options)
-  // Cache only from Cancun until Amsterdam. From Amsterdam on, the system calls must share a session with the
+  // Cache only from Cancun until Amsterdam. From Amsterdam on, the system calls must run together with the
   // user's calls, because the block's access list covers them all (EIP-7928).
   if ('reason' in draft || !isActive(draft.rules, 'cancun') || isActive(draft.rules, 'amsterdam'))
     return undefined

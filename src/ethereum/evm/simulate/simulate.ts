@@ -20,7 +20,10 @@ export interface Simulation extends SimulationOptions {
 export interface SimulationContext {
   readonly base: SimulationBase
   readonly config: ChainConfig
-  /** Maximum number of blocks, including those that fill gaps. */
+  /**
+   * Maximum number of blocks, including the empty ones that are inserted where the request skips block
+   * numbers.
+   */
   readonly blocksMax: number
   /** Maximum gas of all calls together. */
   readonly gasMax: bigint
@@ -49,7 +52,8 @@ export function simulate(simulation: Simulation, context: SimulationContext): Ou
   const cached = blocks[0] && emptyBlockCache?.find(blocks[0], base, { config, simulation, pace })
   const outcome = simulateAll(blocks, { simulation, cached }, context)
 
-  // State may be missing only because the cached block hides some accounts, so try again without it.
+  // With a cached first block, the accounts that its system calls read are reported as missing, so that no
+  // call can depend on them. That may be the only reason for missing state, so try again without the cache.
   const needsRetry = cached !== undefined && 'kind' in outcome && outcome.kind === 'missing'
   return needsRetry ? simulateAll(blocks, { simulation, cached: undefined }, context) : outcome
 }

@@ -1,7 +1,7 @@
 /**
- * Builds one simulated block: applies overrides, runs system calls, calls, withdrawals and requests, and
- * computes the header with all its roots. The calls run in one EVM session, so each sees the changes of
- * earlier ones.
+ * Builds one block of `eth_simulateV1`: applies overrides, runs system calls, calls, withdrawals and
+ * requests, and computes the header with all its roots. The calls run in one EVM *session*, which keeps their
+ * changes until it is finished or abandoned, so each call sees the changes of earlier ones.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
@@ -61,8 +61,9 @@ type Requests = readonly Uint8Array[] | undefined
 /**
  * Simulates a block and appends it to the simulation's chain.
  *
- * @param cached an empty block whose changes the chain already has. The outcome is `missing` if the calls
- *   depend on them.
+ * @param cached the result of running this block without calls. The chain already has the changes of its
+ * system calls, so they do not run again. If a call reads an account that they read, the outcome is
+ * `missing`, and the caller must retry without `cached`.
  */
 export function simulateBlock(
   wanted: NumberedBlock,

@@ -1,6 +1,6 @@
 /**
- * The in-memory chain that a simulation builds on its base block: the latest header, the state after it and
- * that state's trie. Nothing is persisted.
+ * The in-memory chain that `eth_simulateV1` builds on a real block, its *base*: the latest header, the state
+ * after it and that state's trie. Nothing is persisted.
  */
 import type { StateChanges } from '#ethereum/chain/delta/delta.ts'
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
@@ -19,8 +19,8 @@ import type { Pace } from '#base/lib/pace.ts'
 
 export interface SimulationBase {
   /**
-   * Throws if `view` may have returned placeholder values for pages that are still being prefetched (decision
-   * 96). Call it before caching a result.
+   * Throws if `view` may have returned placeholder values for database pages that are still being read from
+   * disk (decision 96). Call it before caching a result.
    */
   readonly throwIfGuessed?: () => void
   readonly header: Header

@@ -20,7 +20,10 @@ import {
 import { SpeculativeState, type MissingState } from './speculative-state.ts'
 
 export interface Proofs extends Witness {
-  /** Nodes from the post-state proofs of deleted keys. */
+  /**
+   * Trie nodes from proofs of the deleted keys in the state after the block. A deletion may need a sibling
+   * node that only these reveal.
+   */
   readonly after?: readonly Uint8Array[]
 }
 

@@ -20,8 +20,8 @@ import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
 /** Parent state without proofs, as plain values that can be sent between threads. */
 export interface UnprovenState {
   /**
-   * Account records of `ACCOUNT_BYTES` each, by address. The value is undefined if the account does not
-   * exist.
+   * The nonce, balance and code hash of each account, in `ACCOUNT_BYTES` bytes, by address. The value is
+   * undefined if the account does not exist.
    */
   readonly accounts: ReadonlyMap<Hex, Uint8Array | undefined>
   /** Words of 32 bytes by address and slot. */

@@ -1,7 +1,7 @@
 /**
  * The access list tracer behind `eth_createAccessList`, following geth's
- * eth/tracers/logger/access_list_tracer.go. It records every slot and every non-excluded account that an
- * instruction references, even in reverted frames.
+ * eth/tracers/logger/access_list_tracer.go. It records every slot and every account that an instruction
+ * references, even in reverted calls, except for the accounts that are always warm.
  */
 import type { RunWatcher } from '#ethereum/revm/run-watcher.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'

@@ -1,6 +1,7 @@
 /**
  * Replays the transactions of a mined block on its parent's state, for tracing. The block's opening system
- * calls run first, then each transaction in order, optionally with a watcher.
+ * calls run first, then each transaction in order, optionally with a *watcher*, the callbacks through which a
+ * tracer observes it.
  */
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import type { StateChanges } from '#ethereum/chain/delta/delta.ts'
@@ -113,7 +114,10 @@ function startState({ view, rules, startIndex }: Replay): StateView {
   return state
 }
 
-/** Opens the EVM session, and runs the opening system calls unless the replay starts within the block. */
+/**
+ * Makes the EVM start collecting changes on `view`, and runs the opening system calls unless the replay
+ * starts within the block.
+ */
 function begin(evm: Evm, { block, rules, view, pace, startIndex }: Replay): Failure | undefined {
   evm.bind(view, environmentOf(block.header, rules, 'transaction'), pace)
   evm.begin()

@@ -12,7 +12,7 @@ const TRANSFER = fromHex('0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f5
 
 export interface TransferWatcher {
   readonly frames: NonNullable<RunWatcher['frames']>
-  /** The logs and transfers in order, without those of failed frames. Read it after the run. */
+  /** The logs and transfers in order, without those of failed call frames. Read it after the run. */
   readonly logs: readonly EvmLog[]
 }
 
