@@ -169,19 +169,22 @@ export const replicaRpcLimits = {
 } as const satisfies LimitTable
 
 /**
- * The most calls that a batch may have to start without a permit while the thread already runs its limit of
- * long batches.
+ * The most calls that a batch may have to start at once on a busy RPC thread. A thread is busy while
+ * `longBatchesMax` batches are past their first time slice. A larger batch then waits for one of them to end.
  */
 export const CONTENDED_BATCH_CALLS_MAX = 8
 /**
- * The age at which a store view is replaced. The store allows one second, because old views keep LMDB from
- * reusing pages.
+ * The age at which a request's view of the store, an LMDB read transaction, is replaced. The store allows one
+ * second, because an old transaction keeps LMDB from reusing pages.
  */
 export const VIEW_MS_MAX = 500
 /**
- * A caller is charged one cost unit for this much time spent in runs of its calls that were discarded and
- * repeated.
+ * A caller is charged one unit of its rate limit for this much time spent in runs of its calls that were
+ * discarded and repeated, because they needed a page from disk or a key that the store lacked.
  */
 export const DISCARDED_MS_PER_UNIT = 10
-/** How long a resumable call runs on an RPC thread before it yields to the event loop. */
+/**
+ * How long a call that can be suspended, such as `eth_call`, runs on an RPC thread before it yields to the
+ * event loop.
+ */
 export const SLICE_MS = 1

@@ -1,4 +1,10 @@
-/** The context that the method handlers of one batch receive. It holds the batch's store view, and times its calls. */
+/**
+ * The context that the method handlers of one JSON-RPC batch receive. It holds the batch's *view*, which is a
+ * read transaction on one commit of the store, and times its calls.
+ *
+ * A *scan* is a search over many blocks, such as `eth_getLogs`. It may run on an RPC thread only for a short
+ * *turn*, after which it pauses and continues on a compute thread.
+ */
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { StoreView } from '#store/store-view.ts'
@@ -14,10 +20,7 @@ import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
 import type { ExecutionDeps, RequestContext } from './batch.ts'
 import { type Calls, methodNameOf } from './body.ts'
 
-/**
- * How long a log scan may run on an RPC thread. A compute thread then continues it (see `Turn` in
- * view/rpc-context.ts).
- */
+/** The length of a scan's turn on an RPC thread. */
 export const SCAN_TURN_MS = 4
 /**
  * The most that is deducted from a scan's run time for one pause, on the assumption that the OS preempted the
@@ -145,8 +148,8 @@ export class BatchContext implements RpcContext {
   findHead({ items }: Calls): boolean {
     if (canServeHead(this.storeView, this.head.head)) return true
 
-    // Serve only `eth_` methods from a removed branch, because other namespaces read data that its view
-    // lacks.
+    // Serve only `eth_` methods from a removed branch, because other namespaces read data that the view of
+    // such a branch lacks.
     const isEth = items.every((item) => item.kind === 'rejected' || methodNameOf(item).startsWith('eth_'))
     const before =
       isEth && this.#hasGatewayHead && chainBeforeReorg(this.head.head, this.storeView, this.cache)
@@ -155,9 +158,9 @@ export class BatchContext implements RpcContext {
   }
 
   /**
-   * Returns true if the running scan has exceeded `SCAN_TURN_MS`. Its longest step is not counted, because
-   * the thread may have been preempted during it. Short scans would otherwise move to compute threads just
-   * when the CPUs are busy.
+   * Returns true if the running scan has exceeded `SCAN_TURN_MS`. The longest interval between two of these
+   * checks is not counted, because the OS may have preempted the thread during it. Short scans would
+   * otherwise move to compute threads just when the CPUs are busy.
    */
   #isTurnOver(): boolean {
     const nowMs = this.nowMs()

@@ -2,9 +2,14 @@
  * Schedules the calls of a JSON-RPC batch, or a single call, at one head: every call reads the same block (P8 in
  * docs/internals/promises.md).
  *
- * A call runs at once, in time slices (compute/sliced-calls.ts) or on a compute thread. Most EVM calls begin on the fast
- * path (fast-calls/fast-calls.ts), and a long one continues from there in time slices. A batch has at most one call in
+ * A call runs in one of three ways: to its end on this RPC thread, on this thread in time slices between
+ * which it is *suspended*, or on a compute thread. Most EVM calls begin on the *fast path*, where native code
+ * decodes and runs them, and a long one continues from there in time slices. A batch has at most one call in
  * time slices, and one on a compute thread. It keeps its results while it waits, so no call runs twice.
+ *
+ * The batch as a whole also yields to the event loop after a time slice of `SLICE_MS_MAX`. It is then a
+ * *long* batch, and needs one of the thread's few permits to continue. It reads through a *view*, a read
+ * transaction on the store.
  *
  * | the batch waits                        | holding                          | until                           |
  * |----------------------------------------|----------------------------------|---------------------------------|
@@ -54,7 +59,10 @@ import { type CallItem, type Calls, methodNameOf } from './body.ts'
 
 /** A batch yields to the event loop after this time slice. */
 const SLICE_MS_MAX = 20
-/** Response length that a body may produce before it needs a permit for long-running bodies. */
+/**
+ * The length of the responses after which a batch's first time slice ends, so that it needs a permit to
+ * produce more.
+ */
 const FIRST_SLICE_LENGTH_MAX = 256 * 1024
 const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
 const WAITING_LENGTH_MAX = replicaRpcLimits.waitingBatchBytesMax.value
@@ -62,13 +70,13 @@ const WAITING_LENGTH_MAX = replicaRpcLimits.waitingBatchBytesMax.value
 /** The time that one batch may spend on fetching missing state. Calls that still miss state are then handed over. */
 const FETCHING_MS_MAX = replicaRpcLimits.requestFetchTimeMaxMs.value
 /**
- * Once a batch has handed over this many calls, it hands over further ones without first searching for their
- * keys.
+ * Once a batch has handed over this many calls, it hands over further ones at once, without running them on a
+ * compute thread to find or fetch their missing keys.
  */
 const HANDED_OVER_MAX = 64
 /**
- * How long the forwarding of a call to a node may be delayed, so that a compute thread can find its other
- * missing keys.
+ * How long a call that must go to a node may first wait for a compute thread. That thread runs it to find all
+ * its missing keys, beyond the first, so that they can be fetched in the background for later calls.
  */
 const SEARCH_WAIT_MS_MAX = 50
 
@@ -114,7 +122,7 @@ interface Offloaded {
   readonly handOver?: ForwardItem | undefined
 }
 
-/** What is known of a call that ran on a compute thread. */
+/** What `#setResponse` must know about a call that ran on a compute thread. */
 interface Computed {
   /** The call's error response, if its result is too large for a batch but could be streamed alone. */
   readonly refusal?: string | undefined
@@ -191,7 +199,8 @@ export class BatchExecution {
   }
 
   /**
-   * Passes the permit for long batches on to the sender of the response (see `RequestContext.holdPermit`).
+   * Passes the permit for long batches on to the code that sends the response, which releases it once the
+   * response is sent.
    */
   transferPermit(): void {
     this.#permits.transferLong()
@@ -261,8 +270,9 @@ export class BatchExecution {
     const method = methods.get(name)
 
     if (method !== undefined && isResumable(method.handler)) {
-      // An idle thread runs every scanned call itself, so skip `shouldOffload`, which would have to parse the
-      // call.
+      // A *scanned* call is an `eth_call` that native code has found in the body, and that need not be
+      // parsed. An idle thread runs every such call itself, so skip `shouldOffload`, which would have to
+      // parse it.
       if (offload === undefined || (item.scanned !== undefined && sliced.isIdle())) return 'slices'
 
       // Consider an idle compute thread only for the first offloaded call, because a batch uses one at a
@@ -271,7 +281,7 @@ export class BatchExecution {
       return sliced.shouldOffload(item.call, { callerKey, mayUseIdleThread }) ? 'compute' : 'slices'
     }
 
-    // Start a log scan on a compute thread if there is no capacity to hold its partial result when it pauses.
+    // Start a log search on a compute thread if this thread could not hold its partial result when it pauses.
     const cannotPause = name === 'eth_getLogs' && !pausedScans.isAvailable(callerKey, JOB_BYTES_MIN)
     const isHeavy = method?.costClass === 'compute' || cannotPause
     return offload !== undefined && isHeavy ? 'compute' : 'here'
@@ -326,8 +336,9 @@ export class BatchExecution {
     if (begun === undefined || typeof begun === 'function')
       return sliced.start(item.call, context, { request, trials, handler: begun })
 
-    // Record that the call was light, unless it would have to be parsed for that. Only a busy thread consults
-    // the history, and a busy thread parses every call anyway.
+    // Record that the call has ended in its first slice, so that similar calls stay on this thread. Skip this
+    // if the call would have to be parsed for it: only a busy thread consults these records, and a busy
+    // thread parses every call anyway.
     if (!item.isUnparsed && begun !== trials) sliced.record(shapeOf(item.call, request.callerKey), 1)
     return begun
   }
@@ -345,7 +356,8 @@ export class BatchExecution {
       return this.#responses.set(at, retryLater(item.call, notYetServed(outcome.number)).item)
     }
 
-    // A scan that has paused continues on a compute thread.
+    // A search over many blocks, such as `eth_getLogs`, has used up its time on this thread. It continues on
+    // a compute thread.
     if (outcome.progress !== undefined) {
       this.#permits.holdPausedScan(Math.max(JOB_BYTES_MIN, outcome.progressBytes ?? 0))
       return this.#markForOffload(at, { ...item.call, resumed: outcome.progress })
@@ -377,8 +389,8 @@ export class BatchExecution {
     const isMissing = item.kind === 'forward' && item.reason === 'missing_state' && missed !== undefined
     if (storeView.hasPartialState) metrics.countLookup(isMissing || hasFetched ? 'miss' : 'hit')
 
-    // Report that a node was used if there is no complete replica to fetch from, because the missed keys may
-    // then be fetched from a node in the background.
+    // Mark the response as having used a node if there is no complete replica to fetch from, because the
+    // missed keys may then be fetched from a node in the background.
     const usesNode = isMissing && !sharedStatus.hasStatePeer()
     return this.#responses.setWithinLimit(at, usesNode ? { ...item, usedClient: true } : item, of, refusal)
   }
@@ -516,7 +528,11 @@ export class BatchExecution {
     return this.#take(started, outcome)
   }
 
-  /** Returns whether a call should go to the compute queue instead of being forwarded. Only there can it wait for state. */
+  /**
+   * Returns whether a call that would be forwarded should go to the compute queue instead, which is the only
+   * place where it can wait for missing state to be fetched. It does if the gateway has asked for that
+   * (`waitsForState`), or if it lacks a key and there is a complete replica to fetch from.
+   */
   #waitsForState(call: Call, { reason }: ForwardItem): boolean {
     const { offload, sharedStatus } = this.#deps
     const canFetch =
@@ -536,7 +552,11 @@ export class BatchExecution {
     return this.#request.head !== undefined && !waitsForState && !method.startsWith('trace_')
   }
 
-  /** Returns whether a compute thread can find the other keys of a call that goes to a node, without delaying it much. */
+  /**
+   * Returns whether a call that goes to a node for a missing key should first run on a compute thread, to
+   * find its other missing keys. It should if it runs the EVM, and so may read many keys, and if a compute
+   * thread is idle.
+   */
   #maySearchKeys({ method }: Call, { reason }: ForwardItem): boolean {
     const { offload, sharedStatus } = this.#deps
     const isFetchable =
@@ -615,8 +635,8 @@ export class BatchExecution {
       ...(this.#mayHandOver(call) && { handOverAfterMs: fetchingMs }),
     }
 
-    // Lower the shared count of idle compute threads only now that the call is certain to reach the queue, because it is
-    // the queue that corrects the count.
+    // Lower the count of idle compute threads, which all RPC threads share. Do so only now that the call is
+    // certain to reach the compute queue, because only the queue raises the count again.
     sharedStatus.takeIdleComputeThread()
     const outcome = await offload(sent, head, {
       signal,

@@ -1,6 +1,7 @@
 /**
- * Starts a `BatchExecution` for each request, and owns what the executions on one thread share: store
- * views, the result cache, the suspended calls and the permits for long batches.
+ * Starts a `BatchExecution` for each JSON-RPC request, and owns what the executions on one RPC thread share:
+ * the views (read transactions) of the store, the result cache, the calls that run in time slices, and the
+ * permits that a batch needs to run for more than one time slice.
  */
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
@@ -134,10 +135,13 @@ async function finish(
 }
 
 /**
- * Runs a batch again if one of its portable calls would be forwarded only because the node has not yet
- * confirmed something that the replica has already asked about. The replica waits for that confirmation
- * instead, so the node gets one request rather than two. A batch is repeated at most once for a block's
- * profile, and once for facts (docs/internals/portable-calls.md).
+ * Runs a batch again if one of its portable calls would be forwarded only because *evidence* from the node is
+ * still on its way. Evidence is either the block's call profile, or the node's confirmation of a behaviour
+ * that the call relied on, such as the output of a precompile.
+ *
+ * The replica has already requested that evidence, so it waits for it, and the node gets one request rather
+ * than two. A batch is repeated at most once for a profile, and once for confirmations
+ * (docs/internals/portable-calls.md).
  *
  * Returns undefined if `outcome` is final.
  */

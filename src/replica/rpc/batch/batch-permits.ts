@@ -1,6 +1,8 @@
 /**
- * Tracks the permits and the memory that one batch has acquired from its RPC thread's limits, so that all are
- * released.
+ * Tracks what one JSON-RPC batch has acquired from its RPC thread's limits, so that all of it is released:
+ * - the permit for *long* batches, which run for more than one time slice;
+ * - the permit for *heavy* batches, which have several calls and use the compute threads;
+ * - memory for the partial results of *scans*, which are searches over many blocks such as `eth_getLogs`.
  */
 import type { Semaphore } from '#base/lib/semaphore.ts'
 import type { ExecutionDeps, RequestContext } from './batch.ts'
@@ -51,7 +53,9 @@ export class BatchPermits {
     return this.hasHeavy
   }
 
-  /** Charges the partial result of a scan that continues on a compute thread. */
+  /**
+   * Reserves memory for the partial result of a scan that has paused here, and continues on a compute thread.
+   */
   holdPausedScan(bytes: number): void {
     this.#deps.pausedScans.forceAcquire(this.#request.callerKey, bytes)
     this.#pausedBytes += bytes

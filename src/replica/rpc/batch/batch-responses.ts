@@ -5,7 +5,10 @@ import type { ResponseItem, RpcResponse } from '#ethereum/rpc/server/response.ts
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { CallItem } from './body.ts'
 
-/** As in geth, the response that exceeds the batch's size limit is still sent, but only up to this total. */
+/**
+ * The most that a batch response may hold in all. As in geth, the response that exceeds
+ * `--batch-response-max-size` is still sent, but only if the total stays within this higher limit.
+ */
 const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
 
 export const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
@@ -16,7 +19,7 @@ export class BatchResponses {
 
   readonly #isBatch: boolean
   readonly #items: ResponseItem[] = []
-  /** Functions that release the bytes borrowed for the items. */
+  /** The functions that return the items' buffers to the pools from which they are borrowed. */
   #releasers: (() => void)[] = []
 
   constructor(isBatch: boolean) {
@@ -56,12 +59,15 @@ export class BatchResponses {
     this.length = Math.max(this.length, BUFFERED_BYTES_MAX + 1) // as in geth, the remaining calls fail
   }
 
-  /** Records the function that releases the bytes of an item. */
+  /** Records the function that returns an item's buffer to its pool. */
   borrow(free: () => void): void {
     this.#releasers.push(free)
   }
 
-  /** Returns the response, which takes over the borrowed bytes. Items that are set later still become part of it. */
+  /**
+   * Returns the response, whose `free` returns the borrowed buffers. Items that are set later still become
+   * part of it.
+   */
   toResponse(block: BlockRef, verifiedNumber: number): RpcResponse {
     const response = { batch: this.#isBatch, items: this.#items, block, verifiedNumber }
     const releasers = this.#releasers

@@ -1,4 +1,10 @@
-/** The types that the parts of a batch's execution share: its request, its calls, its outcome and its dependencies. */
+/**
+ * The types that the parts of a JSON-RPC batch's execution share: its request, its outcome and its
+ * dependencies.
+ *
+ * A batch runs on an RPC thread in time slices. One that needs more than one slice is a *long* batch, and
+ * must hold one of the thread's few permits.
+ */
 import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Semaphore } from '#base/lib/semaphore.ts'
@@ -25,13 +31,16 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
   readonly store: Store
   readonly sharedStatus: SharedStatus
   readonly config: ChainConfig
-  /** See the fields of the same names in `RpcContext`. */
+  /**
+   * `missed` reports the state keys that this replica lacks. `evidence` is what nodes have confirmed for
+   * portable calls.
+   */
   readonly missed?: RpcContext['missed']
   readonly evidence?: RpcContext['evidence']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
-  /** Returns the heads that a view serves to a request which specifies none. */
+  /** Returns the heads of a store view, at which a request is served if it specifies none. */
   readonly served: (storeView: StoreView) => HeadContext
   /** Runs calls on compute threads. If absent, all calls run on this thread. */
   readonly offload?: Offload | undefined
@@ -89,11 +98,11 @@ export interface ExecutionDeps extends BatchDeps {
   readonly currentSettings: CurrentSettings
   readonly options: RpcContext['options']
   readonly sliced: SlicedCalls
-  /** Undefined if `methods` replaces the handler of `eth_call`. */
+  /** The native fast path of `eth_call`. Undefined if `methods` replaces that method's handler. */
   readonly fast: FastCalls | undefined
   /**
-   * Limits the bytes of the partial results of scans that paused on this thread, and continue on a compute
-   * thread.
+   * Limits the bytes of the partial results of searches, such as `eth_getLogs`, that have paused on this
+   * thread, and continue on a compute thread.
    */
   readonly pausedScans: Semaphore
   /** Permits to run for more than one time slice. */
@@ -102,8 +111,9 @@ export interface ExecutionDeps extends BatchDeps {
   readonly heavyPermits: Semaphore
   readonly long: {
     /**
-     * The number of batches that have outlasted a time slice. Batches that wait without having had a slice are not counted.
-     * Otherwise, after one pause of the thread, they would keep each other waiting for as long as new ones arrive.
+     * The number of batches that have outlasted a time slice. While it is at its limit, a new large batch
+     * waits for a permit before it starts. Such a batch is not counted while it waits. If it were, one pause
+     * of the thread could start a queue that keeps the count at the limit for as long as new batches arrive.
      */
     count: number
     /** The total length of the results that batches hold while they wait for a permit or the disk. */

@@ -1,7 +1,9 @@
 /**
- * Reads a request body for a replica. If all of its calls are eligible for the fast path
- * (fast-calls/fast-calls.ts), native code only scans the body, and a call is parsed in JavaScript only if it
- * later leaves that path.
+ * Reads a JSON-RPC request body for a replica.
+ *
+ * A simple `eth_call` can take the *fast path*, on which native code decodes and runs it
+ * (fast-calls/fast-calls.ts). If a body has only such calls, native code *scans* it, which finds each call's
+ * place in the bytes. A scanned call is parsed in JavaScript only if it later leaves the fast path.
  */
 import { assert } from '#base/lib/assert.ts'
 import { type ScannedBody, type ScannedCall, scanCalls } from '#ethereum/revm/json-call.ts'

@@ -24,10 +24,12 @@ export function finalizedHeadFor(
   const { heads, prunedTo, catchingUpTo } = storeView
   if (catchingUpTo !== undefined) return undefined
 
-  // Find the newest block that is known to be final. The oldest block to which the store can be undone
-  // (`prunedTo`) counts too, because a snapshot's block is finalized although the snapshot carries an older
-  // finalized head. The exception is a replica with neither a snapshot nor the full state, because it may have
-  // started at the head, which a reorg can remove.
+  // Find the newest block that is known to be final. That is the finalized head, or `prunedTo` if it is
+  // higher, which is the oldest block to which the store can be rolled back. `prunedTo` matters after a start
+  // from a snapshot, whose block is finalized although the snapshot records an older finalized head.
+  //
+  // Ignore `prunedTo` on a replica that began with neither a snapshot nor the full state. That replica may
+  // have started at the chain's head, which a reorg can still remove.
   const mayStartAtHead = storeView.hasPartialState && storeView.baseMarker() === undefined
   const finalized = Math.max(heads.finalized.number, mayStartAtHead ? 0 : prunedTo)
 

@@ -38,7 +38,8 @@ export type RpcHandlerOptions = CallOptions
 
 export interface RpcHandlerDeps extends Omit<BatchDeps, 'served'> {
   /**
-   * Registers a one-shot callback for the next change of the shared status or store. Returns its canceller.
+   * Registers a one-shot callback for the next change of the store, or of the status that the replica's
+   * threads share. Returns a function that cancels it.
    */
   readonly onceChanged: (wake: () => void) => () => void
   /** True once the store is readable. If absent, nothing is served until the replica is ready. */
@@ -56,7 +57,7 @@ export interface RpcHandler {
   served(storeView: StoreView): HeadContext
   /** Returns the settings in effect. */
   settings(): RpcSettings
-  /** Releases the idle store view. Call it before closing the store. */
+  /** Ends the read transaction that is kept open for later requests. Call it before closing the store. */
   releaseIdleView(): void
 }
 
@@ -75,8 +76,9 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
   const serve = (body: Calls, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult> => {
     if (isLate(request, deps)) return failAll(body, TIMED_OUT)
 
-    // Check for suspect state only for direct callers. A gateway specifies its head, and decides for itself
-    // whether the state at that head can be trusted.
+    // The state is *suspect* if two masters have derived different changes for a block. Check for that only
+    // for direct callers. A gateway specifies its head, and decides for itself whether the state at that head
+    // can be trusted.
     const isDirect = request.head === undefined
     if (isDirect && sharedStatus.hasSuspectState() && readsState(body)) return failAll(body, SUSPECT_STATE)
 
@@ -94,7 +96,8 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
     settings,
     releaseIdleView: runner.releaseIdleView,
     handle(bytes, request) {
-      // A gateway has applied the limit to its caller's batch, and builds others for itself.
+      // Apply the limit on a batch's length only to direct callers. A gateway has already applied it to its
+      // own callers, and the batches that the gateway builds for itself may be longer.
       const body = readCalls(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
       if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
 
@@ -160,7 +163,14 @@ function handleFinalizedOnly(
   })
 }
 
-/** Slow path: handles a batch that needs several time slices or waits for an announced block. */
+/**
+ * Handles a batch whose first run has not responded synchronously, and runs it again until it responds:
+ * - If the replica is `busy`, a direct caller's batch is retried with a backoff, and a gateway gets
+ * `overloaded`.
+ * - If the store no longer has the head (`notHeld`), the batch restarts at once, a limited number of times.
+ * - If a block is not served yet, or a reorg is being committed, a direct caller waits for up to
+ * `WAIT_MS_MAX`, and a gateway gets a retryable error.
+ */
 async function handleAsync(
   body: Calls,
   request: RequestContext,

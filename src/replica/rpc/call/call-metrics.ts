@@ -23,7 +23,7 @@ export interface CallMetrics {
    * continues.
    */
   countTrial(next: 'trial' | 'blocking'): void
-  /** Records whether a replica with partial state had all that a call read. */
+  /** Records whether a replica that started without the state had all the keys that a call read. */
   countLookup(outcome: 'hit' | 'miss'): void
 }
 

@@ -9,8 +9,9 @@ import type { ResultPage } from '#replica/rpc/view/result-page.ts'
 import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 
 /**
- * Computes a method's result from its parameters. A generator function is resumable: it yields whenever
- * `context.isSliceOver` is true.
+ * Computes a method's result from its parameters. A handler that is a generator function is *resumable*: it
+ * yields whenever `context.isSliceOver` reports the end of its time slice, so that the thread can serve other
+ * requests.
  *
  * @throws RpcFailure, ForwardRequired, BlockNotYetServed, and whatever `context.pace` throws
  */

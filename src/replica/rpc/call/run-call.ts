@@ -1,4 +1,9 @@
-/** Dispatches one JSON-RPC call to its method handler, and converts the result or error into a response. */
+/**
+ * Dispatches one JSON-RPC call to its method handler, and converts the result or error into a response.
+ *
+ * A call that this replica cannot serve gets a `forward` item, which asks the gateway to send it elsewhere.
+ * The item includes a *fallback*, which is the response if nothing else can serve the call.
+ */
 import { covers } from '#ethereum/chain/part.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { complete, type Steps } from '#base/lib/steps.ts'
@@ -63,7 +68,10 @@ import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { Spool } from '#base/io/storage/spools.ts'
 
 const FINALITY_TAGS = ['safe', 'finalized'] as const
-/** For each trace format, the methods that return null instead of an error for an unknown block or transaction. */
+/**
+ * For geth's and reth's variants of `trace_*`, the methods that return null instead of an error for an
+ * unknown block or transaction.
+ */
 const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }
 
 export interface CallOptions extends ReplicaOptions {
@@ -75,7 +83,7 @@ export interface CallOptions extends ReplicaOptions {
 export interface CallResponse {
   readonly item: ResponseItem
   readonly errorCode?: number
-  /** Present if the item is a page and more follow. */
+  /** Present if the item is one page of a large result, and more pages follow. */
   readonly next?: Cursor
   /** Releases the item's buffer. Call it once the bytes have been read. */
   readonly free?: () => void
@@ -85,7 +93,10 @@ export interface CallResponse {
   readonly spool?: Spool
   /** Missing state to fetch before the call runs again. The item is used only if the fetch fails. */
   readonly need?: StateNeed | undefined
-  /** Where a paused scan resumes. The item is used only if the request ends first. */
+  /**
+   * Where a search over many blocks resumes, if it has paused. The item is used only if the request ends
+   * first.
+   */
   readonly progress?: object
   /** The memory that `progress` holds. */
   readonly progressBytes?: number
@@ -141,7 +152,8 @@ export function* runCallInSteps(
     if (result instanceof PortableResult) return portable(call, result)
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
-    // Discard the error if the run has missed a page or a key, because the error may result from a guessed value.
+    // Discard the error if the run has read a page that is on disk or a key that the store lacks. The run has
+    // then continued with a guessed value, which may have caused the error.
     context.storeView.pageCache.endIfMissed()
 
     const error = asForward(caught) ?? caught
@@ -186,8 +198,8 @@ export function forwardCall(call: Call, error: ForwardRequired, context: RpcCont
   if (unset !== undefined && blocks.length === 1)
     return failure(call, { code: CODE.server, message: `${unset} block not found` })
 
-  // A method that no node has fails at once, unless another replica may be able to serve it, because that replica has
-  // older blocks, more state or a removed branch.
+  // Fail the call at once if nodes do not have its method. The exception is a call that another replica may
+  // be able to serve, because that replica has older blocks, more state or a branch that a reorg has removed.
   const { reason } = error.fallback
   const otherReplicaMayServe =
     ['old_block', 'old_state', 'missing_state'].includes(reason ?? '') ||
@@ -244,8 +256,9 @@ function storedBlocks(blocks: Need['blocks'], { head, storeView }: RpcContext): 
 }
 
 /**
- * Forwards a call that only a node can serve, unless it must wait for a block that a master has
- * announced. `error` is the response if no node serves it.
+ * Forwards a call that only a node can serve. If the call selects by number a block that a master has
+ * announced but that is not served yet, it waits for that block first. `error` is the response if no node
+ * serves it.
  */
 function passThrough(call: Call, error: RpcError, context: RpcContext): CallAttempt {
   const { blocks } = needAt(call, context)
@@ -407,8 +420,8 @@ function forward(
 ): CallResponse {
   if (call.notification) return { item: SILENT }
 
-  // Validate the parameters first, because the handler may have given up before its last check. The exception is the
-  // block given to `debug_traceBlock`, which cannot be decoded without rules.
+  // Validate the parameters first, because the handler may have thrown before it had checked them all. The
+  // exception is the block given to `debug_traceBlock`, which cannot be decoded without rules.
   const isOpaque = otherwise.reason === 'no_rules' && call.method === 'debug_traceBlock'
   const invalid = isOpaque ? undefined : paramsErrorOf(call.method, call.params, context.settings.traceFormat)
   if (invalid !== undefined) return failure(call, invalid)
@@ -431,9 +444,11 @@ function forward(
 }
 
 /**
- * Returns the error message for a trace whose block or transaction is not at or below the served head, or
- * undefined if the trace may be forwarded. A replica that stores only state or only the index (`--serve`)
- * leaves traces to a node, and makes this check because the node may be ahead of that head.
+ * Checks a trace before it is forwarded by a replica that stores only the state, or only blocks and logs
+ * (`--serve`). The node may be ahead of the served head, and must not trace a block that is not served yet.
+ *
+ * Returns the "not found" message if the trace's block or transaction is not at or below the served head, and
+ * undefined if the trace may be forwarded.
  *
  * @throws RpcFailure, BlockNotYetServed, ForwardRequired
  */

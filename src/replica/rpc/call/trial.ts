@@ -9,8 +9,10 @@ import { notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { type CallAttempt, forwardCall } from './run-call.ts'
 
 /**
- * Runs a call once. Without `trials`, its reads block.
+ * Runs a call once.
  *
+ * @param trials the record of the call's trials, with the pages that they have missed. Without it, reads
+ * block.
  * @returns `trials` in place of the outcome if the call has missed a page, and must be repeated
  */
 export function runTrial(
@@ -29,8 +31,9 @@ export function runTrial(
 }
 
 /**
- * Runs a call. If the run has guessed the values of missing keys (state-fetch/guessed-keys.ts), discards its
- * outcome and returns a request to fetch those keys.
+ * Runs a call on a replica that lacks some of the state. There, a read of a missing key may return a guessed
+ * value, so that one run finds many missing keys. If the run has guessed any, this discards its outcome and
+ * returns a request to fetch those keys.
  */
 export function runGuessing(call: Call, context: RpcContext, run: () => CallAttempt): CallAttempt {
   const { pageCache } = context.storeView

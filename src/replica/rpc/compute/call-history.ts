@@ -1,7 +1,9 @@
 /**
- * Remembers how many time slices recent calls of the same shape (see `shapeOf`) have needed. This is only a
- * hint for choosing a call's thread, because calls of one shape can differ, as the quotes for a small and a
- * large swap do. A wrong hint costs time, but never causes a call to run twice.
+ * Remembers how many time slices, of 1 ms each, recent calls of the same *shape* have needed. Calls have the
+ * same shape if they have the same caller, method, contract and function, and about the same size.
+ *
+ * This is only a hint for choosing a call's thread, because calls of one shape can differ, as the quotes for
+ * a small and a large swap do. A wrong hint costs time, but never causes a call to run twice.
  */
 import { LRUCache } from 'lru-cache'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -27,7 +29,7 @@ const SELECTOR_LENGTH = 10
 /**
  * How long the recent calls of a shape were:
  * - `light`: all ended in their first slice.
- * - `medium`: some were suspended, but none was long.
+ * - `medium`: some were suspended after their first slice, but none was long.
  * - `mixed`: some were long.
  * - `long`: all were long.
  */

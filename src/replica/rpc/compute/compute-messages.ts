@@ -1,6 +1,9 @@
 /**
  * Messages between a replica's RPC threads, its compute queue and its compute workers. Each call carries the
  * head of its request, so that it reads the same block wherever it runs.
+ *
+ * A *scan* is a search over many blocks, such as `eth_getLogs`. A long one pauses with its progress, and is
+ * queued again. The *trace cache* keeps the traces of whole blocks, from which the queue serves later calls.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -42,9 +45,9 @@ export type OffloadOutcome =
        * must drop it.
        */
       readonly unfinishedSpool?: Spool
-      /** Set if a scan has paused. See `ScanPaused`. */
+      /** Set if a scan has paused. Pass it as `resumed` to continue the scan. */
       readonly progress?: object
-      /** The time slices that a resumable call would have needed on an RPC thread. */
+      /** The number of time slices that the call would have needed on an RPC thread. */
       readonly slices?: number
       /** The number of calls to nodes that were made to fetch state. Set if the call has waited for state. */
       readonly fetches?: number
@@ -124,14 +127,17 @@ export interface ComputeJob {
   readonly callerKey?: CallerKey
   /** How long the call may run, if that is longer than the EVM timeout. */
   readonly timeoutMs?: number | undefined
-  /** Present if missing state can be fetched for the call. */
+  /** The result of the last fetch of state for the call. Present if missing state can be fetched for it. */
   readonly supplied?: SuppliedState | undefined
   /**
    * Present if the output is for the trace cache. `isInternal` marks a call that the queue has made up to
    * trace the whole block, and which runs before the caller's own call.
    */
   readonly fill?: Pick<BlockTracing, 'of'> & { readonly isInternal: boolean }
-  /** See `RpcContext.cachedTraces`. */
+  /**
+   * The JSON of cached `trace_block` results, by block number, which the call reads instead of replaying
+   * those blocks.
+   */
   readonly cachedTraces?: ReadonlyMap<number, Uint8Array>
 }
 

@@ -5,14 +5,15 @@
  * Scheduling is round-robin over callers, then over each caller's methods, and FIFO within a method, so that
  * a flood of calls cannot starve others. A call waits until its deadline. A call whose worker exits is
  * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
- * killed. A call that misses state keeps its queue slot while the state is fetched, then runs again.
+ * killed. A call that misses state leaves its worker while the state is fetched, and is then queued again.
  *
  * geth does not apply its EVM timeout to a whole trace or gas estimate. Such a call may run past it here too, until
  * the request's deadline, but is stopped as soon as another caller or method needs its worker.
  *
- * A trace that is in the trace cache needs no worker. A trace of a block that a worker is already tracing
- * waits for that run, as its *follower*. It does not follow a call that is only queued, because that call may
- * be behind another caller's backlog.
+ * The *trace cache* keeps the traces of whole blocks, and a trace that is in it needs no worker. A *fill* is
+ * a run that traces a whole block for the cache. A call whose block is being filled waits for that run, as
+ * its *follower*. It does not follow a call that is only queued, because that call may be behind another
+ * caller's backlog.
  *
  * The pool has one permanent worker. Extra ones are started while all are busy, and stop when they are not needed.
  */
@@ -124,10 +125,11 @@ interface Job {
   /** The timeout of the job's current phase: waiting, following another job or running. */
   timer: Timer | undefined
 
-  /** Set while the job holds a permit to fetch state. */
+  /** The function that fetches the job's missing state. Set while the job holds a permit to fetch state. */
   supply?: StateSupplier | undefined
   /** The result of the last fetch, for the next run. */
   supplied?: SuppliedState
+  /** The number of the job's fetches so far, and whether a node has failed to respond to one. */
   account?: FetchAccount
 
   /**
@@ -137,7 +139,10 @@ interface Job {
   readonly fillsUntilMs: number
   /** What the job does, or waits to do, with the trace cache. */
   step?: TraceStep | undefined
-  /** The job fills the trace cache only for blocks above this one. Infinity means that it fills it no more. */
+  /**
+   * The job fills the trace cache only for blocks above this one. Infinity means that it starts no further
+   * fill.
+   */
   filledTo?: number
 }
 
@@ -147,7 +152,10 @@ export interface ComputeQueueDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
-  /** Creates the state supplier for one call. Undefined if this replica cannot fetch missing state. */
+  /**
+   * Creates the *supplier* of one call, which fetches its missing state. Undefined if this replica cannot
+   * fetch state.
+   */
   readonly supply?: ((account: FetchAccount) => StateSupplier) | undefined
   /** Reports the numbers of idle workers and of all workers whenever they may have changed. */
   readonly onWorkers?: (idle: number, all: number) => void
@@ -380,8 +388,9 @@ class Scheduler implements ComputeQueue {
     const { fetches = job.call.fetches, hasLostNode } = job.account ?? {}
     if (fetches === undefined || outcome.kind !== 'responded') return job.settle(outcome)
 
-    // If a node was lost during a fetch, report that as the reason, so that the gateway does not repeat the
-    // work on another node (P11 in docs/internals/promises.md).
+    // If a node has not responded to an expensive fetch, report that as the reason for the forward. The fetch
+    // may have brought that node down, so the gateway must not repeat the work on another one (P11 in
+    // docs/internals/promises.md).
     let { item } = outcome
     if (item.kind === 'forward' && hasLostNode?.())
       item = { ...item, reason: 'node_lost', otherwise: errorText(job.call.idText, NODE_LOST) }
@@ -638,9 +647,9 @@ class Scheduler implements ComputeQueue {
   }
 
   /**
-   * Creates the record of a job's fetches. If a node is lost during a fetch, `hasLostNode` becomes true for
-   * this job, and for all jobs of the same caller whose deadline is not later. That stops the fetches of the
-   * job's whole batch.
+   * Creates the record of a job's fetches. A node is *lost* if it does not respond to an expensive fetch.
+   * `hasLostNode` then becomes true for this job, and for all jobs of the same caller whose deadline is not
+   * later. That stops the fetches of the job's whole batch, so that they cannot bring down another node.
    */
   #accountOf({ callerKey, untilMs, call, onFetch }: Job): FetchAccount {
     const lost = this.#lostUntilMs

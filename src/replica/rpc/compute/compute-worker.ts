@@ -43,11 +43,17 @@ import { assert } from '#base/lib/assert.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
-/** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
+/**
+ * Size of a compute thread's LRU cache of per-block results. It is about three times the 5 MB that the fee
+ * history of 1,024 blocks takes.
+ */
 const RESULT_CACHE_BYTES = 16_000_000
 /** A scan over many blocks pauses after this time and queues again, so that other calls get the worker. */
 const SCAN_TURN_MS = 250
-/** The longest that the search for a call's missing keys delays its forwarding. */
+/**
+ * How long a call that will be forwarded to a node may run here only to find its missing keys, which are then
+ * fetched in the background.
+ */
 const SEARCH_MS_MAX = 20
 /**
  * The methods that run as trials (call/trial.ts) on a compute worker. Other methods read too much data to be
@@ -131,14 +137,17 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
 
-    /** The keys that a call with `waitsForState` has missed. */
+    /**
+     * The keys that the call has missed, if the gateway has asked for it to wait for them (`waitsForState`).
+     */
     const awaited: MissingKeys[] = []
     const from = call.paging?.from
     const source = from === undefined ? store : viewsForPage(head.head, store, cacheAt)
 
-    // On partial state, guess the values of missing keys, so that one run finds many of them. If there is a complete
-    // replica (a peer), it then supplies the keys. Otherwise the call is forwarded in any case, and this run is only a
-    // search for keys to fetch in the background.
+    // If the store lacks some of the state, guess the values of missing keys, so that one run finds many of
+    // them. If there is a complete replica (a peer), the keys are then fetched from it. Without one, a call
+    // that has already missed a key on the RPC thread is forwarded in any case, and this run is only a
+    // *search* for keys to fetch in the background.
     const lacksState = supplied !== undefined && store.hasPartialState()
     const hasPeer = lacksState && sharedStatus.hasStatePeer()
     const isSearch = lacksState && !hasPeer && call.hasMissed === true
@@ -177,8 +186,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
           pageCache.blockIfLong(trials)
           view.pace()
         },
-        // A call is never suspended on this thread. Only count its slices, so that the RPC thread learns
-        // whether it was long.
+        // Never suspend a call on this thread. Only count the time slices that it would have needed, from
+        // which the RPC thread decides where similar calls run.
         isSliceOver() {
           const nowMs = runningMs()
           if (nowMs < sliceEndsMs) return false

@@ -18,7 +18,10 @@ export type Offload = (
     readonly callerKey?: CallerKey
     readonly timeoutMs?: number
     readonly onFetch?: (units: number) => void
-    /** If true, the call is queued even if the queue is full (see `ComputeRequest`). */
+    /**
+     * If true, the call is queued even if the queue is full, because it continues a request that has done
+     * work already.
+     */
     readonly isAdmitted?: boolean
   },
 ) => Promise<OffloadOutcome>
@@ -62,7 +65,10 @@ export function createOffload(mailbox: ChannelMailbox, spools?: Spools): Offload
   }
 }
 
-/** Wraps `offload` so that a paused scan is resumed until it is complete, or its time is up. */
+/**
+ * Wraps `offload` for searches over many blocks, such as `eth_getLogs`, which pause regularly so that other
+ * calls get the worker. The wrapper queues a paused search again until it is complete, or its time is up.
+ */
 export function withScanResumption(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload {
   return async (call, head, caller) => {
     const untilMs = clock.nowMs() + (caller.timeoutMs ?? Number.POSITIVE_INFINITY)

@@ -1,15 +1,17 @@
 /**
  * Time slicing on an RPC thread. A resumable call, such as eth_call, runs for one slice when it arrives, and most end
  * there. A longer one is suspended and continues later, between turns of the event loop, so that the thread keeps
- * serving its sockets. A suspended call holds no store view.
+ * serving its sockets. A suspended call holds no *view*, which is a read transaction on the store.
  *
  * A call that has started stays on its thread. So while any call is suspended here, the thread for each new
- * call is chosen before that call starts. It runs here if similar calls have been short, and on a compute
- * thread if they were all long. In between, it runs on a compute thread if one is idle.
+ * call is chosen before that call starts, from the recent calls of the same *shape*: the same caller, method,
+ * contract, function and rough size. Those were `light` if they all ended in their first slice, `medium` if
+ * none needed more than `LONG_SLICES`, and `long` if they all did. A light call runs here, and a long one on
+ * a compute thread. Most calls in between run on a compute thread if one is idle.
  *
- * Among the suspended calls, those that have had only a few slices go first. The long ones run one after
- * another, in the same order as in the compute queue: if they all shared the thread, none would finish under
- * overload.
+ * Among the suspended calls, the *young* ones, which have had fewer than `LONG_SLICES` slices, go first. The
+ * long ones run one after another for each caller and method, as in the compute queue: if they all shared the
+ * thread, none would finish under overload.
  */
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
@@ -42,8 +44,8 @@ const HELD_BYTES_MAX = replicaRpcLimits.suspendedBytesMax.value
 export const CHARGED_BYTES_MIN = 2 * 1024 * 1024
 const CHARGED_BYTES_MAX = HELD_BYTES_MAX / 2
 /**
- * The part of the limit that is kept for calls that are usually light, so that they do not queue behind heavy
- * ones.
+ * The part of the memory limit that is kept for calls that are usually light, so that they do not queue
+ * behind heavy ones.
  */
 const RESERVED_BYTES = 2 * CHARGED_BYTES_MIN
 /**
@@ -66,8 +68,8 @@ const SLICES_IN_A_ROW_MAX = 16
  */
 const AUTHORIZATIONS_MAX = 32
 /**
- * A call whose request is longer than this without its calldata is offloaded. So much text can override 2,000
- * accounts, which must all be read before the call can be suspended.
+ * A call whose request is longer than this without its calldata is offloaded. So much text can override about
+ * 2,000 accounts, at 64 characters each, which must all be read before the call can be suspended.
  */
 const SETUP_LENGTH_MAX = 128 * 1024
 
@@ -177,7 +179,10 @@ export class SlicedCalls {
     this.#history.record(shape, slices)
   }
 
-  /** Runs a call's first slice on the view of `batch`, and returns its outcome or the suspended call. */
+  /**
+   * Runs a call's first slice on the view of `batch`, the context of its request. Returns its outcome, or the
+   * suspended call.
+   */
   start(
     call: Call,
     batch: RpcContext,
@@ -315,7 +320,7 @@ interface Start {
   readonly view: RenewingView
   /** The trials that the run belongs to (call/trial.ts). If undefined, the call's reads wait for the disk. */
   readonly trials: Trials | undefined
-  /** Replaces the method's handler, to continue a call that has begun on the fast path. */
+  /** Replaces the method's handler, to continue an `eth_call` whose first slice has run in native code. */
   readonly handler?: Handler | undefined
 }
 

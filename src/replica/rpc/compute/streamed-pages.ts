@@ -1,7 +1,8 @@
 /**
  * Streams a large result in pages. A compute worker produces one page at a time and serves other calls in
- * between, so a slow reader holds neither a thread nor a view. Every page is read at the head of the
- * first one, even after a reorg has removed that head, because a response that has begun cannot start over.
+ * between, so a slow reader holds neither a thread nor a view (a read transaction on the store). Every page
+ * is read at the head of the first one, even after a reorg has removed that head, because a response that has
+ * begun cannot start over.
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import { type ByteParts, release } from '#base/lib/bytes.ts'
@@ -17,8 +18,8 @@ import { HeadUnavailable } from '#replica/rpc/view/rpc-context.ts'
 import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
 
 /**
- * How often a page is retried if its head is unavailable. That can be temporary: a store serves no head
- * during a commit of several transactions, and a reorg may interrupt a page.
+ * How often a page is retried if its head is unavailable. That can be temporary: a store serves no head while
+ * it commits a change that takes several database transactions, and a reorg may interrupt a page.
  */
 const RETRIES_MAX = 50
 const RETRY_PAUSE_MS = 100
@@ -86,8 +87,8 @@ export function viewsForPage(
         const view = chainBeforeReorg(head, current, cacheAt(current)) ?? current
 
         // Abort the page if the log index now covers fewer of this chain's blocks than in the previous view.
-        // A running scan has already chosen the blocks to look up in the index, and a reorg may have replaced
-        // their entries.
+        // The running log search has already decided which blocks to look up in the index, and a reorg may
+        // have replaced their entries.
         if (view.indexed < indexed) throw new HeadUnavailable(head)
         indexed = Math.min(view.indexed, head.number)
         return view

@@ -1,7 +1,9 @@
 /**
- * Plans a call on the fast path (fast-calls.ts): chooses its EVM environment and gas limit, and converts the
- * EVM's outcome into a response. A call at a block without trusted rules runs as a portable call
- * (docs/internals/portable-calls.md).
+ * Plans an `eth_call` on the *fast path*, where native code decodes and runs it: chooses its EVM environment
+ * and gas limit, and converts the EVM's outcome into a response. A call that cannot be planned takes the
+ * *general path*, which is the method's ordinary handler.
+ *
+ * A call at a block without trusted rules runs as a portable call (docs/internals/portable-calls.md).
  */
 import { assert } from '#base/lib/assert.ts'
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
@@ -38,8 +40,8 @@ export interface CallPlan extends JsonCallLimits {
   /** Returns the call's result or error, or undefined if the outcome alone does not decide it. */
   answer(outcome: JsonOutcome, buffers: BufferPool): Answer | undefined
   /**
-   * Present for a portable call. Finishes a run for which `answer` returned undefined, for example by having
-   * a node confirm what the run depended on, or by repeating the call there as a sample.
+   * Present for a portable call. Finishes a run for which `answer` returned undefined. For example, it has a
+   * node confirm a behaviour that the run depended on, or repeat the call as a spot check.
    *
    * @throws ForwardRequired
    */
@@ -47,7 +49,8 @@ export interface CallPlan extends JsonCallLimits {
 }
 
 /**
- * Plans a call. Returns undefined if it must take the general path.
+ * Plans a call at `site`, which has the header, state and EVM environments of its block. Returns undefined if
+ * the call must take the general path.
  *
  * @throws RpcFailure or ForwardRequired, which the general path then throws too
  */
@@ -120,8 +123,8 @@ function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext
       const whole = prepare((params as readonly [object])[0], block, view)
       assert(whole !== undefined, 'the input of a call does not decide whether it can be prepared')
 
-      // Keep the `block` under which the call has run, even if a newer profile for this block has arrived
-      // since.
+      // Keep `block`, which has the call profile under which the call has run, even if a newer profile for
+      // this block has arrived since.
       return conclude(judged(whole, outcome), { ...settingFor({ header, view }, later), block })
     },
   }

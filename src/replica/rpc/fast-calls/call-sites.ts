@@ -1,7 +1,7 @@
 /**
- * Caches the part of a call's set-up that depends only on its block: the header, the state view and the EVM
- * environment. The fast path (fast-calls.ts) thus computes these once for each store view and head, instead
- * of once for each call.
+ * Caches the *site* of an `eth_call`, which is the part of its set-up that depends only on its block: the
+ * header, the state and the EVM environment. The method's native fast path (fast-calls.ts) thus computes
+ * these once for each head and each view (read transaction) of the store, instead of once for each call.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -24,8 +24,8 @@ export interface CallSite {
    */
   readonly view: StateView
   /**
-   * The EVM environments for calls with and without fees (see `seenBy` in evm/call/call.ts). Undefined
-   * without trusted rules.
+   * The EVM environments for calls with and without fees. As in geth, a call without fees sees a base fee of
+   * zero. Undefined without trusted rules.
    */
   readonly environments: Readonly<Record<'priced' | 'free', EvmEnvironment>> | undefined
 }

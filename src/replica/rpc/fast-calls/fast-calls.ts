@@ -1,11 +1,13 @@
 /**
  * The fast path of `eth_call` (docs/internals/fast-calls.md). Native code decodes the request, runs it and encodes its
- * output, and what depends only on the block is decided once (call-sites.ts).
+ * output. What depends only on the block, called the call's *site*, is set up once for all calls
+ * (call-sites.ts).
  *
- * A call runs here for its first time slice, and nearly all calls end in it. If a call is suspended, has
- * missed a key, or still needs a check at the node, the scheduler gets a handler that continues it. Any other
- * call that does not end here starts over on the general path, because only that path has geth's error
- * messages for invalid requests.
+ * A call runs here for its first time slice, and nearly all calls end in it. In three cases the batch's
+ * scheduler gets a handler that continues the call: if it needs more slices, if it has read a key that the
+ * store lacks, or if it is a portable call that needs a check at the node. Any other call that does not end
+ * here starts over on the *general path*, the ordinary handler of `eth_call`, because only that has geth's
+ * error messages for invalid requests.
  */
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import { shortLivedUtf8 } from '#base/lib/bytes.ts'
@@ -178,8 +180,9 @@ class FastRun implements RunHost {
   }
 
   /**
-   * Continues the run with the view and the limits of a sliced call. It yields before doing any work, because
-   * the slice that the constructor has run counts as that call's first.
+   * Continues the run with the state and the timeout of `context`, in which the scheduler runs the call in
+   * time slices. It yields before doing any work, because the slice that the constructor has run counts as
+   * the first.
    */
   *finish(context: RpcContext): Steps<JsonOutcome> {
     if (this.outcome !== undefined) return this.outcome
@@ -198,7 +201,10 @@ class FastRun implements RunHost {
   }
 }
 
-/** Scans an `eth_call` that was parsed together with other requests. Returns undefined if the fast path cannot take it. */
+/**
+ * Has native code locate the fields of an `eth_call` that JavaScript has parsed, because its batch has other
+ * kinds of calls too. Returns undefined if the fast path cannot take it.
+ */
 export function scanAgain({ method, requestText }: Call): ScannedCall | undefined {
   return method === 'eth_call' ? scanCalls({ bytes: shortLivedUtf8(requestText) })[0] : undefined
 }

@@ -1,6 +1,9 @@
 /**
- * Reads the keys that a block changed, and their values at any block. drover_getBlockDelta returns those of one block,
- * and drover_getStateChanges (state-changes.ts) builds its events from them.
+ * Reads the keys that a block changed, and their values at any block. drover_getBlockDelta returns those of
+ * one block, and drover_getStateChanges (state-changes.ts) builds its events from them.
+ *
+ * The store has each key as the hash of its address and slot. Their *preimages*, the plain address and slot,
+ * are known only if the block's frame had them.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import { row } from '#ethereum/chain/delta/delta-builder.ts'
@@ -36,6 +39,7 @@ export interface ChangedAccount {
 
 /** An account or one of its slots. `slot` is plain if `address` is known, and otherwise hashed. */
 export interface ChangedKey extends ChangedAccount {
+  /** The key in the store: a tag byte for its kind, the account's hash and, for a slot, the slot's hash. */
   readonly tagged: Uint8Array
   readonly slot?: Hex
 }
@@ -49,8 +53,8 @@ export interface Changed {
 }
 
 /**
- * Lists the changes of a block above `historyFrom`. If its frame had only hashed keys, the result has
- * `hashedAccounts` and `hashedStorage` in place of `accounts` and `storage`.
+ * Lists the changes of a block that is within the state history, as is its parent. If its frame had only
+ * hashed keys, the result has `hashedAccounts` and `hashedStorage` in place of `accounts` and `storage`.
  *
  * @throws RpcFailure, ForwardRequired
  */
@@ -171,7 +175,7 @@ export function* valuesAt(
 
 /**
  * Lists an account's non-zero slots after a block. Returns undefined if some slots are known only by their
- * hashes, or if there are more than `keysMax` candidates.
+ * hashes, or if the store knows of more than `keysMax` slots that the account may have.
  */
 function* slotsAt(
   number: number,

@@ -15,7 +15,7 @@ export interface BlockTips {
   readonly tips: readonly Tip[]
   /** Cumulative gas used, in the order of `tips`. */
   readonly cumulativeGas: readonly number[]
-  /** The lowest meaningful tips, as geth's oracle samples them. */
+  /** The block's `SAMPLES` lowest tips that geth's gas price oracle would consider (see `samplesOf`). */
   readonly samples: readonly Tip[]
   readonly heldBytes: number
 }

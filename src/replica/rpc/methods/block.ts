@@ -1,4 +1,11 @@
-/** JSON-RPC methods that return blocks, headers, uncles and block receipts. */
+/**
+ * JSON-RPC methods that return blocks, headers, uncles and block receipts.
+ *
+ * The store keeps a block's transactions in *groups* of `GROUP_TRANSACTIONS`, which can be read separately. A
+ * block without trusted rules, or with parts of unknown layout, also has an *annex*, which records how the
+ * node's JSON differs from what can be derived from the block's bytes. Each of its transactions then has an
+ * annex too.
+ */
 import { blobBaseFee } from '#ethereum/chain/block/fees.ts'
 import type { Rules } from '#ethereum/chain/fork/rules.ts'
 import { inDialect } from '#ethereum/chain/dialect.ts'
@@ -80,8 +87,9 @@ export const blockMethods = {
   eth_getBlockReceipts: (params, context) => {
     const number = findNumber(context, ...readParams(params, required(blockSelector)))
 
-    // `committedOnly` selects only the receipts that the block's roots commit to. Subscriptions set it,
-    // because they cannot forward a read to a node (subscriptions/read-block.ts).
+    // `committedOnly` selects only the receipts that the block's roots commit to. Some nodes list further
+    // ones, such as those of Polygon's state syncs, and only a node can serve these. Subscriptions set the
+    // flag, because they cannot forward a read to a node (subscriptions/read-block.ts).
     const [{ committedOnly }] = params as [{ readonly committedOnly?: unknown }]
     const which = committedOnly === true ? 'committed' : 'all'
     return (number === undefined ? undefined : receiptsOf(context, number, which)) ?? null
@@ -95,7 +103,8 @@ function requestedBlock(context: RpcContext, params: unknown, selector: typeof N
 }
 
 /**
- * Memory per transaction: the views of its bytes, hash and sender, and the bloom data cached for its logs.
+ * The cache memory per transaction: the typed arrays for its bytes, hash and sender, and the bloom data
+ * cached for its logs.
  */
 const TRANSACTION_VIEWS_BYTES = 1_024
 /** Memory for a header and the JSON fragments that its receipts share. */
@@ -111,8 +120,8 @@ export interface LoadedTransaction {
 }
 
 /**
- * The data needed to encode a block's transactions and receipts. It comes from the block's annex
- * (store/codec/annex.ts) if there is one, and otherwise from the block's rules.
+ * The data needed to encode a block's transactions and receipts. It comes from the block's annex if there is
+ * one, and otherwise from the block's rules.
  */
 interface BlockEncoding {
   readonly header: Header
@@ -260,7 +269,9 @@ function receiptContextOf({ storeView, settings }: RpcContext, header: Header, r
   return createReceiptContext(header, first && receiptFields?.(first, settings.dialect))
 }
 
-/** Returns a lazy reader for the `extra` fields of a block's receipts, by transaction index. */
+/**
+ * Returns a lazy reader, by transaction index, for the chain-specific (`extra`) fields of a block's receipts.
+ */
 export function extraReader(context: RpcContext, number: number): (index: number) => StoredReceipt['extra'] {
   return (index) => receiptAt(context, number, index).extra
 }

@@ -33,7 +33,8 @@ export interface CallOverrides {
 
 /**
  * Returns the state for a method whose parameters are a call, a block and overrides. If the call may wait for
- * missing state, the returned view requests missing keys in the same way as a trace (traced-state.ts).
+ * missing state, the returned view aborts it at a key that the store lacks, so that the key is fetched and
+ * the call runs again.
  */
 export function stateForCall<State extends Omit<BlockState, 'rules'>>(
   context: RpcContext,
@@ -70,8 +71,9 @@ export function callContext(
   const timestamp = block.timestamp ?? header.timestamp
   if (timestamp < (reportedSince(context.config) ?? 0))
     throw needsExecutionClient('the rules of earlier forks')
-  // Require trusted rules at the head for a call that moves to a later block or time. A fork that is known
-  // only from a failed block has no activation time in the config, so the call might cross it.
+  // Require trusted rules at the head for a call that moves to a later block or time. If the head has none, a
+  // fork may have happened that was noticed only because a block failed to execute. The config has no
+  // activation time for such a fork, so the call might cross it.
   if (number > header.number || timestamp > header.timestamp) requireRules(context, context.head.head.number)
 
   const merged = isMerged(header)
@@ -95,7 +97,10 @@ export function callContext(
   }
 }
 
-/** Wraps `context.pace` so that a timeout fails with geth's "execution aborted" error. */
+/**
+ * Wraps `context.pace`, the checkpoint that a running call invokes regularly, so that a timeout fails with
+ * geth's "execution aborted" error.
+ */
 export function evmPace({ pace, options }: RpcContext): Pace {
   return (next) => {
     try {

@@ -1,6 +1,7 @@
 /**
- * eth_callMany, with reth's results. geth lacks the method, so a forwarded call may find nobody to serve it. Calls
- * after a whole block therefore get their state as those of trace_callMany do, from the node if the store lacks it.
+ * eth_callMany, with reth's results. geth lacks the method, so forwarding a call may fail for want of a node
+ * that has it. If the store lacks the state after the selected block, the replica therefore fetches that
+ * state from the node and runs the calls itself, as it does for trace_callMany.
  */
 import { type BundleCallResult, callMany } from '#ethereum/evm/call/call-many.ts'
 import { stateBeforeTransaction } from '#ethereum/evm/trace/block-session.ts'
@@ -111,8 +112,8 @@ function resultJson(result: BundleCallResult): Json {
 }
 
 /**
- * Replaces the fallback error of a forward for unavailable state with one that names the blocks which this
- * replica has. The caller gets that error if no node has eth_callMany.
+ * Replaces the error of a call that is forwarded for unavailable state with one that names the blocks which
+ * this replica has. The caller gets that error if no node has eth_callMany.
  */
 function withOwnFallback(forward: ForwardRequired, { storeView, head }: RpcContext): ForwardRequired {
   const { reason } = forward.fallback

@@ -31,7 +31,10 @@ const CALL = [
   optional<BlockOverrides>(blockOverrides, {}),
 ] as const
 
-/** The gas of an `eth_call` if there is no gas cap. geth gives it twice as much as other calls. */
+/**
+ * The gas of an `eth_call` if there is no gas cap. geth gives it 2^64 - 1, and the calls of other methods
+ * half of that.
+ */
 export const UNCAPPED_GAS = 2n ** 64n - 1n
 
 export function callMethods(runner: CallRunner) {
@@ -103,7 +106,8 @@ export function* estimatedGas(
 ): Steps<bigint> {
   function* callInSteps(input: CallInput, where: CallContext) {
     const outcome = yield* runner.callInSteps(input, where)
-    // Stop if this run has missed a page of the store, because further runs would only miss the same pages.
+    // Stop if this run was a trial that needed a page from disk, because the estimate's further runs would
+    // only miss the same pages.
     context.storeView.pageCache.endIfMissed()
     return outcome
   }

@@ -1,7 +1,10 @@
 /**
- * Reads the chain that ends in a block of a log cursor, which a reorg may have removed. Its side blocks are
- * read one at a time, so the depth of the reorg does not matter. Side blocks that the store lacks are fetched
- * from a node, because a block that was served while the head followed the node may never reach the feed.
+ * Reads the chain that ends in a block named by a cursor of drover_getLogs, which a reorg may have removed.
+ * Its *side blocks*, those that are not canonical, are read one at a time, so the depth of the reorg does not
+ * matter.
+ *
+ * Side blocks that the store lacks are fetched from a node. They can be missing because gateways sometimes
+ * serve a node's head directly, and such a block may never reach the feed.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
@@ -15,7 +18,7 @@ import type { StoreView } from '#store/store-view.ts'
 
 /**
  * The most blocks of one branch that are fetched from a node. Each block takes two calls, and a cursor may
- * name two branches, so a branch gets a quarter of the request's budget.
+ * name two branches, so this is a quarter of the calls to nodes that one request may cause.
  */
 const NODE_BLOCKS_MAX = replicaRpcLimits.stateFetchesMax.value / 4
 

@@ -1,7 +1,7 @@
 /**
- * Fee methods. The suggested priority fee is the node's, which masters announce for each head. Without
- * one, it comes from geth's gas price oracle (eth/gasprice) with its default settings. The fees of the next block are
- * computed from stored blocks.
+ * Fee methods. The suggested priority fee (tip) is the node's, which masters announce for each head. If none
+ * has been announced, the tip comes from geth's gas price oracle (eth/gasprice) with its default settings.
+ * The fees of the next block are computed from stored blocks.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { blobBaseFee, nextExcessBlobGas } from '#ethereum/chain/block/fees.ts'
@@ -117,7 +117,8 @@ function tipByPercentile(context: RpcContext): bigint {
   for (; sampled < limit && number > context.storeView.chainFrom; sampled++, number--) {
     context.pace()
     const { samples } = tipsAt(context, number)
-    // Each block with at most one sample extends the window by one block, up to twice its size.
+    // A *sample* is one of a block's three lowest tips. As in geth, each block with at most one sample
+    // extends the window of blocks by one, up to twice its size.
     if (samples.length <= 1 && results.length + 1 + (limit - sampled) < 2 * ORACLE.blocks)
       limit = Math.min(limit + 1, 2 * ORACLE.blocks)
     results.push(...(samples.length === 0 ? [ORACLE.start] : samples))

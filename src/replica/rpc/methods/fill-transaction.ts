@@ -63,8 +63,9 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
 }
 
 /**
- * Fills a transaction at a block without trusted rules, using the node's suggested tip and a portable
- * estimate. On any error but a revert, it forwards the call, so that the caller gets the node's own message.
+ * Fills a transaction at a block without trusted rules, using the node's suggested tip and a gas estimate
+ * that runs as a portable call. On any error but a revert, it forwards the call, so that the caller gets the
+ * node's own message.
  */
 function* fillWithoutRules(
   { json, call, nonce }: { readonly json: object; readonly call: CallObject; readonly nonce: bigint },
@@ -88,8 +89,8 @@ function* fillWithoutRules(
   const priced = fillFees(call, { header, rules: undefined, suggestedTip, hasNoHeadroom })
   if ('kind' in priced || validationError(call) !== undefined) throw forwarded()
 
-  // Add the filled fees to the call's JSON too, because the guard for portable calls reads the list of fields
-  // from the JSON.
+  // Add the filled fees to the call's JSON too, because the checks of a portable call read from the JSON
+  // which fields the call has.
   const names = ['gasPrice', 'maxFeePerGas', 'maxPriorityFeePerGas'] as const
   const fees: [name: string, quantity: string][] = []
   for (const name of names) {

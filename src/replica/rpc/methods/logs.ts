@@ -3,8 +3,12 @@
  * candidate blocks above the index. Candidates are then matched against the stored logs, so a query reads
  * little more than it returns.
  *
+ * The index is divided into *epochs* of `EPOCH_BLOCKS` blocks. An epoch's entries are in one or more sorted
+ * lists, called *runs*.
+ *
  * A long search runs in time slices (`turn`) between other calls, until the request's deadline. Its first
- * slice runs on the RPC thread, and a compute thread continues from there.
+ * slice runs on the RPC thread, and a compute thread continues from there. A large result is streamed in
+ * *pages*.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { assertStored } from '#base/lib/assert.ts'
@@ -57,7 +61,7 @@ const UNPAGED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value - 4 * 
 export const PAGE_BYTES_MAX = 256 * 1024
 /**
  * The most index seeks in one epoch that count as cheap. An epoch's index is searched without a pause, with
- * one seek for each address and topic in each of the epoch's posting runs.
+ * one seek for each address and topic in each of the epoch's runs.
  */
 const CHEAP_SEEKS_MAX = 512
 const RUNS_PER_EPOCH = 8
@@ -222,7 +226,8 @@ export function visitCandidates(
     reached = first
     onBlock?.(first)
 
-    // Prefetch in batches from the second epoch on, so that a search which ends in the first loads no others.
+    // Prefetch `PREFETCHED_EPOCHS` epochs at a time, starting at the second, so that a search which ends in
+    // the first epoch loads no others.
     const startsBatch = searched++ % PREFETCHED_EPOCHS === 1
     if (startsBatch && !hasCostlySearch(filter, { from, to }))
       prefetchEpochs(search, { from: first, to: indexedTo }, storeView)
@@ -313,8 +318,8 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
 }
 
 /**
- * Forwards a range that includes `pending` to the node, which may have flashblocks. The fallback is geth's
- * error for such a range.
+ * Forwards a range that includes `pending` to the node, which may have pending logs, as from flashblocks. If
+ * no node serves the call, the caller gets geth's error for such a range.
  */
 function forwardPending(begin: NumberSelector, context: RpcContext): never {
   const refusal = failed('invalidParams', 'pending logs are not supported')
@@ -362,8 +367,8 @@ function invalidRange(): Error {
 
 /**
  * Creates a writer for matching logs, which reads each block's shared fields once. The first page also counts
- * the logs that do not fit on it, so that a query over the limits is rejected before any byte is sent. A
- * single block is always served, since the caller could not narrow the range further.
+ * the logs that do not fit on it, so that a query with too many logs is rejected before any byte is sent.
+ * That limit does not apply to a single block, since the caller could not narrow the range further.
  */
 function createLogWriter(
   out: JsonBytes,

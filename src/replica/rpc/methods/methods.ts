@@ -118,8 +118,8 @@ function withoutParams(compute: (context: RpcContext) => Json): Handler {
 }
 
 /**
- * eth_capabilities: reports the blocks for which this replica has each kind of data. A gateway adds what the
- * nodes have.
+ * eth_capabilities: reports the blocks for which this replica has each kind of data. It always asks for the
+ * call to be forwarded, with its own result attached, so that a gateway can add what the nodes have.
  */
 function capabilities({ head, storeView }: RpcContext): never {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })

@@ -1,6 +1,7 @@
 /**
- * The pages of drover_getLogs for blocks that are older than the store. They are cut from the node's
- * eth_getLogs. Such blocks are final, so a page never has removed logs.
+ * Builds the pages of drover_getLogs, the paged form of eth_getLogs, for blocks that are older than the
+ * store. Their logs come from the node's eth_getLogs. Such blocks are final, so a page never has logs that a
+ * reorg has removed.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
@@ -24,6 +25,7 @@ const PAGE_BLOCKS = [1_024, 32, 1]
 export interface OlderPage {
   /** The filter as the caller sent it. */
   readonly filter: object
+  /** The cursor of the previous page, which marks the last log that the caller has. */
   readonly after: Cursor | undefined
   /** The page starts in this block, which the cursor may point into. */
   readonly from: number
@@ -39,7 +41,8 @@ type ClientLog = Readonly<Record<'blockNumber' | 'blockHash' | 'logIndex', strin
 /**
  * Fetches one page of logs from the node, and returns `{ logs, cursor, more }`.
  *
- * @throws OffloadRequired and ForwardRequired, to call the node, or to try another replica if no node has the blocks
+ * @throws OffloadRequired, to move to a compute thread; ForwardRequired, to have the node called and then run
+ * again, or to try another replica if no node has the blocks
  */
 export function olderLogPage(
   context: RpcContext,

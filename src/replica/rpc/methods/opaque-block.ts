@@ -1,7 +1,9 @@
 /**
- * Encodes the headers, blocks, transactions and receipts of a block that has an annex (store/codec/annex.ts).
- * No fork rules are used: any field that cannot be derived from the block's bytes comes from the node's JSON
- * in the block's frame.
+ * Encodes the headers, blocks, transactions and receipts of an *opaque* block: one without trusted rules, or
+ * with parts of unknown layout.
+ *
+ * No fork rules are used. The JSON is derived from the block's bytes, and then corrected with the *annex* of
+ * the block or transaction, which is a stored record of how the node's JSON differs (store/codec/annex.ts).
  */
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -53,8 +55,9 @@ export interface AnnexedTransaction extends StoredTransaction {
 type ExtraOf = (index: number) => StoredReceipt['extra']
 
 /**
- * Forwards a call that needs the JSON of unknown parts, if the frame has none. That happens when a newer master knows
- * the block's rules.
+ * Forwards a call for a block with parts whose layout this release does not know, if the annex lacks the
+ * node's JSON for them. That happens if the master runs a newer release, which knows the block's rules and so
+ * has not recorded that JSON.
  */
 function requireClientJson({ changes }: BlockAnnex, hasUnknownParts: boolean): void {
   if (changes === undefined && hasUnknownParts)
@@ -68,7 +71,7 @@ export function opaqueHeaderJson({ header, annex }: AnnexedHeader): Json {
 
 /**
  * Forwards a call whose response lists a block's transactions, if the node lists more transactions than the
- * block's roots commit to.
+ * block's roots commit to, such as Polygon's older state syncs.
  *
  * @throws ForwardRequired
  */
@@ -135,7 +138,8 @@ export function opaqueTransactionWriter(
     requireClientJson(annex, annex.hasUnknownParts)
     assert(bytes !== undefined, 'each transaction of an opaque block has an annex')
 
-    // Reuse the decoded annex of the previous transaction if this one's is identical.
+    // The first line of a transaction's annex has the differences in the transaction's own JSON, and is the
+    // same for most of a block. Decode it only if it differs from the previous transaction's.
     const line = firstAnnexLine(bytes)
     if (last === undefined || !equalBytes(last.line, line)) {
       const decoded = decodeTransactionAnnex(line)

@@ -2,9 +2,10 @@
  * drover_getLogs: returns the logs of any block range in pages, using the same cursors as subscriptions
  * (docs/reference/extensions.md#drover_getlogs).
  *
- * A cursor records which logs the caller has. A page first finishes the block or removal that the cursor
- * points into. It then reports the logs of reorged blocks as removed, oldest first, and continues along the
- * canonical chain.
+ * A cursor records which logs the caller has. If a reorg has dropped blocks whose logs the caller has, those
+ * logs are sent again with `removed: true`, which is called a *removal*. A page first finishes the block or
+ * removal that the cursor points into. It then removes the logs of any further reorged blocks, oldest first,
+ * and continues along the canonical chain.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import {
@@ -91,8 +92,9 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
 
   const blocksMax = pageBlocksMax(context)
 
-  // Find the first block with unread logs, and get the page from a node if that block is older than the store. A
-  // finished block is skipped, because the store may have its hash without its logs.
+  // Find the first block with unread logs, and get the page from a node if that block is older than the
+  // store. Skip the cursor's block if the caller has all its logs, because it may be the block just before
+  // the oldest stored one, of which the store has only the hash.
   let unread = lowest
   if (after) {
     const isBlockFinished = after.logIndex === AFTER_ALL_LOGS
@@ -154,7 +156,11 @@ function numberAt(context: RpcContext, selector: NumberSelector): number {
   return selector.tag === 'earliest' ? 0 : (findNumber(context, selector) as number)
 }
 
-/** Returns the segments after which the caller has exactly the canonical logs up to block `reached`. */
+/**
+ * Returns the segments after which the caller has exactly the canonical logs up to block `reached`. The first
+ * finishes the block or removal that the cursor `after` points into. The second removes the caller's blocks
+ * that are not canonical, and is empty if there are none.
+ */
 function pathToCanonical(
   context: RpcContext,
   after: Cursor,

@@ -1,6 +1,9 @@
 /**
- * Handlers for Parity's trace_* methods, in the cluster's format, which is geth's or reth's. They use the same
- * block replay as debug_trace*.
+ * Handlers for Parity's trace_* methods, in the cluster's format, which is geth's or reth's. They use the
+ * same block replay as debug_trace*.
+ *
+ * Each handler reads its blocks and state from a *source*, which is the store, or the node for what the store
+ * lacks. A *flat trace* is the JSON object for one call frame or reward.
  */
 import type { BlockOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
@@ -59,8 +62,9 @@ import { runGethCall, withGethOverrideErrors } from '#replica/rpc/tracers/parity
 import type { SpillBuffer } from '#ethereum/rpc/server/spill-buffer.ts'
 
 /**
- * Once trace_filter has had to fetch state, it also pauses at every multiple of this many blocks, because the
- * time limit for fetching state applies to each time slice (`turn`).
+ * A trace_filter pauses regularly and is queued again, and its time limit for fetching state restarts after
+ * each pause. Once it has had to fetch state, it also pauses at every multiple of this many blocks, so that
+ * one time limit need not cover more blocks.
  */
 const BLOCKS_PER_TURN = 16
 const GETH_TRACES_MAX = rpcLimits.gethTraceFilterTracesMax.value
@@ -274,7 +278,10 @@ function listTraces(context: RpcContext, source: TraceSource, traced: Traced): T
   })
 }
 
-/** Passes each flat trace of a block or transaction to the sink, and replays it unless the source has its traces. */
+/**
+ * Passes each flat trace of a block or transaction to the sink. Replays the block, unless the source already
+ * has the traces.
+ */
 function emitTraces(
   source: TraceSource,
   { number, index }: Traced,
@@ -289,7 +296,7 @@ function emitTraces(
   if (index === undefined) rewardTraces(replay, sink.format).forEach(sink.take)
 }
 
-/** An `around` function that writes nothing around a trace. */
+/** Writes a transaction's trace without any JSON around it. */
 function unwrapped(_index: number, trace: () => void): void {
   trace()
 }
@@ -310,8 +317,9 @@ function rewardTraces({ header, rules, ommers }: Replayable, format: TraceFormat
 }
 
 /**
- * Traces one block after the other, each from the source that can serve it. If a block has to wait for a
- * fetch, the call resumes there with the traces that it has found.
+ * Serves trace_filter. It traces one block after the other, each from the source that can serve it. If a
+ * block has to wait for a fetch of state, the call later resumes at that block, with the traces that it has
+ * found.
  */
 function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
   const { supplied, turn } = context
@@ -385,7 +393,8 @@ function withSourceOf(context: RpcContext, number: number, trace: (source: Trace
   try {
     withSourceAt(context, where, trace, number)
   } finally {
-    // If the trace used guessed keys, discard its result or error, so that the filter resumes at this block.
+    // If the trace has guessed the values of keys that the store lacks, discard its result or error. The
+    // filter then resumes at this block once those keys are fetched.
     requireUnguessed()
   }
 }

@@ -32,8 +32,11 @@ const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
 const PROBE: ClientCall = ['trace_transaction', [zeros(32)]]
 
 /**
- * Like `withSource`, for a request that selects one block, which may be `pending`.
+ * Runs `trace` with a source of blocks and state for the block `where`. For `pending`, that is the node's
+ * pending block, but the call is forwarded if the node can trace it in reth's format. For any other block,
+ * `withSource` chooses between the store and the node.
  *
+ * @param of the name under which the node's responses are kept between the runs of the call
  * @throws BlockNotYetServed if the pending block follows one that is not served yet; and as `withSource` does
  */
 export function withSourceAt<T>(
@@ -122,8 +125,8 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
 
 /**
  * Returns the state of the served head. If the store is incomplete and no complete replica supplies its keys,
- * the state is built from the node's prestates. That is correct for any pending block, because the first
- * transaction that reads a key sees its value in the parent.
+ * the state is built from the results of the node's `prestateTracer`. That is correct for any pending block,
+ * because the first transaction that reads a key sees its value in the parent.
  */
 function parentState(
   { storeView, settings, guesses, head: { head } }: RpcContext,

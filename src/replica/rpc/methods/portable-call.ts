@@ -1,8 +1,16 @@
 /**
- * Serves calls and estimates at a block without trusted rules (docs/internals/portable-calls.md), and bounds
- * the traces of calls there. Each call runs under the guard (ethereum/evm/portable/guard.ts), which records
- * the facts about the EVM that the run depended on. The result is served only if the node has confirmed all
- * of these facts.
+ * Serves calls and estimates at a block without trusted rules, and bounds the size of the traces of calls
+ * there (docs/internals/portable-calls.md).
+ *
+ * Each call runs once under Ethereum's rules, with the block's call profile. A block without a profile of its
+ * own *borrows* that of a recent ancestor. A *guard* refuses the run if it does something that the profile
+ * does not cover, such as using an opcode that the node has not confirmed. The guard also lists the run's
+ * *facts*: what it assumed beyond the profile, for example that a precompile behaves as on Ethereum.
+ *
+ * The result is served only if the node has confirmed all of these facts. It confirms one through a *check*,
+ * a small call whose result must equal the replica's. Some served calls are also repeated at the node as
+ * *samples*. A sample that differs *refutes* the account that caused the difference, and calls that use it
+ * are then forwarded.
  */
 import type { BlockOverrides } from '#ethereum/chain/call-input.ts'
 import type { Confirmation } from '#ethereum/chain/call-profile.ts'
@@ -62,7 +70,9 @@ export interface PortableBlock {
   readonly overrides?: BlockOverrides | undefined
 }
 
-/** The block, limits and evidence that all steps of one request share. */
+/**
+ * The block, the limits and the known profiles and facts (`evidence`) that all steps of one request share.
+ */
 export interface Setting {
   readonly block: GuardedBlock
   readonly limits: GuardContext
@@ -73,7 +83,7 @@ export interface Setting {
 /**
  * Runs an `eth_call`.
  *
- * @throws ForwardRequired with the condition that has failed
+ * @throws ForwardRequired with the reason why the call is not portable
  */
 export function* portableCall(
   request: PortableRequest,
@@ -87,7 +97,7 @@ export function* portableCall(
 /**
  * Finishes an `eth_call` that has run under the guard.
  *
- * @throws ForwardRequired with the condition that has failed
+ * @throws ForwardRequired with the reason why the call is not portable
  */
 export function* conclude(outcome: GuardOutcome, setting: Setting): Steps<PortableResult> {
   const run = accept(outcome, setting)
@@ -112,7 +122,7 @@ export function isConclusive(run: GuardedRun, setting: Setting): boolean {
 /**
  * Runs an `eth_estimateGas`.
  *
- * @throws ForwardRequired with the condition that has failed
+ * @throws ForwardRequired with the reason why the call is not portable
  */
 export function* portableEstimate(
   request: PortableRequest,
@@ -127,7 +137,7 @@ export function* portableEstimate(
  * Returns the chain id and the gas limit for an `eth_fillTransaction`. If the call reverts, `gas` is its
  * error.
  *
- * @throws ForwardRequired with the condition that has failed
+ * @throws ForwardRequired with the reason why the call is not portable
  */
 export function* portableFill(
   request: PortableRequest,
@@ -176,7 +186,8 @@ export function forwardTrace(
 function* estimate(request: PortableRequest, setting: Setting): Steps<bigint | RpcError> {
   const { context } = setting
 
-  // End the search at a run that has missed a page, because further runs would only miss the same pages.
+  // End the search for the gas limit at a trial that needed a page from disk, because further runs would only
+  // miss the same pages.
   const afterRun = () => context.storeView.pageCache.endIfMissed()
   const run = accept(yield* estimateGuarded(request, setting.block, { ...setting.limits, afterRun }), setting)
 
@@ -207,7 +218,7 @@ function accept<Accepted extends object>(
   outcome: Accepted | Refusal | MissingOutcome,
   { block, evidence, context }: Setting,
 ): Accepted {
-  // Discard a run that has missed a page of the store, because it has used guessed values.
+  // Discard a trial that needed a page from disk, because it has used guessed values.
   context.storeView.pageCache.endIfMissed()
 
   if ('kind' in outcome && outcome.kind === 'missing') throw missingState(context)
@@ -220,6 +231,9 @@ function accept<Accepted extends object>(
 /**
  * Forwards the call unless all facts of its runs are confirmed. Requests confirmation of facts that are
  * unknown or about to expire.
+ *
+ * @param options.needsResultOnly true if the caller gets only the runs' output. It then suffices that the
+ * node has returned the same output for exactly this call.
  */
 function* requireFacts(
   runs: readonly GuardedRun[],
@@ -242,8 +256,8 @@ function* requireFacts(
   const hasSameResult = (run: GuardedRun) => evidence.stateOf(profile, sameResultFact(run)) === 'confirmed'
   if (options.needsResultOnly && runs.every(hasSameResult)) return
 
-  // Track the backoff and inconclusive checks per caller, so that a caller whose checks confirm nothing does
-  // not affect other callers.
+  // `subject` names this caller's request for this set of facts. The backoff and failed checks are recorded
+  // under it, so that a caller whose checks confirm nothing does not affect other callers.
   const subject = `${context.callerKey} ${profile.fingerprint} ${wanted.length} ${wanted[0]} ${wanted.at(-1)}`
   const hasFailed = evidence.stateOf(profile, subject) === 'failed'
   if (hasFailed && states.includes('unknown')) throw withReason('call_unconfirmable', header)
@@ -295,8 +309,10 @@ function* requestFacts(
 }
 
 /**
- * Chooses the block at which facts are checked: the call's own if it is near the head, and otherwise the newest with the
- * same fingerprint, because the node may have pruned an older one.
+ * Chooses the block at which facts are checked. That is the call's own block if it is near the head and has
+ * its own profile. Otherwise it is the newest probed block, because the node may have pruned an older one,
+ * provided that the two profiles have the same *fingerprint*, which identifies the node's EVM behaviour.
+ * Failing that, it is the call's block after all, or undefined if that block has only a borrowed profile.
  */
 function checkSiteOf({ block, limits, evidence, context }: Setting): CheckSite | undefined {
   const { storeView } = context

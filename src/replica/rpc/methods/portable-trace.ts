@@ -24,7 +24,8 @@ interface TracedCalls {
  * Forwards a trace if its block has no trusted rules, and it may go to the node only after a replica has
  * bounded its size. In any other case, it returns without effect.
  *
- * @throws ForwardRequired with the reason `call_trace`, or with the condition that a call fails
+ * @throws ForwardRequired with the reason `call_trace` if the trace is small, or else with the reason why a
+ * call is not portable
  */
 export function forwardIfPortable(
   { method, params }: NodeCall,

@@ -40,8 +40,8 @@ export const proofMethods = {
     if (proofs === undefined) throw noTrie(context, 'proofs')
 
     const record = new Uint8Array(ACCOUNT_BYTES)
-    // Forward the call if a key is missing, because an imported trie may be complete before the snapshot's
-    // chunks have arrived.
+    // Forward the call if the store lacks a key. A replica that starts from a snapshot may have imported the
+    // whole trie before all of the snapshot's state has arrived.
     const isFound = (lookup: Lookup): boolean => {
       if (lookup === Lookup.missing) throw missingState(context)
       return lookup === Lookup.found

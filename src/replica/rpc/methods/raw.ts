@@ -52,8 +52,8 @@ export const rawMethods = {
 } satisfies Handlers
 
 /**
- * Reads a block's receipts. The raw bytes of a receipt with an unknown layout come from its transaction's
- * annex.
+ * Reads a block's receipts. A receipt whose layout this release does not know cannot be encoded from its
+ * fields, so its raw bytes come from the extra data (the *annex*) that is stored with its transaction.
  */
 function receiptsOf({ storeView, pace }: RpcContext, number: number): readonly Receipt[] | undefined {
   const receipts = storeView.receipts(number, pace)

@@ -53,8 +53,9 @@ const CODE_OF = {
 } as const satisfies Record<FailureCause, keyof typeof CODE>
 
 /**
- * The system contracts that queue requests. A simulation that overrides their code is left to the node, which has
- * its own errors for a block in which one of them fails or has no code.
+ * The system contracts that queue execution-layer requests (EIP-7685), such as withdrawals. A simulation that
+ * overrides their code is left to the node, which has its own errors for a block in which one of them fails
+ * or has no code.
  */
 const REQUEST_QUEUES = SYSTEM_CONTRACTS.filter(([, name]) => /REQUEST|BUILDER/.test(name)).map(
   ([, , address]) => address as Hex,
@@ -99,8 +100,8 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   if ('kind' in simulated) {
     if (simulated.kind === 'missing') throw missingState(context)
 
-    // Leave the call to the node if a sender may be unable to afford its blobs, because geth lets that sender
-    // go into debt.
+    // Leave the call to the node if a sender may be unable to afford its blobs. Without `validation`, geth
+    // runs such a call although the sender's balance is too low.
     const hasBlobs = request.blocks.some(({ calls }) =>
       calls.some((call) => call.blobVersionedHashes?.length),
     )

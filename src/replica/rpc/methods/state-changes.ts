@@ -75,8 +75,9 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   const { storeView, head } = context
   const first = cursor === undefined ? numberAt(context, from) : cursor.block.number + 1
   const end = Math.min(numberAt(context, to), head.head.number)
-  // Allow the range to start just after its end only if that end is a tag or the head. A page without events
-  // has a cursor that names the block before `first`, so that block must not be beyond the end.
+  // Allow the range to start one block after its end, as it does for a caller that is up to date, unless
+  // `toBlock` is a number below `fromBlock`. A later start is invalid, because the cursor of a page without
+  // events names the block before `first`, and that block must not be beyond the end.
   const firstMax = Math.min(end + 1, to.kind === 'number' ? to.number : Infinity)
   if (cursor === undefined && first > firstMax)
     throw invalidArgument(0, `fromBlock is after toBlock or the head: it may be at most ${firstMax}`)
@@ -156,8 +157,8 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
   let { number, hash } = block
   for (; hash !== hashAt(context, number); number--) {
     if (block.number - number === INLINE_BLOCKS_MAX) context.offloadNow?.()
-    // Look for a side block relative to the cursor's block, because that has been served even if the head is
-    // now below it.
+    // Read the removed block. Pass the cursor's block as the served head, because blocks above that head are
+    // not found, and the reorg may have moved the real head below the cursor.
     const storeView =
       number < block.number && context.storeView.hashAt(number) === hash
         ? context.storeView
@@ -202,8 +203,8 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
 }
 
 /**
- * Adds a key, but keeps an entry that already has an address, so that a key is unhashed if any removed block
- * had its preimage.
+ * Adds a key to the map, unless its entry already has a plain address. Some blocks record only the hashes of
+ * their keys, so the event then shows the plain key if any of the removed blocks had it.
  */
 function addKey<Key extends ChangedAccount>(keys: Map<string, Key>, name: string, key: Key): void {
   if (keys.get(name)?.address === undefined) keys.set(name, key)
@@ -214,7 +215,10 @@ function eventAt(number: number, delta: StateDelta, context: RpcContext): StateC
   return { number: quantityText(number), hash, parentHash, reorg: false, ...delta }
 }
 
-/** Returns the hash of a served block. A store that began at a snapshot knows its first one only as a parent. */
+/**
+ * Returns the hash of a served block. A store that began at a snapshot has the hash of the snapshot's block
+ * only as the parent hash of the next block.
+ */
 function hashAt({ storeView, head }: RpcContext, number: number): BlockHash | undefined {
   if (number >= head.head.number) return number === head.head.number ? head.head.hash : undefined
   return storeView.hashAt(number) ?? storeView.header(number + 1)?.parentHash
@@ -260,8 +264,8 @@ function nextExact(from: number, context: RpcContext): number {
 }
 
 /**
- * Returns a forward whose fallback error asks the caller to start again. The gateway first tries the other
- * replicas.
+ * Returns a request to forward the call, so that the gateway tries the other replicas. If none can serve it,
+ * the caller gets an error that asks it to start again without a cursor.
  */
 function restart(reason: 'old_state' | 'unknown_block', problem: string, oldest: number): Error {
   const message = `${problem}, and the oldest available block is ${oldest}: start again without a cursor, and read the current values`

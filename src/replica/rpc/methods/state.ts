@@ -102,9 +102,9 @@ function slotText(view: StateView, who: Uint8Array, key: Uint8Array): Hex {
 }
 
 /**
- * Passes a lookup result through.
+ * Returns the result of a lookup, after checking that the store knows the key's value.
  *
- * @throws ForwardRequired if the key is missing from a partial-state store
+ * @throws ForwardRequired if the store started without the state, and still lacks the key
  */
 function requireLocal(lookup: Lookup): Lookup {
   if (lookup === Lookup.missing) throw notSynced()

@@ -58,7 +58,8 @@ export function traceMethods() {
     debug_traceBlockByHash: (params, context) => traceStored(context, ...readParams(params, HASH, CONFIG)),
     debug_traceBlock: (params, context) => {
       const [rlp, config] = readParams(params, RLP, CONFIG)
-      // Limit the trace like that of calls, because nobody has paid for the gas of a block from the caller.
+      // Apply the size limits for a caller's own calls, not those for mined transactions, because nobody has
+      // paid for the gas of a block that the caller supplies.
       return traceBlock(context, replayOfRlp(context, rlp), { config, of: 'calls' })
     },
     debug_traceBadBlock: (params) => {
@@ -184,7 +185,7 @@ function tracing(config: TraceConfig): Pick<TracedRange, 'tracer' | 'timeout'> {
   return { tracer: (deps) => createTracer(config, deps), timeout: config.timeout }
 }
 
-/** An `around` function that writes nothing around a trace. */
+/** Writes a transaction's trace without any JSON around it. */
 function unwrapped(_index: number, trace: () => void): void {
   trace()
 }

@@ -1,4 +1,8 @@
-/** Finds the blocks whose cached traces can serve a call, at the call's head. See view/trace-cache.ts. */
+/**
+ * Finds the entries of the trace cache that can serve a call, at the call's head. That cache
+ * (view/trace-cache.ts) keeps one tracer's output for a whole block, from which it serves requests for the
+ * block or for one of its transactions.
+ */
 import { hash32, readParams, required } from '#ethereum/rpc/decode/params.ts'
 import { durationMs, type TraceConfig } from '#ethereum/rpc/decode/trace-config.ts'
 import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
@@ -22,8 +26,8 @@ const FILTER_BLOCKS_MAX = 16
 const KEY_LENGTH_MAX = 1_024
 
 /**
- * The blocks that a call asks for, and which part of their traces. `tracer` is equal for all calls that have
- * the same output.
+ * The blocks that a call asks for: `count` blocks from `number` on. `tracing` is the call that would trace
+ * such a block for the cache, and its `tracer` is a key that is equal for all calls with the same output.
  */
 interface Wanted extends Pick<TracedBlocks, 'use' | 'index'> {
   readonly tracing: (BlockTracing & { readonly tracer: string }) | undefined
@@ -82,9 +86,11 @@ export function mayUseTraceCache(call: Call, { options, storeView }: RpcContext)
 
 /**
  * Returns the blocks whose cached traces can serve a call, or undefined if the call must run without the
- * cache.
+ * cache. That is so for a whole block that is old, for a long range, and for a tracer whose output is not
+ * cached.
  *
- * @param revision see `RevisionOf`
+ * @param revision a part of each cache key. It changes if the state is repaired or a fork is announced,
+ * either of which can change a block's trace.
  */
 export function tracedBlocksOf(call: Call, context: RpcContext, revision: string): TracedBlocks | undefined {
   const { storeView, head, settings } = context

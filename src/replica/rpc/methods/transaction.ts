@@ -77,8 +77,8 @@ export function rawTransaction(context: RpcContext, hash: Uint8Array): Json {
 }
 
 /**
- * Forwards the lookup of an unknown transaction. If the store has pruned blocks, the fallback is an error
- * instead of `result`, because the transaction may be in one of them.
+ * Forwards the lookup of an unknown transaction. If no node serves it, the caller gets `result`, or an error
+ * if the store has pruned blocks, because the transaction may be in one of them.
  */
 function unknownTransaction({ storeView }: RpcContext, result: Json): ForwardRequired {
   const fallback = storeView.prunedBelow > 0 ? { error: PRUNED_HISTORY } : { result }
@@ -115,8 +115,9 @@ function transactionResult(
   const blockFields = { ...block.transactionContext, extraOf: extraReader(context, number) }
 
   if (block.annex !== undefined) {
-    // Read the stored hash, because in a block with an annex, a transaction's hash need not be that of its
-    // bytes.
+    // Only a block without trusted rules, or with parts of unknown layout, has an annex, which records how
+    // the node's JSON differs. There, a transaction's hash need not be the hash of its bytes, so read the
+    // stored one.
     const hash = knownHash ?? (context.storeView.logContext(number)?.transactionHash(index) as Uint8Array)
     const write = opaqueTransactionWriter(blockFields, block.annex)
     return new EncodedResult(jsonBytes((out) => write(out, { raw: bytes, hash, sender, index, annex })))

@@ -1,7 +1,14 @@
 /**
- * Gathers the evidence for portable calls on a replica's main thread (docs/internals/portable-calls.md). It passes the
- * threads' checks to the masters, and reads every master's report each second, so that a fact confirmed for
- * any replica is known here too.
+ * Gathers the *evidence* for portable calls on a replica's main thread (docs/internals/portable-calls.md).
+ * Evidence is the call profile of each block, and *facts*: behaviours that a node has confirmed, such as the
+ * output of a precompile. Both hold for one *fingerprint*, which identifies the EVM behaviour of a node.
+ *
+ * The RPC and compute threads request two kinds of *checks*, which this class passes to the masters. A
+ * *confirmation* asks the node to confirm facts. A *sample* repeats a served call at the node, and *refutes*
+ * an account if the result differs because of it.
+ *
+ * Each master keeps its evidence, and returns what is new as a *report*. This class reads every master's
+ * report each second, so that a fact confirmed for any replica is known here too.
  *
  * It reads the reports whenever the head has no trusted rules, even before the first call. Masters probe
  * blocks only while their reports are requested, and a block that they have skipped cannot be probed once the
@@ -31,8 +38,8 @@ import { Knowledge, type KnowledgeUpdate } from './knowledge.ts'
 
 const REPORT_INTERVAL_MS = 1_000
 /**
- * After this time without a report, a master's on/off setting and fingerprint are ignored if another master
- * responds.
+ * After this time without a report from a master, its fingerprint and whether it has turned portable calls
+ * off are ignored, provided that another master responds.
  */
 const SILENCE_MS = 10_000
 /** The most requests for reports in flight to one master. */
@@ -52,14 +59,12 @@ interface Master {
   readonly inFlight: Set<string>
   /** When the master last responded with a report. */
   respondedMs?: number
+  /** The position up to which the master's reports have been read. Its `epoch` changes when the master restarts. */
   cursor?: ReportCursor
   isOff?: boolean
   fingerprint?: string | undefined
   refuted?: readonly string[] | undefined
-  /**
-   * The master's epoch (`cursor.epoch`) in which it was last sent the profiles that it had lost by
-   * restarting.
-   */
+  /** The epoch in which the master was last sent the profiles that it had lost by restarting. */
   restoredEpoch?: string
 }
 
@@ -113,8 +118,9 @@ export class Confirmer {
   async #followReports(signal: AbortSignal): Promise<void> {
     const { clock, hasNoRules } = this.#deps
     for (; !signal.aborted; await waitForTick(clock, REPORT_INTERVAL_MS, signal)) {
-      // Also read reports after any recent use, because calls at older blocks may need evidence although the
-      // head has rules, and while portable calls are off, because only a report can turn them on again.
+      // Read reports while the head has no trusted rules, and in two more cases. One is after a recent use,
+      // because calls at older blocks may need evidence although the head has rules. The other is while
+      // portable calls are off, because only a report can turn them on again.
       const isInUse = clock.nowMs() < this.#usedMs + FACT_MS || this.#knowledge.fingerprints === undefined
       if (isInUse || hasNoRules()) this.#readReports()
     }
@@ -126,7 +132,8 @@ export class Confirmer {
     for (const address of this.#masters.keys())
       if (!addresses.includes(address)) this.#masters.delete(address)
 
-    // If any masters have turned portable calls off, ask only them, because a request makes the others probe in vain.
+    // If any masters have turned portable calls off, ask only them. A request would make the other masters
+    // probe their nodes for profiles that no call uses.
     const off = this.#responding()
       .filter(([, { isOff }]) => isOff)
       .map(([address]) => address)
@@ -156,8 +163,8 @@ export class Confirmer {
     inFlight.delete(subject)
     if (report === undefined) return
 
-    // From a master with another version of portable calls, use only the cursor and the on/off setting,
-    // because the rest may have another meaning.
+    // From a master with another version of portable calls, use only the cursor and whether they are turned
+    // off, because the profiles and facts may have another meaning.
     const { cursor, isOff } = report
     const usable: PortableReport =
       report.version === PORTABLE_VERSION ? report : { cursor, isOff, profiles: [] }

@@ -1,6 +1,11 @@
 /**
- * The evidence for portable calls (docs/internals/portable-calls.md), as one RPC or compute thread uses it. The replica's
- * main thread (confirmer.ts) sends it every change, and passes its requests to the masters.
+ * The *evidence* for portable calls, as one RPC or compute thread uses it (docs/internals/portable-calls.md).
+ * Evidence is the call profile of each block, and *facts*: behaviours that a node has confirmed, such as the
+ * output of a precompile. A block without a profile of its own *borrows* that of a recent ancestor.
+ *
+ * A thread gets more evidence by having a master run *checks* at its node. A check either confirms facts, or
+ * is a *sample*, which repeats a served call to compare the results. The replica's main thread (confirmer.ts)
+ * passes these requests to the masters, and sends every change of the evidence here.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -29,7 +34,10 @@ const HEAD_WAIT_MS = 100
 const SAMPLING = { calls: 100, intervalMs: 1_000 }
 /** The delay before a profile or a fact is requested again doubles from `firstMs` to `maxMs`. */
 const BACKOFF = { firstMs: 100, maxMs: 60_000, keysMax: 4_096 }
-/** The number of blocks whose prepared profiles are kept. */
+/**
+ * The number of *prepared* blocks that are kept. A prepared block is a header and a profile, with the EVM
+ * environment built from them.
+ */
 const PREPARED_MAX = 256
 
 /** Checks for one master to run at the block of a profile, on behalf of a caller. */
@@ -100,12 +108,15 @@ export class Evidence {
     return Boolean(this.#knowledge.fingerprints?.length)
   }
 
-  /** The keys of all facts that samples have refuted. */
+  /** The keys of all accounts and calls for which a sample has differed from the node's result. */
   get refuted(): ReadonlySet<string> {
     return this.#knowledge.refuted
   }
 
-  /** Returns a block with its own profile. If there is none, requests it, and borrows an ancestor's meanwhile. */
+  /**
+   * Returns a prepared block with its own profile. If it has none, requests one, and borrows an ancestor's
+   * meanwhile.
+   */
   blockAt(header: Header, headerAt: HeaderAt): GuardedBlock | undefined {
     const own = this.#ownBlock(header)
     if (own !== undefined) return own
@@ -162,7 +173,10 @@ export class Evidence {
     return this.#knowledge.stateOf(profile, key)
   }
 
-  /** Returns true if it is time to request something again. The subject is a block's hash, or names a set of facts. */
+  /**
+   * Returns true if the backoff for a *subject* has passed, so that it may be requested again. A subject is a
+   * block's hash, which stands for its profile, or a name for a set of facts.
+   */
   isDue(subject: string): boolean {
     const last = this.#attempts.get(subject)
     return last === undefined || this.#deps.clock.nowMs() >= last.atMs + last.delayMs
@@ -179,7 +193,7 @@ export class Evidence {
   }
 
   /**
-   * Asks a master to run the checks at a block, in order, as far as the node's budget allows.
+   * Asks a master to run the checks at a block, in order, as far as its budget for calls to the node allows.
    *
    * @param request.checks undefined if the facts cannot be checked
    */

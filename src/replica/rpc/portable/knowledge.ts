@@ -1,6 +1,13 @@
 /**
- * What the masters have reported for portable calls (docs/internals/portable-calls.md): profiles, facts, and what samples
- * have refuted. A replica's main thread and each of its RPC and compute threads keep a copy, and apply the same updates.
+ * What the masters have reported for portable calls (docs/internals/portable-calls.md):
+ * - the call profile of each block;
+ * - *facts*, which are behaviours that a node has confirmed or failed to confirm, such as a precompile's
+ * output;
+ * - the *refuted* keys, which name the accounts and calls for which a spot check differed from the node's
+ * result.
+ *
+ * Profiles and facts hold for one *fingerprint*, which identifies the EVM behaviour of a node. A replica's
+ * main thread and each of its RPC and compute threads keep a copy, and apply the same updates.
  */
 import { LRUCache } from 'lru-cache'
 import { type CallProfile, type Fact, RENEWAL_MS } from '#ethereum/chain/call-profile.ts'
@@ -11,8 +18,8 @@ import type { Clock } from '#base/io/clock.ts'
  */
 const PROFILES_MAX = 4_096
 /**
- * The number of facts that are cached. Callers can create any number of keys, so the least recently used fact
- * is evicted.
+ * The number of facts that are cached. Callers can cause any number of facts to be checked, so the least
+ * recently used one is evicted.
  */
 const FACTS_MAX = 16_384
 
@@ -26,7 +33,7 @@ export interface KnowledgeUpdate {
   /** The hash of a block that a master cannot probe. */
   readonly unprobeable?: string | undefined
   readonly facts?: readonly (Fact & { readonly fingerprint: string })[]
-  /** The keys of all refuted facts, if they have changed. */
+  /** All refuted keys, if they have changed. */
   readonly refuted?: readonly string[]
 }
 

@@ -52,7 +52,10 @@ export class ApplierClient {
     return () => this.#onceListeners.delete(listener)
   }
 
-  /** Returns the heads decided in the current commit. Empty outside a listener of `onChange`. */
+  /**
+   * Returns the heads that fork choice has selected, in order, during the records of the current commit.
+   * Empty outside a listener of `onChange`.
+   */
   decided(): readonly HeadContext[] {
     return this.#decided
   }

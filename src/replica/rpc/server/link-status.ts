@@ -24,7 +24,7 @@ export interface LinkStatusDeps {
   readonly store: Pick<Store, 'view'>
   readonly sharedStatus: SharedStatus
   readonly served: (storeView: StoreView) => HeadContext
-  /** Heads that were decided since the last status. */
+  /** The heads that fork choice has selected since the last status, in order. */
   readonly decided: readonly HeadContext[]
   readonly clock: Pick<Clock, 'wallMs'>
   readonly settings: RpcSettings
@@ -61,7 +61,8 @@ export function linkStatus({
     const state = stateProgress(syncMarker, conditions, sharedStatus)
     const isCompleteButUntrusted = !isTrusted(repair) && state?.permille === 1_000
 
-    // A stale replica stays available to gateways, which send it requests only while it has the served head.
+    // Count a replica whose head is stale as ready, because gateways send it requests only while it has the
+    // served head. Do not count one whose own rows may be wrong (`wrongRows`).
     const isServing = !sharedStatus.isCatchingUp() && repair.verdict !== 'wrongRows'
     const chainFrom = Math.max(storeView.chainFrom, storeView.hasPartialState ? storeView.headersFrom + 1 : 0)
 
@@ -117,8 +118,9 @@ function stateProgress(
 }
 
 /**
- * Reports the progress of state sync. A copy from reth's database does most of its work before the marker moves, so its own
- * progress is reported while that is further along.
+ * Reports the progress of state sync, which is normally the fraction of the key space below the next key to
+ * sync. A copy from reth's database does most of its work before that key advances, so the copy's own
+ * progress is reported while it is further along.
  */
 function stateSyncProgress({ next, secondsLeft }: StateSyncMarker, sharedStatus: SharedStatus): SyncProgress {
   const synced = { permille: Math.floor(1_000 * fractionBelow(next)), secondsLeft }
@@ -134,8 +136,9 @@ function trieProgress(storeView: StoreView, sharedStatus: SharedStatus): SyncPro
 }
 
 /**
- * Reports the progress of the log index if it is far behind, which happens only after catch-up. Backfilled
- * blocks are indexed as they are stored.
+ * Reports the progress of the log index if it is far behind the head, which happens only after the replica
+ * has caught up with the feed. Older blocks that are fetched later (backfill) do not count, because they are
+ * indexed as they are stored.
  */
 export function indexProgress(
   { heads: { head }, indexed, chainFrom }: Pick<StoreView, 'heads' | 'indexed' | 'chainFrom'>,

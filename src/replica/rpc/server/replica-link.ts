@@ -32,7 +32,7 @@ export interface ReplicaLinkOptions extends RpcHandlerOptions {
 }
 
 export interface ReplicaLinkDeps {
-  /** Serves state sync requests from other members. Undefined if this replica has no state syncer. */
+  /** Serves state sync requests from other members. Undefined if this replica has no state sync thread. */
   readonly serveState?: LinkServerDeps['state']
   readonly sharedStatus: SharedStatus
   readonly transport: Transport
@@ -106,8 +106,8 @@ export async function openLink(
     return lastKey === before && applier.decided().length === 0
   }
 
-  // Serve the join point from this thread if there is no state sync thread to do so, as can happen on a feed
-  // from genesis.
+  // Serve the join point at the head from this thread if there is no state sync thread to do so, as can
+  // happen in a cluster that began at genesis.
   const joinPoints = deps.serveState ? {} : { headPoint: () => withView(store, headPoint) }
 
   return startLinkServer(

@@ -46,9 +46,9 @@ export interface RpcServiceDeps
 export interface RpcService {
   /** The request handler for the HTTP server. */
   readonly handle: HttpHandler
-  /** For WebSockets on the same port. */
+  /** The dependencies of the WebSocket connections on the same port. */
   readonly sockets: SocketDeps
-  /** Runs before the HTTP handler. */
+  /** The admission control, which runs before the HTTP handler, and delays a request at a resource limit. */
   readonly gate: HttpGate
   /** Called when a streamed response fails after the handler has returned. */
   readonly onBroken: (cause: unknown) => void

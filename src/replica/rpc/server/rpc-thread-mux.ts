@@ -1,6 +1,6 @@
 /**
- * Multiplexes the channels of all RPC threads for the applier, whose notifications are broadcast to all of
- * them. A thread that is added after the store has opened receives the `opened` notification at once.
+ * Lets the applier use the channels of all RPC threads as one: each of its notifications is broadcast to
+ * every thread. A thread that is added after the store has opened receives the `opened` notification at once.
  */
 import type { ApplierMethods, RpcThreadMethods, RpcThreads } from '#store/progress/shared-status.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'

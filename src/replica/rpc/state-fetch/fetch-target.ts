@@ -1,8 +1,10 @@
 /**
- * Chooses the block at which missing state is fetched. This is normally the head, because nodes prune
- * old state: the store has the previous value of everything that a block has changed, so a key that is missing at an
- * old block still has the same value. The exceptions are the slots of a cleared account, replaced code, and side
- * chains.
+ * Chooses the block at which a key that the store lacks is fetched.
+ *
+ * This is normally the head, even for a call at an older block, because nodes prune old state. The head's
+ * value is right for that call: the store records every change since its start, so a key that it lacks has
+ * not changed. There are three exceptions, which are fetched at the call's own block: a slot of an account
+ * whose storage was cleared later, code that was replaced later, and any key on a side chain.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -31,8 +33,9 @@ export function fetchTarget({ storeView }: View, number: number): Omit<MissingKe
   if (!storeView.hasPartialState) return undefined
 
   const base = baseBlockOf(storeView)
-  // Fetch nothing before the base block or inside a gap. A fetched value is stored as part of the base
-  // block's state, which outlives this store and its markers, so it must be right for that block.
+  // Fetch nothing before the base state's block or inside a gap. A fetched value is added to the base state,
+  // so it must be right for the base state's block. A wrong value would persist, because the base state
+  // outlives this store.
   if (number < base.number || storeView.isInGap(number)) return undefined
 
   const header = storeView.header(number)

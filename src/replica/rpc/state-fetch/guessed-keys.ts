@@ -23,9 +23,9 @@ const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
 /**
- * How far below the target block the blocks are that a complete replica may be asked for. A missing key has
- * not changed since the base state, so it has the same value at earlier blocks. A replica that is behind, or
- * on the other side of a reorg, can therefore respond at once.
+ * The distances below the block of a fetch at which a complete replica may read the keys. A missing key has
+ * not changed since the base state, so it has the same value at these earlier blocks. A complete replica that
+ * is behind, or on the other side of a reorg, can therefore respond at once.
  */
 const DEPTHS = [0, 4, 64]
 
@@ -36,14 +36,18 @@ export class GuessedKeys {
   readonly #startMs: number
 
   /**
-   * The guessed keys, in the order of their reads. The map's key is the form in which a complete replica is asked for one,
-   * and the value the form for a node. The value is undefined for code whose address is unknown.
+   * The guessed keys, in the order of their reads. The map's key is the encoding in a request to a complete
+   * replica. Its value describes the same state key for a request to a node, and is undefined for code whose
+   * address is unknown.
    */
   readonly #keys = new Map<Hex, MissingKey | undefined>()
   /** The blocks at which to fetch the keys from a complete replica, and the block at which to fetch them from a node. */
   #target: (Omit<PeerKeys, 'keys'> & { readonly number: number }) | undefined
   #atNode: Omit<MissingKeys, 'keys'> | undefined
-  /** The page cache on which `hasGuessedKeys` has been set. */
+  /**
+   * The page cache whose flag `hasGuessedKeys` has been set, which tells other code to discard the run's
+   * outcome.
+   */
   #pageCache: PageCache | undefined
   #taken: MissingKeys | undefined
 
@@ -54,8 +58,8 @@ export class GuessedKeys {
   }
 
   /**
-   * Wraps a store so that its state views guess missing values. They throw WOULD_BLOCK once the keys fill a
-   * request.
+   * Wraps a store so that its state views guess missing values. They end the run with WOULD_BLOCK once there
+   * are as many guessed keys as fit in one request.
    */
   over(store: Pick<Store, 'view'>): Pick<Store, 'view'> {
     return {
@@ -69,6 +73,9 @@ export class GuessedKeys {
   /**
    * Returns the request for the guessed keys, or undefined if there are none, and forgets them. The caller
    * must discard everything that was computed from the guesses.
+   *
+   * @param of what the keys are for, such as the number of a traced block. The limit on rounds applies to
+   * each separately.
    */
   take(of: Subject = 'request'): StateNeed | undefined {
     const target = this.#target
@@ -151,10 +158,11 @@ export class GuessedKeys {
   ): boolean {
     const { pageCache } = storeView
 
-    // Skip the key if this run has missed a page, because the key may result from a guessed value. The run is repeated anyway.
+    // Skip the key if this run is a trial that has needed a page from disk, because the key may result from a
+    // value that was guessed for that page. The run is repeated anyway.
     if (pageCache.trials?.misses) return true
 
-    // End the run if the request is full, or if the view was renewed and now has another base state.
+    // End the run if the request is full, or if a rebase has replaced the base state during the run.
     const isRebased = this.#target !== undefined && this.#target.first !== baseBlockOf(storeView).hash
     if (this.#keys.size === PEER_KEYS_MAX || isRebased) throw WOULD_BLOCK
 

@@ -25,14 +25,21 @@ const CODE_HASH_AT = 40
 const NOTHING = new Uint8Array(0)
 
 /**
- * Creates the handler of `values` requests. It throws Fault state-sync/not-ready unless this replica is complete and its
- * state can be trusted, and Fault state-sync/malformed.
+ * Creates the handler of `values` requests, in which another replica asks for a list of accounts, slots and
+ * code at one block. The response may cover only the first few keys, and has none if this replica lacks the
+ * block.
+ *
+ * The handler throws Fault state-sync/not-ready unless this replica is complete and its state can be trusted,
+ * and Fault state-sync/malformed for an invalid request.
  */
 export function createKeyServer(
   store: Pick<Store, 'view'>,
   sharedStatus: SharedStatus,
 ): NonNullable<StateHandlers['values']> {
-  /** The last commit that was checked for a mismatch between masters. */
+  /**
+   * The last commit that was checked for a *mismatch*: a block for which two masters have derived different
+   * changes.
+   */
   let checkedSequence: number | undefined
 
   return async ({ feed, block, keys }) => {
@@ -84,7 +91,8 @@ function requireComplete(storeView: StoreView, sharedStatus: SharedStatus): void
 function hasWholeBase(storeView: StoreView, sharedStatus: SharedStatus): boolean {
   if (storeView.baseMarker()) return sharedStatus.baseProgress()?.permille === 1_000
 
-  // A store has no marker during a commit of several transactions. Accept it, because it serves no block then anyway.
+  // The progress of state sync cannot be read during a commit of several database transactions. Count the
+  // store as complete then, because it serves no block during such a commit anyway.
   if (storeView.catchingUpTo !== undefined) return true
 
   const marker = storeView.stateSyncMarker()

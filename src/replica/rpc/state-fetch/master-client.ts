@@ -2,12 +2,14 @@
  * A replica's link client for querying nodes through the masters, used to read data that predates the
  * feed. It connects to a master when it first needs it, and prefers the one that last had a result. If a
  * master does not respond, or its node lacks the method or the data, the request goes to the next one. While
- * the preferred master has a high round-trip time, the others are measured now and then, and a nearer one
- * replaces it.
+ * the preferred master has a high round-trip time, those of the other masters are measured now and then, and
+ * a nearer master replaces it.
  *
  * A fetch waits out a short stall of a master or its node. Its timeout counts from the start of the stall, so
- * fetches fail quickly during a long one. A heavy call that a node may already have run is not sent to
- * another node (P11 in docs/internals/promises.md).
+ * fetches fail quickly during a long one.
+ *
+ * A *heavy* call is one that can take enough time or memory to bring a node down, such as a trace. If a node
+ * may already have run one, it is not sent to another node (P11 in docs/internals/promises.md).
  */
 import { LRUCache } from 'lru-cache'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -30,7 +32,7 @@ import type { MemoryCheck } from '#base/io/memory-guard.ts'
 
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
-/** The same for a trace of a whole block. */
+/** The timeout of a fetch that has the node trace a whole block. */
 const BLOCK_TRACE_DEADLINE_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 /** Delay before the masters are asked again, if the node of one has stalled. */
 const STALL_RETRY_MS = 250
@@ -213,7 +215,11 @@ export function createMasterClient(
     await Promise.all(masters.map(measure))
   }
 
-  /** Tries the masters in order, starting with the preferred one, until one of them has a final response. */
+  /**
+   * Tries the masters in order, starting with the preferred one, until one has a response that no other node
+   * can improve on. While a node has stalled for less than the timeout, the masters are tried again. A heavy
+   * call ends at the first master that may have run it without responding.
+   */
   const request: ExecutionClientRpc = async (method, params, caller = {}) => {
     const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat, cause = 'fetch' } = caller
     const heavy = isHeavy({ method, params })

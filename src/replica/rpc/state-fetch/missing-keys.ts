@@ -7,9 +7,14 @@ import type { Hex } from '#base/lib/bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 
 export interface MissingKeys {
-  /** The store's start block, which identifies its base state. */
+  /**
+   * The hash of the block that the store's base state belongs to: its start block, or the block of its
+   * snapshot.
+   */
   readonly first: BlockHash
-  /** A canonical block that the replica has applied. The keys have not changed since the start block. */
+  /**
+   * A canonical block that the replica has applied. The keys have not changed between `first` and this block.
+   */
   readonly block: BlockHash
   /** The state root of `block`. */
   readonly stateRoot: Uint8Array
@@ -21,8 +26,8 @@ export interface MissingKeys {
 /** The lengths of the keys in a request to a complete replica: an address, an address and a slot, or a code hash. */
 export const PEER_KEY_BYTES = { account: 20, slot: 52, code: 32 }
 /**
- * The most keys in one such request. Reading them takes the complete replica about as long as one time slice
- * of a batch.
+ * The most keys in one request to a complete replica. Reading them takes that replica about 20 ms, which is
+ * as long as a batch may run without yielding.
  */
 export const PEER_KEYS_MAX = 2_048
 

@@ -1,7 +1,8 @@
 /**
- * Combines the responses of several nodes to one call that a replica has sent through the masters. A response
- * that data does not exist, or is pruned, is accepted only from a node at the feed's head. It is also
- * accepted only if no node that failed to respond may keep older data
+ * Combines the responses of several nodes to one call that a replica has sent through the masters.
+ *
+ * A node's response that data does not exist, or is pruned, is accepted only under two conditions. That node
+ * must have reached the feed's head, and no node that has failed to respond may keep older data than it does
  * (docs/internals/routing.md#whose-verdict-counts).
  */
 import { hasHead, keepsMore, lookupOf, oldestAt, type Read } from '#cluster/link/client-data.ts'
@@ -32,14 +33,17 @@ export class NodeResponses {
   readonly #need: Need
   readonly #statusOf: (address: string) => MasterStatus | undefined
   readonly #responded = new Set<string>()
-  /** Set once a node has responded that is not too far behind to judge the call. */
+  /** Set once there is a response that the node's lag, if it has any, cannot have affected. */
   #hasCurrentResponse = false
   /** A result from a node that may have pruned some of the data. It is used only if all other masters have responded. */
   #incomplete: unknown
   /** The last report that a node lacks the data. */
   #missing: Report | undefined
 
-  /** @param statusOf returns the last status of a master, if there has been one */
+  /**
+   * @param need the blocks and data that the call reads
+   * @param statusOf returns the last status of a master, if there has been one
+   */
   constructor(need: Need, statusOf: (address: string) => MasterStatus | undefined) {
     this.#need = need
     this.#statusOf = statusOf

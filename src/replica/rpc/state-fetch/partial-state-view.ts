@@ -1,7 +1,7 @@
 /**
- * A state view for a partial-state store. It reports each missing key, so that the key can be fetched before
- * the next call. Code is looked up by hash but fetched by address, so the view remembers the contracts that
- * it has read.
+ * A state view for a store that started without the state, and so lacks some keys. It reports each missing
+ * key, so that the key can be fetched before the next call. Code is looked up by hash but fetched by address,
+ * so the view remembers the contracts that it has read.
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'

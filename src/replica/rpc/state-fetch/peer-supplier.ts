@@ -1,12 +1,15 @@
 /**
- * Supplies the keys that a call has guessed (guessed-keys.ts) from complete replicas, within the limits of one call.
+ * Fetches the keys that a call lacks from complete replicas, within the limits of one call. The call finds
+ * its keys by running with guessed values (guessed-keys.ts). One such run and the fetch of its keys are a
+ * *round*, and a call may need several. The function that fetches for one call is its *supplier*.
  *
  * One round of fetching costs a complete replica about as much as serving two short calls. So if a gateway
  * can send the call to a complete replica instead, the call is handed back to the gateway. Its keys are
  * fetched only in two cases (P12 in docs/internals/promises.md):
  * - The call runs for longer than its rounds of fetching take the complete replica.
- * - The call misses a key that was missed before, so later calls will probably read it too. These rounds have
- *   a fixed budget.
+ * - The call misses a key that was missed before, so later calls will probably read it too.
+ *
+ * The rounds of the second case have a fixed budget.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { TokenBucket } from '#base/lib/token-bucket.ts'
@@ -27,7 +30,8 @@ const VALUE_BYTES = 96
 const RUN_MS_PER_ROUND = 1
 /**
  * The budget for rounds that fetch keys which were missed repeatedly. Every 64 keys count as one more round.
- * The whole budget costs the complete replicas about 2 % of a core.
+ * The whole budget costs the complete replicas about 2 % of a core, at about 0.4 ms for each of 50 rounds a
+ * second.
  */
 export const UNPAID_ROUNDS = { perSecond: 50, burst: 512 }
 
@@ -42,7 +46,9 @@ export interface PeerSupplierDeps {
 
 type PeerNeed = Extract<StateNeed, { kind: 'peer' }>
 
-/** Creates a factory that returns the supplier of one call. All of them share the budget. */
+/**
+ * Creates a factory that returns the supplier of one call. All suppliers share the budget `UNPAID_ROUNDS`.
+ */
 export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: FetchAccount) => StateSupplier {
   const misses = new RecentMisses()
   const budget = new TokenBucket(UNPAID_ROUNDS)

@@ -1,10 +1,14 @@
 /**
- * The admission policy of fetched state: a key is worth fetching once it has been missed twice. Most keys of a long
- * tail are read only once, and fetching those would cost their source more than serving the call. This is the
- * doorkeeper of TinyLFU (Einziger, Friedman and Manes, 2017, section 3.4.2), as a table of fingerprints.
+ * Decides which of the state keys that a replica lacks are worth fetching: those that calls have missed
+ * twice. Most keys of a long tail are read only once, and fetching such a key would cost the node or complete
+ * replica more than serving the call. This is the doorkeeper of TinyLFU (Einziger, Friedman and Manes, 2017,
+ * section 3.4.2), as a table of fingerprints.
  */
 
-/** The size of the table, which takes 4 MiB. A key is remembered for about a million further misses. */
+/**
+ * The size of the table, which takes 4 MiB at 4 bytes an entry. A key is remembered for about a million
+ * further misses.
+ */
 const ENTRIES = 2 ** 20
 
 /** Remembers keys that were missed once. A collision only delays a fetch, or causes one. */

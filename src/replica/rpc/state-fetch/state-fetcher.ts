@@ -2,9 +2,12 @@
  * Fetches missing state from a node, verifies its Merkle proofs, and writes it to the base state. It is used
  * if no complete replica is available to fetch from (state-peers.ts).
  *
- * The call that missed the state does not wait: it is forwarded to a master's node. A key that is missed again is
- * fetched in the background, so that later calls are served locally. A value is stored only from a block at which its key was
- * missing. At a later block the key may have changed, and an older view would then read the new value.
+ * The call that missed the state usually does not wait: it is forwarded to a master's node. A key that is
+ * missed again is fetched in the background, so that later calls are served locally.
+ *
+ * A value is fetched at a block at which the store lacked its key, which proves that the key had not changed
+ * since the base state. At a later block the key may have changed, and reads of older blocks would then get
+ * the new value.
  */
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
@@ -37,7 +40,8 @@ export interface FetchOptions extends FetchCaller {
    */
   readonly traceFormat?: TraceFormat | undefined
   /**
-   * The master's budget that the call is charged to (master/forwarding/extra-requests.ts). Default: `fetch`.
+   * Which of the master's budgets for requests to its node the call is charged to: `prefetch` if it runs in
+   * the background, or `fetch`, the default, if a caller waits for it.
    */
   readonly cause?: 'prefetch' | 'fetch'
 }
@@ -62,7 +66,10 @@ export interface StateFetcher {
    * stored.
    */
   fetch(missing: MissingKeys, request: ExecutionClientRpc): Promise<boolean>
-  /** Stores state that is already verified, or from a complete replica. Returns false if the base state cannot be written. */
+  /**
+   * Stores state that is already verified, or from a complete replica. `first` is the hash of the base
+   * state's block. Returns false if the base state cannot be written.
+   */
   store(first: MissingKeys['first'], found: readonly FetchedValue[], source?: KeySource): boolean
 }
 

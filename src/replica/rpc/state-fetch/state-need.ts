@@ -1,6 +1,7 @@
 /**
- * Messages between a trace that misses state on a compute worker, and the thread that fetches that state
- * (trace-state/state-supplier.ts).
+ * Messages between a trace or call that misses state on a compute worker, and its *supplier*, which fetches
+ * that state on another thread (trace-state/state-supplier.ts). The trace ends its run with a `StateNeed`,
+ * and runs again with the `SuppliedState`.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
@@ -10,8 +11,9 @@ import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import type { SpillState } from '#ethereum/rpc/server/spill-buffer.ts'
 
 /**
- * What state is being fetched for: a block (by its number), the caller's own `calls`, whatever the `request`
- * selects, or the `branch` of a log cursor that a reorg has removed.
+ * What state is being fetched for: a traced block (by its number), the caller's own `calls`, whatever the
+ * `request` selects, or the `branch` that a cursor of drover_getLogs names and a reorg has removed. The
+ * limits on fetches, and the node's responses that are kept, start afresh with each subject.
  */
 export type Subject = number | 'calls' | 'request' | 'branch'
 
@@ -43,18 +45,25 @@ interface Resumable {
 export type StateNeed = { readonly of: Subject } & Resumable &
   (
     | { readonly kind: 'witness'; readonly block: BlockHash }
-    /** State that the block's witness has proven, to be stored. `first` is as in `MissingKeys`. */
+    /**
+     * State that the block's witness has proven, to be stored. `first` is the hash of the base state's block.
+     */
     | {
         readonly kind: 'keep'
         readonly block: BlockHash
         readonly first: BlockHash
         readonly found: readonly FetchedValue[]
       }
-    /** The prestates of calls. `calls` has the parameters of one debug_traceCall for each. */
+    /**
+     * The results of the node's `prestateTracer` for calls. `calls` has the parameters of one debug_traceCall
+     * for each.
+     */
     | { readonly kind: 'prestates'; readonly calls: readonly (readonly unknown[])[] }
+    /** Keys to fetch from a node, with proofs. */
     | { readonly kind: 'keys'; readonly cold: MissingKeys }
     /** Keys from a complete replica. `ranMs` is the duration of the discarded run that found them. */
     | { readonly kind: 'peer'; readonly wanted: PeerKeys; readonly ranMs: number }
+    /** The responses of a node to these calls. */
     | {
         readonly kind: 'responses'
         readonly calls: readonly ClientCall[]
@@ -87,11 +96,11 @@ export type SuppliedState = { readonly of?: Subject } & Resumable &
 
 /** The caller for whom a call to a node is made. */
 export interface FetchCaller {
-  /** The caller whose share of a master's permits the call uses. */
+  /** The caller whose share of a master's limit on concurrent requests the call uses. */
   readonly callerKey?: CallerKey
   /**
-   * The deadline of the caller's request. A heavy call is awaited until then, because it may not be repeated
-   * on another node.
+   * The deadline of the caller's request. A *heavy* call, which can take enough time or memory to bring a
+   * node down, is awaited until then, because it must not be repeated on another node.
    */
   readonly untilMs?: number
   /** Called if a heavy call was sent, and got no response. */
@@ -102,7 +111,7 @@ export interface FetchCaller {
 
 /** What the fetches of one call have cost. Its supplier updates it. */
 export interface FetchAccount extends FetchCaller {
-  /** The number of calls to nodes. A proof counts once more for every 16 slots. */
+  /** The number of calls to nodes. An eth_getProof counts once more for every 16 slots. */
   fetches: number
   readonly onFetch?: (units: number) => void
   /**

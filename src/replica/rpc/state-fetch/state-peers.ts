@@ -3,8 +3,9 @@
  * proofs. A peer knows the cluster secret, so it is trusted here just as it is when its whole state is
  * copied.
  *
- * A peer that fails, refuses or stays behind is suspended until it passes a probe. While any other peer is left, the
- * replica asks no node for state.
+ * A peer that fails, refuses or stays behind is *suspended*: it gets only periodic empty requests, called
+ * probes, until it responds and has caught up. While any peer is not suspended, the replica asks no node for
+ * state.
  */
 import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
@@ -23,8 +24,8 @@ import { PEER_KEY_BYTES, type PeerKeys } from './missing-keys.ts'
 /** The limit on requests in flight. Each needs its own connection. */
 const REQUESTS_MAX = 4
 /**
- * The timeout of a request. It matches a gateway's timeout for a replica, and is longer for the last
- * available peer.
+ * The timeout of a request. It matches a gateway's timeout for a replica (`other`), and is longer if no other
+ * peer is available (`last`).
  */
 export const PEER_TIMEOUT_MS = { last: 3_000, other: 400 }
 /**

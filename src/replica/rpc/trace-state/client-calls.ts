@@ -1,7 +1,7 @@
 /**
- * Calls to the node from a trace on a compute worker. The worker cannot wait, so a call without a
- * response aborts the trace with a `StateNeed`. The supplier makes the call, and the trace runs again with all
- * responses so far.
+ * Calls to the node from a trace on a compute worker. The worker cannot wait, so a call that has no response
+ * yet aborts the trace with a `StateNeed`, which lists the calls. Another thread makes them, and the trace
+ * runs again with all responses so far.
  */
 import { type ClientCall, type Subject, callKey } from '#replica/rpc/state-fetch/state-need.ts'
 import { ForwardRequired, notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
@@ -9,11 +9,15 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
 
 /**
- * The most calls that one run collects. One more than the budget suffices to show that the run exceeds it.
+ * The most calls that one run collects. It is one more than a trace may send to nodes, which suffices to show
+ * that the run exceeds that limit.
  */
 const CALLS_MAX = replicaRpcLimits.stateFetchesMax.value + 1
 
-/** The node's responses so far for one subject of a trace, and the calls that are still needed. */
+/**
+ * The node's responses so far for one *subject* of a trace, such as one of its blocks, and the calls that are
+ * still needed.
+ */
 export class ClientCalls {
   readonly #of: Subject
   readonly #settings: RpcContext['settings']

@@ -1,6 +1,7 @@
 /**
- * Builds the call that makes a node list the state which a caller's call reads. It has the endpoint's
- * limits, and leaves out code, so that the gas bounds its output (ethereum/rpc/node-load/bounds.ts).
+ * Builds the debug_traceCall that makes a node list the state which a caller's call reads, with its
+ * `prestateTracer`. The node's call has the gas cap and timeout that this replica would apply. It leaves out
+ * contract code, so that the gas bounds the size of its output (ethereum/rpc/node-load/bounds.ts).
  */
 import { exceeds } from '#ethereum/chain/client-settings.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'

@@ -1,6 +1,7 @@
 /**
- * A state view built from the node's prestate tracer, for tracing where the store has no state.
- * Its values are trusted as a forwarded response is, and are never stored.
+ * A state view for tracing where the store has no state. It is built from *prestates*, the results of the
+ * node's `prestateTracer`, which list the accounts and slots that a transaction reads. Its values are trusted
+ * as a forwarded response is, and are never stored.
  *
  * A prestate is incomplete: geth omits what an instruction read before it ran out of gas, and the code that a
  * transaction delegates its own recipient to (EIP-7702). A key that is not listed is therefore never taken as
@@ -36,8 +37,9 @@ export interface Position {
 }
 
 /**
- * A state view over the node's prestates. Use it within `ClientCalls.speculate`. Its methods throw a
- * `chain/*` Fault if a response is missing or malformed.
+ * A state view over the node's prestates. It guesses a key that it must first request from the node. So use
+ * it only within `ClientCalls.speculate`, which discards such a run and has it repeated with the responses.
+ * Its methods throw a `chain/*` Fault if a response is missing or malformed.
  */
 export class PrestateView implements StateView {
   readonly #prestates: readonly Fields[]
@@ -60,8 +62,9 @@ export class PrestateView implements StateView {
     this.#position = position
     this.#client = client
 
-    // Request every account that only a prestate without code lists, all in one round trip, because nodes
-    // differ in whether such a prestate shows which accounts have code.
+    // Some accounts appear only in prestates that were requested without code. Request each of them again
+    // with its code, all in one round trip, because nodes differ in whether such a prestate shows which
+    // accounts have code.
     for (const accounts of this.#prestates.slice(withCode.length))
       for (const address of Object.keys(accounts) as Hex[])
         if (this.#listed(address, this.#withCode).length === 0) this.#peek(address)

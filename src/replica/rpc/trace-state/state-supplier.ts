@@ -1,7 +1,11 @@
 /**
- * Supplies missing state to traces (see traced-state.ts): queries a master's node and writes the
- * verified values to the base state. A waiting trace does not occupy a compute worker, and traces of the same
- * block share one witness.
+ * Supplies missing state to traces (see traced-state.ts): queries a master's node and writes the verified
+ * values to the base state. A waiting trace does not occupy a compute worker, and traces of the same block
+ * share one witness.
+ *
+ * A trace works in *rounds*: it runs until it lacks something, states that as a `StateNeed`, and runs again
+ * once the need is supplied. Each need is for a *subject*, such as one block of the trace. A subject has a
+ * *budget* of calls to the node, which are counted as *fetches*.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
@@ -18,11 +22,14 @@ import {
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
-/** Rounds of requests for single keys per traced block or call, after which it falls back to a node. */
+/**
+ * The most rounds for one subject that request single keys or responses. After that, the whole trace is
+ * forwarded to a node.
+ */
 export const FETCH_ROUNDS_MAX = 16
 /**
- * The limit of rounds for a call that cannot fall back to the node, because the node has failed to trace it
- * or lacks the method.
+ * The limit of rounds for a call that cannot be forwarded to the node instead, because the node has failed to
+ * trace it or lacks the method.
  */
 export const UNAIDED_ROUNDS_MAX = 256
 /** Traces that fetch missing state concurrently. */
@@ -61,8 +68,9 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
     let responses = new Map<string, unknown>()
 
     return async (need, signal) => {
-      // Reset the limits for each new subject, such as the next block of a `trace_filter`. The timeout restarts
-      // too if the block needs the node's responses, because the node may be unable to take over the whole filter.
+      // Reset the limits for each new subject, such as the next block of a `trace_filter`. If the block is
+      // traced from the node's responses, restart the timeout too. Giving up would forward the whole filter,
+      // which the node may be unable to serve.
       if (need.of !== subject) {
         if (need.kind === 'responses') untilMs = deps.clock.nowMs() + TIME_MAX_MS
         fetchesMax = Math.min(account.fetches + FETCHES_MAX, SUBJECTS_MAX * FETCHES_MAX)
@@ -125,7 +133,7 @@ interface Attempt {
   /** Calls the node, unless the trace has ended or has used up its time or its budget. */
   readonly request: ExecutionClientRpc
   readonly responses: Map<string, unknown>
-  /** Called if the node fails to trace a call, which then cannot fall back to it. */
+  /** Called if the node fails to trace a call, so that forwarding that call to the node would fail too. */
   readonly onUntraced: () => void
 }
 

@@ -1,12 +1,14 @@
 /**
- * State views for tracing on a partial-state store. A trace reads only the store. At the first missing key it
- * aborts with a `StateNeed`, the supplier adds to the base state, and the trace runs again.
+ * State views for tracing on a store that started without the state, and so lacks some keys. A trace reads
+ * only the store. At the first missing key it aborts with a `StateNeed`. Its *supplier*, on another thread,
+ * then adds what is needed to the base state, and the trace runs again.
  *
- * While a complete replica supplies the keys, none appears missing here (state-fetch/guessed-keys.ts). Otherwise
- * a block trace requests the block's witness, executes the block on it once, and stores the keys that were
- * missing. A call trace gets the keys that it reads from the node's prestate tracer, and fetches
- * them with proofs. Any key that is still missing is then fetched individually. Unverified data from the
- * node therefore only selects keys, and never provides a value.
+ * While a complete replica supplies the keys, no key appears missing here, because its value is guessed
+ * (state-fetch/guessed-keys.ts). Otherwise a block trace requests the block's witness, executes the block on
+ * it once, and stores the keys that were missing. A call trace learns which keys it reads from its
+ * *prestate*, the result of the node's `prestateTracer`, and fetches them with proofs. Any key that is still
+ * missing is then fetched individually. Unverified data from the node therefore only selects keys, and never
+ * provides a value.
  */
 import { witnessFromJson } from '#ethereum/chain/block/witness.ts'
 import { ancestorsOf } from '#ethereum/chain/proof/ancestors.ts'
@@ -30,7 +32,10 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { prestateCalls, type RawCall } from './prestate-call.ts'
 
-/** Keys from the node's prestate tracer that are prefetched per trace; the rest are fetched on demand. */
+/**
+ * The most keys from prestates that are prefetched for one trace. Further keys are fetched when the trace
+ * reads them.
+ */
 const KEYS_MAX = 4_096
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
@@ -97,7 +102,8 @@ export function stateOfCalls(
     const target = fetchTarget(context, fetchAt)
     if (target === undefined) throw lostState(number, key)
 
-    // Fetch this key together with the missing keys that the prestates list. The first round requests those prestates.
+    // On the call's first run, request its prestates (below). On later runs, fetch this key together with the
+    // missing keys that those prestates list.
     if (supplied.of === of) {
       const named = supplied.kind === 'prestates' ? missingOf(supplied.jsons, view) : []
       const keys = [key, ...named.filter((other) => blockToFetch(context, number, other) === fetchAt)]

@@ -57,7 +57,10 @@ export interface FrameOptions {
 export const FRAME_BYTES = 1_300
 const LOG_BYTES = 1_000
 
-/** Creates a watcher that builds the frame tree during execution, and charges its memory to the budget. */
+/**
+ * Creates a watcher that builds the frame tree during execution, and charges its memory to `budget`, the
+ * trace's size limit.
+ */
 export function watchFrames(
   traced: TracedTransaction,
   options: FrameOptions,
@@ -159,7 +162,7 @@ function errorOf({ opcode }: Frame, left: ExitedFrame, spec: number): string | u
   return tracedHaltText(left, isCreation(opcode), spec)
 }
 
-/** Formats state gas, which may be negative, as a quantity. */
+/** Formats state gas, the gas for growing the state (EIP-8037), as a quantity. It may be negative. */
 export function stateGasText(gas: bigint): string {
   return gas < 0n ? `-0x${(-gas).toString(16)}` : `0x${gas.toString(16)}`
 }

@@ -38,15 +38,16 @@ export function createCallTracer(
   }
 }
 
-/** Writes a failed deposit, for which op-geth reports only the gas. */
+/** Writes an OP Stack deposit transaction that has failed, for which op-geth reports only the gas. */
 function writeFailedDeposit(out: JsonBytes, { gasUsed, error }: Frame): void {
   out.text('{"from":').hex(new Uint8Array(20)).put(N.gas).integer(0).put(N.gasUsed).integer(gasUsed)
   out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)
 }
 
 /**
- * Marks a frame that reports state gas, as all do from Amsterdam on (EIP-8037). The top frame has the
- * transaction's `settlement`, which it shows in place of its own gas.
+ * Marks a frame that reports state gas, the gas for growing the state, as all do from Amsterdam on
+ * (EIP-8037). The top frame shows the transaction's `settlement` in place of its own gas: the regular gas,
+ * state gas and refund with which the transaction has ended.
  */
 interface StateGas {
   readonly settlement?: GasSettlement

@@ -1,6 +1,6 @@
 /**
- * Enforces trace timeouts. As in geth, each transaction has its own, and the call's overall timeout applies
- * too.
+ * Enforces trace timeouts. As in geth, each traced transaction has a timeout of its own. The timeout of the
+ * whole JSON-RPC call applies too.
  */
 import type { Pace } from '#base/lib/pace.ts'
 import { durationMs } from '#ethereum/rpc/decode/trace-config.ts'

@@ -140,7 +140,7 @@ function watchUsage(tree: FrameTree, ignored: ReadonlySet<number>, budget: Trace
   return { usages, opcodes }
 }
 
-/** Writes a failed deposit, for which op-geth reports only the gas. */
+/** Writes an OP Stack deposit transaction that has failed, for which op-geth reports only the gas. */
 function writeFailedDeposit(out: JsonBytes, { gas, gasUsed }: Frame): void {
   const nobody = new Uint8Array(20)
   out.text('{"from":').hex(nobody).text(',"gas":').integer(gas).text(',"gasUsed":').integer(gasUsed)

@@ -1,6 +1,7 @@
 /**
- * Shows a deposit to a tracer as op-revm does, for a node with the trait `ordinaryDeposits`. The EVM reports deposits
- * as op-geth does, where one that cannot start has a single frame with the error `FailedDeposit`.
+ * Shows an OP Stack deposit transaction to a tracer as op-revm does, which treats it like an ordinary
+ * transaction. This applies if the node's dialect has `ordinaryDeposits`. Drover's EVM reports deposits as
+ * op-geth does, where one that cannot start has a single frame with the error `FailedDeposit`.
  */
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { floorDataGas, intrinsicGas } from '#ethereum/evm/intrinsic-gas.ts'
@@ -27,7 +28,13 @@ interface TracedDeposit {
   readonly feeRecipients: readonly Uint8Array[]
 }
 
-/** Returns a watcher that passes the events of a deposit on to `watcher`. */
+/**
+ * Returns a watcher that passes the events of a deposit on to `watcher`, changed to match op-revm's:
+ * - The top frame's gas excludes the intrinsic gas.
+ * - A deposit that cannot pay its intrinsic gas or calldata floor has one empty, successful frame.
+ * - Any other failed deposit that sends value fails with `OutOfFunds`.
+ * - Only the accounts that op-revm would load are reported.
+ */
 export function watchOrdinaryDeposit(
   watcher: RunWatcher,
   { message, spec, feeRecipients }: TracedDeposit,
@@ -40,7 +47,11 @@ export function watchOrdinaryDeposit(
   let hasEntered = false
   let hasFailed = false
 
-  /** Returns true if op-revm would load the account for this deposit. */
+  /**
+   * Returns true if op-revm would load the account for this deposit. It always loads the sender, and loads
+   * the recipient unless the deposit lacks gas. If the deposit runs, it also loads every other touched
+   * account, except for a fee recipient that no instruction names and whose balance is unchanged.
+   */
   const isLoaded = ({ address, isNamed, before, after }: TouchedAccount): boolean => {
     if (equalBytes(address, message.from)) return true
     if (lacksGas) return false

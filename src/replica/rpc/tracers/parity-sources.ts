@@ -1,9 +1,13 @@
 /**
- * The two sources of the blocks and state that trace_* runs on: the store, and the node for what
- * the store lacks. Call traces come from the node's own trace_* if it has them in the cluster's format. Otherwise a
- * replica takes the block and the state that each transaction reads from the node, and runs its own tracers.
+ * The two sources of the blocks and state that trace_* runs on: the store, and the node for what the store
+ * lacks. trace_* has two *formats*, geth's and reth's, of which a cluster uses one.
  *
- * If both fail, the call is forwarded, and a node or upstream with its own trace_* may still serve it.
+ * Where the node is the source, call traces come from its own trace_* if it has them in the cluster's format.
+ * Otherwise the replica runs its own tracers on the node's block and *prestates*, the results of
+ * `prestateTracer`, which list the state that each transaction reads.
+ *
+ * If both sources fail, the call is forwarded, and a node or upstream with its own trace_* may still serve
+ * it.
  */
 import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#ethereum/chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -75,10 +79,10 @@ export interface TraceSource {
 }
 
 /**
- * Runs `trace` on the store, or on the node's data if the store cannot serve it.
+ * Runs `trace` on the store, or on the node's data if the store cannot serve it. A run that needs data from
+ * the node throws, and is repeated once another thread has fetched that data.
  *
- * @param of the subject under which the node's responses are kept, until the trace moves on to another
- * subject
+ * @param of what is being traced, such as a block number. The node's responses are kept until this changes.
  * @throws ForwardRequired to fetch state, or if neither source can serve it; and whatever `trace` throws
  */
 export function withSource<T>(context: RpcContext, of: Subject, trace: (source: TraceSource) => T): T {
@@ -89,8 +93,9 @@ export function withSource<T>(context: RpcContext, of: Subject, trace: (source: 
   } catch (error) {
     if (!(error instanceof ForwardRequired) || error.fallback.reason === 'low_memory') throw error
 
-    // Let the supplier fetch what the store lacks, unless it is single keys of a block. Without a witness,
-    // those would take one round trip each, so the node's data is used instead.
+    // Rethrow a request to fetch what the store lacks, unless it asks for single keys of a block. That
+    // happens if the block has no witness, and each key would take one round trip, so the node becomes the
+    // source instead.
     const isSlow = error.need?.kind === 'keys' && typeof error.need.of === 'number'
     if (error.need !== undefined && !isSlow) throw error
     if (context.supplied === undefined)
@@ -118,8 +123,8 @@ export function requireBlock(source: TraceSource, where: BlockSelector): number 
 }
 
 /**
- * Returns the forward for a block that neither source can trace. Its fallback error is not retryable, because
- * the node may have no trace_* for the forwarded call.
+ * Returns the request to forward a call for a block that neither source can trace. If forwarding fails, the
+ * caller gets an error that is not retryable, because the node may have no trace_* at all.
  */
 function untraceable({ storeView, head }: RpcContext, reason: string): ForwardRequired {
   const range = `${storeView.historyFrom + 1} to ${head.head.number}`
@@ -142,7 +147,8 @@ function storeSource(context: RpcContext): TraceSource {
       return cached && (JSON.parse(fromUtf8(cached)) as FlatTrace[])
     },
     replay(number, index) {
-      // Forward a backfilled block (`--block-history`), because it is stored without its parent's state.
+      // Forward a block that was fetched only for the block history (`--block-history`), because it is stored
+      // without its parent's state.
       if (storeView.hasPartialState && number <= storeView.headersFrom) throw prunedHistory(context)
 
       const replay = replayOf(context, number, { index })
@@ -434,8 +440,9 @@ class ClientSource implements TraceSource {
   }
 
   /**
-   * Looks up a block or receipt by hash at the node. A null result is accepted only if the node has synced up
-   * to the store's first block, and otherwise the call is forwarded.
+   * Looks up a block or receipt by hash at the node. A null result is accepted only if the node has the block
+   * before the store's first one, so that the two together cover the whole chain. Otherwise the call is
+   * forwarded.
    */
   #lookUp(call: ClientCall): unknown {
     const older = quantityText(Math.max(0, this.#context.storeView.chainFrom - 1))

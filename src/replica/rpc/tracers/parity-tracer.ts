@@ -31,7 +31,10 @@ export interface TraceSink extends FrameOptions {
   readonly wants?: (frame: EnteredFrame) => boolean
 }
 
-/** Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a sink. */
+/**
+ * Creates a tracer that passes one transaction's traces to a sink, each with the hashes and positions of its
+ * block and transaction.
+ */
 export function createLocatedTracer(deps: TracerDeps, { take, wants, ...options }: TraceSink): Tracer {
   const { format } = options
   const { frames, traces } = watchCalls(options, deps, wants)
@@ -91,8 +94,8 @@ interface FrameOptions {
 interface ReplayOptions extends FrameOptions {
   readonly types: readonly TraceType[]
   /**
-   * Whether a block or one transaction is replayed; absent for a call. In reth's format, only the results of
-   * a block name their transactions, and they lack code in vmTrace.
+   * Whether a block or one transaction is replayed; absent for a call. It matters in reth's format, where
+   * only the results of a block have a `transactionHash`, and where their vmTrace lacks the code.
    */
   readonly of?: 'block' | 'transaction'
   /** Receives the accounts that the run touched. */
@@ -120,7 +123,7 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')
 
-  // Start with `vmTrace`, because the WebAssembly module emits its JSON during execution.
+  // Start with `vmTrace`, because the EVM emits its JSON during execution.
   start.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
 
   return {
@@ -356,7 +359,11 @@ export function stateDiff(accounts: readonly TouchedAccount[], format: TraceForm
   return Object.fromEntries(diffs.sort(byKey))
 }
 
-/** Returns an account's entry in reth's `stateDiff`, or undefined if it has none. */
+/**
+ * Returns an account's entry in reth's `stateDiff`. It has none if it is unchanged, or if the transaction has
+ * both created and destroyed it. Any other destroyed account is shown with its values just before the
+ * deletion.
+ */
 function accountDiff(account: TouchedAccount): Json | undefined {
   const { before, atDeletion, isDeployed, slots } = account
   if (isDeployed && atDeletion !== undefined) return undefined

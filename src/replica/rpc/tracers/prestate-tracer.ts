@@ -56,12 +56,15 @@ export function createPrestateTracer(
   const isPruned = ({ isDestructed, isCreated, atDeletion }: TouchedAccount): boolean =>
     listsLoaded ? atDeletion !== undefined : isDestructed && (isCreated || traced.spec < SPEC.cancun)
 
-  // Whether an account or slot is listed. A node that lists loaded state also includes what the EVM loads
-  // without any instruction naming it, such as the accounts that receive L1 fees.
+  // Whether an account or slot is listed. It is if execution has reached it: the transaction names it, or an
+  // instruction with enough gas does. A node that lists loaded state also includes what the EVM loads without
+  // any instruction naming it, such as the accounts that receive L1 fees.
   const isListed = ({ isReached, isNamed }: TouchedAccount | TouchedSlot): boolean =>
     isReached || (listsLoaded && !isNamed)
 
-  // Whether an account's prior values are shown, which is in question only if it was empty.
+  // Whether an account's prior values are shown. They always are unless the account was empty. geth shows an
+  // empty account only with `includeEmpty`. A node that lists loaded state shows it too, except for a new
+  // contract in diff mode.
   const isShown = ({ before, isDeployed }: TouchedAccount): boolean => {
     if (!isEmpty(before)) return true
     return listsLoaded ? !(config.diffMode === true && isDeployed) : config.includeEmpty === true
@@ -102,7 +105,10 @@ export function createPrestateTracer(
   }
 }
 
-/** Returns whether the account is only a fee recipient of a call, and the node's dialect omits that. */
+/**
+ * Returns true for a fee recipient that a traced call has neither named nor changed, if the node's dialect
+ * omits such an account.
+ */
 function isUnusedFeeRecipient(
   { address, isNamed, before, after }: TouchedAccount,
   { dialect, callHeader, chain }: TracedTransaction,

@@ -59,8 +59,9 @@ export function stateAfter(context: RpcContext, number: number, calls: readonly 
 /**
  * Loads what a replay needs: the block, its fork rules and the state to start from.
  *
- * @param options.index the only transaction of interest. The replay starts as close to it as cached steps allow, and
- *   its block has only the transactions from there to this one.
+ * @param options.index the only transaction of interest. If the changes of the transactions before it are
+ * cached (resume-replay.ts), the replay starts after those, and its block has only the transactions from
+ * there to this one.
  */
 export function replayOf(
   context: RpcContext,
@@ -75,8 +76,9 @@ export function replayOf(
   const { storeView } = context
   requireRules(context, number) // first, because a block with unknown rules may fail to decode
 
-  // Read the parent's state directly if the parent is a partial-state store's start block, of which the store
-  // has the state but not the body.
+  // Read the parent's state directly if the parent is the start block of a store that began without the
+  // state. The store can read the state after that block, but `viewAt` would refuse it because its body is
+  // not stored.
   const isFirst =
     storeView.hasPartialState &&
     parent.number === storeView.headersFrom &&
@@ -88,8 +90,8 @@ export function replayOf(
   const count = storeView.blockSummary(number)?.transactionCount
   if (header === undefined || count === undefined) throw prunedHistory(context)
 
-  // Load the whole block if its witness has arrived, so that all state which the witness proves is stored,
-  // because it is requested only once.
+  // Load the whole block if its witness has just been fetched. The witness is requested only once, so the
+  // whole block must run on it, to store all the state that it proves.
   const range =
     index === undefined || context.supplied?.kind === 'witness'
       ? { from: 0, to: count }
@@ -144,8 +146,8 @@ function prefetchReplay({ storeView }: RpcContext, { block, rules, pace }: Repla
   const { header } = block
   const transactions = block.transactions.slice(first)
   const senders = block.senders.slice(first)
-  // Use the plain store view, which never fetches a missing key, because the prefetch runs on guessed values
-  // and may read keys that the block does not.
+  // Use the store's state directly, which never fetches a key that it lacks, because the prefetch runs on
+  // guessed values and may read keys that the block does not.
   const view = storeView.stateAt(header.number - 1)
   prefetchBlock({ header, transactions, senders }, rules, { view, pageCache, pace })
 }

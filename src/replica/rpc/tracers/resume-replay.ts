@@ -1,10 +1,11 @@
 /**
  * Lets the trace of one transaction start close to it. Callers often trace a block's transactions one by one,
- * and replaying each one's predecessors takes quadratic time. So from a block's second trace on, the state
- * changes of each step of `STEP_TRANSACTIONS` transactions are cached. The first trace avoids the cost of
- * collecting them.
+ * and replaying each one's predecessors takes quadratic time. So a block is divided into *steps* of
+ * `STEP_TRANSACTIONS` transactions, and the state changes of each step are cached. That begins with the
+ * block's second trace, so that a block that is traced only once avoids the cost of collecting them.
  *
- * Invariant: only the changes of a complete step are cached, and none that were computed from guessed values.
+ * Invariant: only the changes of a complete step are cached, and none that were computed from guessed values,
+ * which a run uses for pages that are on disk and for keys that the store lacks.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { accountRecord } from '#ethereum/chain/delta/delta-builder.ts'
@@ -65,8 +66,8 @@ export function resumeReplay(
   for (let to = STEP_TRANSACTIONS; to <= index; to += STEP_TRANSACTIONS) {
     const bytes = cache.get(`step ${to} ${hash}`, () => {
       const step = stateBeforeTransaction(resumed, to)
-      // Cache nothing if the step used guessed keys. The replay continues without the cache, so that it finds
-      // the missing keys of later transactions in the same round.
+      // Cache nothing if the step has guessed the values of keys that the store lacks. The replay continues
+      // without the cache, so that the same run also finds the missing keys of later transactions.
       if (context.storeView.pageCache.hasGuessedKeys) return undefined
       context.storeView.pageCache.endIfMissed()
       if ('reason' in step) throw missingState(context)
@@ -84,8 +85,9 @@ export function resumeReplay(
 }
 
 /**
- * Wraps a view so that, if some code is missing, it first reads the `changed` accounts. A partial state
- * fetches missing code only for an account that it has read, and cached changes hide those reads.
+ * Wraps a view so that, if some code is missing, it reads the `changed` accounts and tries again. A store
+ * that lacks code fetches it by address, so it must have seen a read of the account that owns the code. An
+ * account that a cached step has changed is read from that step instead, which the store does not see.
  */
 function withOwnersOfCode(view: StateView, changed: readonly Uint8Array[]): StateView {
   return {

@@ -13,7 +13,7 @@ const CALLS: readonly number[] = [
 ]
 /**
  * The heap sizes of one entry of 4byteTracer, and of one preimage without its data. They count against the
- * budget, which several tracers may share.
+ * trace's memory limit (`budget`), which the tracers of a muxTracer share.
  */
 const NAME_BYTES = 200
 const PREIMAGE_BYTES = 400

@@ -7,8 +7,8 @@ import { SPEC } from '#ethereum/revm/evm-values.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 
 /**
- * Creates the struct logger. The WebAssembly module emits the steps as JSON during execution, and they are
- * copied into the result unchanged, so `structLogs` comes first.
+ * Creates the struct logger. The EVM emits the steps as JSON during execution, and they are copied into the
+ * result unchanged, so `structLogs` comes first.
  */
 export function createStructLogger(options: StepOptions, { traced, budget, out }: TracerDeps): Tracer {
   out.text('{"structLogs":[')

@@ -1,7 +1,8 @@
 /**
- * Gives handlers the rules of a block. The master decides for each block whether its rules are trusted, and the store
- * keeps that decision. Without them a handler must not run code or apply a fee rule, so these functions throw
- * `chain/unknown-fork`, as the config does after an unknown fork, and the call is forwarded.
+ * Gives JSON-RPC handlers the fork rules of a block. The master decides for each block whether its rules are
+ * *trusted*, which means that they may be used to execute calls there, and the store keeps that decision.
+ * Without trusted rules, a handler must not run code or apply a fee rule. These functions then throw
+ * `chain/unknown-fork`, as the chain config does after an unknown fork, and the call is forwarded.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
@@ -32,8 +33,8 @@ export function rulesOfBlock(context: View, number: number, timestamp: number): 
  * Checks that the master had trusted rules for a block. A block that is not stored counts like the nearest
  * stored one.
  *
- * The start block of a feed, a rebase or a snapshot has no rules between the announcement of its child and
- * the child's arrival, because no master has executed the start block itself.
+ * A store that has only its start block is a special case, because no master has executed that block. Once a
+ * master has announced the next block, there are no trusted rules until that block arrives.
  *
  * @throws Fault chain/unknown-fork
  */
@@ -55,12 +56,14 @@ export function noRulesMessage(number: number): string {
 }
 
 function lacksRules({ storeView, head, usesNearestRules, announcedNumber }: View, number: number): boolean {
-  // The nearest block is above the store's head only if the store has nothing but its start block. If that block's
-  // child has been announced, the rules are unknown until it arrives.
+  // `nearest` is the stored block that is closest to `number`. It is above the store's head only if the store
+  // has nothing but its start block, and is then that block's child. If the child has been announced, the
+  // rules are unknown until it arrives.
   const nearest = Math.max(Math.min(number, head.head.number), storeView.chainFrom)
   const isAnnouncedOnly = nearest > storeView.heads.head.number && nearest <= announcedNumber
   if (isAnnouncedOnly) return true
 
-  // Without an announced child, such a store uses what its join point records about the start block.
+  // Use the flag that is stored for the nearest block. A store with only its start block has that block's
+  // flag from its join point.
   return !usesNearestRules && storeView.isWithoutRules(Math.min(nearest, storeView.heads.head.number))
 }

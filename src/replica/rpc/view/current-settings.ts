@@ -1,4 +1,7 @@
-/** Gives an RPC or compute thread the settings in effect, which change when a master announces other ones. */
+/**
+ * Gives an RPC or compute thread the JSON-RPC settings in effect, such as the gas cap. Those that no option
+ * sets follow the node's, and so change when a master announces new ones.
+ */
 import { gasMaxOf, resolveSettings, type SettingsOptions } from '#ethereum/rpc/server/settings.ts'
 import type { SharedSettings } from '#store/progress/shared-settings.ts'
 import type { RpcContext } from './rpc-context.ts'

@@ -1,7 +1,11 @@
 /**
- * A self-renewing store view at a fixed head, for calls that run longer than a read transaction may stay
- * open. The underlying view is replaced periodically, and each read uses the newest one. The call is
- * aborted if the store can no longer serve the head, or has revised what the call may have read.
+ * A self-renewing view of the store at a fixed head, for calls that run longer than a read transaction may
+ * stay open. The call gets a *facade*, which passes each read to an underlying view that is replaced
+ * periodically.
+ *
+ * The call is aborted if the store can no longer serve the head, or if the store's *revision* changes. That
+ * happens when the state is repaired or a fork is announced, either of which can invalidate what the call has
+ * read.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -16,7 +20,8 @@ import { VIEW_MS_MAX } from '#replica/rpc/limits.ts'
 export interface RenewingView {
   readonly storeView: StoreView
   /**
-   * Replaces the underlying view if it is too old, unless a read is in progress.
+   * Replaces the underlying view if it is too old, unless a read is in progress. A running call invokes it
+   * regularly.
    *
    * @throws HeadUnavailable
    */
@@ -278,7 +283,8 @@ function requireRetained({ current, head }: Underlying, number: number): number 
 }
 
 /**
- * Checks that the state trie is still in use. It is not once a new build has begun.
+ * Checks that the store still has its state trie, and returns `found`, which was read from it. The trie is
+ * unavailable once a new build of it has begun.
  *
  * @throws HeadUnavailable
  */

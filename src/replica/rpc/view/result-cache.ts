@@ -15,9 +15,15 @@ export interface ResultCache {
    * cached.
    */
   get<T extends Cacheable>(key: string, make: () => T | undefined): T | undefined
-  /** Like `get`, for an encoded result. If the result is not cached, its buffer may be a borrowed one. */
+  /**
+   * Like `get`, for an encoded result. If the result is too large to cache, its buffer may be borrowed from a
+   * pool, and the caller must free it.
+   */
   encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
-  /** Caches a value that could not be made inside `get`, because its work is resumable. */
+  /**
+   * Caches a value that could not be made inside `get`, for example because computing it yields between time
+   * slices.
+   */
   set(key: string, value: Cacheable): void
   clear(): void
 }

@@ -13,9 +13,10 @@ type Revised = Pick<StoreView, 'sequence' | 'repairMarker'>
 /**
  * Returns a function that reads a view's revision, once per commit.
  *
- * A block's hash does not determine everything that is served for it. A repair withdraws or replaces the
- * state that the block builds on, and a hard fork may be announced after its first block, which changes the
- * rules of calls and the blob fees. Either event changes the revision.
+ * A block's hash does not determine everything that is served for it, so two events change the revision. The
+ * first is a repair: the store finds that its state does not match the state root, and stops serving or
+ * replaces that state. The second is the announcement of a hard fork, which may come after the fork's first
+ * block, and changes the rules of calls and the blob fees.
  */
 export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevision'>): RevisionOf {
   let last = { sequence: -1, forks: 0, revision: '' }

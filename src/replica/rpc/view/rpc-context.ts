@@ -1,9 +1,12 @@
 /**
- * The context that JSON-RPC method handlers run in: one store view and one head for all calls of a
- * request (P8 in docs/internals/promises.md).
+ * The context that JSON-RPC method handlers run in: one *view* of the store, which is a read transaction, and
+ * one head for all calls of a request (P8 in docs/internals/promises.md).
  *
  * Resolves block tags, numbers and hashes against that head, and defines the exceptions with which a handler
  * signals that a call must wait, be forwarded or be offloaded.
+ *
+ * A store has *partial state* if it started without the state. It then lacks the keys that no block has
+ * changed since, until they are fetched.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -38,8 +41,8 @@ import type { BlockTracing, Spans, TracedBlocks } from './trace-cache.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /**
- * The most history seeks per key that a call may need on an RPC thread. `finalized` on a 200 ms chain needs
- * about 400.
+ * The most seeks in the state history that reading one key may take on an RPC thread. Older blocks take more.
+ * `finalized` on a chain with 200 ms blocks needs about 400.
  */
 export const SEEKS_MAX = 512
 
@@ -139,9 +142,9 @@ export class OffloadRequired extends Error {
 }
 
 /**
- * Thrown by a scan over many blocks when its `Turn` is over. The call queues again and resumes from
- * `progress`, so only the request's deadline limits it, and it cannot keep other callers from the compute
- * worker.
+ * Thrown by a *scan*, a search over many blocks such as `eth_getLogs`, when its `Turn` is over. The call
+ * queues again and resumes from `progress`, so only the request's deadline limits it, and it cannot keep
+ * other callers from the compute worker.
  */
 export class ScanPaused extends Error {
   override name = 'ScanPaused'
@@ -156,7 +159,10 @@ export class ScanPaused extends Error {
   }
 }
 
-/** Largest partial result that waits in the queue. A scan with more must finish within the EVM timeout. */
+/**
+ * The largest partial result with which a scan may pause. A scan with more must finish within the EVM
+ * timeout.
+ */
 export const PAUSED_BYTES_MAX = 4 * 1024 * 1024
 
 /** The period for which a scan may run without interruption. When it is over, the scan throws `ScanPaused`. */
@@ -238,16 +244,25 @@ export interface RpcContext {
   readonly evidence?: Evidence | undefined
   /** The result of the call's last request for state. Present only if the call may wait for missing state. */
   readonly supplied?: SuppliedState | undefined
-  /** Present if the states of `storeView` guess missing keys, which a complete replica then supplies. */
+  /**
+   * Present if reads of missing keys return guessed values, so that one run finds many keys to fetch. `take`
+   * returns those keys.
+   */
   readonly guesses?: Pick<GuessedKeys, 'take'> | undefined
 
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
   /** Lets the tracer of a mined transaction grow as far as the memory allows. */
   readonly hasFreeMemory?: MemoryCheck | undefined
-  /** Present if the call traces a block for the trace cache. */
+  /**
+   * Present if the call traces a whole block for the trace cache. `spans` receives the position of each
+   * transaction's trace in the output.
+   */
   readonly fill?: (Pick<BlockTracing, 'of'> & { readonly spans: Spans }) | undefined
-  /** The JSON of the flat traces that the call would otherwise replay, by block number. */
+  /**
+   * The JSON of cached `trace_block` results, by block number, which the call reads instead of replaying
+   * those blocks.
+   */
   readonly cachedTraces?: ReadonlyMap<number, Uint8Array> | undefined
 
   readonly callerKey?: CallerKey
@@ -260,7 +275,9 @@ export interface RpcContext {
   readonly turn?: Turn | undefined
   /** Gas cap of one call. */
   readonly gasMax: bigint
-  /** The replica's own options. For those that default to the node's, read `settings`. */
+  /**
+   * The replica's own options. For an option whose default is the node's setting, read `settings` instead.
+   */
   readonly options: ReplicaOptions
   /** The clock for timeouts that the request itself specifies. */
   readonly nowMs: () => number
@@ -274,7 +291,10 @@ export interface RpcContext {
    * @throws OffloadRequired, DeadlineExceeded, HeadUnavailable
    */
   readonly pace: Pace
-  /** A resumable handler yields when this is true. Its view is released meanwhile, as `pace` may do. */
+  /**
+   * Returns true when a handler that is a generator must yield, because its time slice is over. The store's
+   * view is replaced meanwhile, as it may be in `pace`.
+   */
   readonly isSliceOver?: (() => boolean) | undefined
   /**
    * Offloads the call to a compute worker, where it starts again. A handler calls it before it does the work, if
@@ -509,15 +529,18 @@ export function reportingMisses(view: StateView, context: RpcContext, number: nu
   const head = context.head.head.number
   let accounts: Set<string> | undefined
   return new PartialStateView(view, (key) => {
-    // Report nothing if the run has guessed a value, because this key may result from the guess.
+    // Report nothing if this is a trial that has guessed a value on a cold page, because this key may result
+    // from the guess.
     storeView.pageCache.endIfMissed()
 
-    // On a side chain, a key that must be fetched below the head has to wait for the next head. Offloading achieves
-    // that: a compute thread serves no removed head, so the gateway retries the call at the next one.
+    // On a branch that a reorg has removed, a key that the head's state cannot supply is not fetched now.
+    // Have the gateway retry the call at the next head instead. Offloading achieves that, because a compute
+    // thread refuses a head that has been removed.
     const at = blockToFetch(context, number, key)
     if (at < head && storeView.isSideChain) offloadNow?.()
 
-    // Limit the accounts that are prefetched for a forwarded call. A call that waits for its state has a budget instead.
+    // Limit the accounts that are prefetched for a forwarded call. A call that waits for its state has a
+    // limit on its fetches instead.
     const target = fetchTarget(context, at)
     let isWanted = true
     if (!context.supplied) {
@@ -532,8 +555,9 @@ export function reportingMisses(view: StateView, context: RpcContext, number: nu
 }
 
 /**
- * Forwards a call that reads cleared storage or replaced code. The fallback is final, because no retry can succeed
- * once the node has pruned that block.
+ * Forwards a call at an old block that reads a missing slot or code, which a later block has cleared or
+ * replaced. If forwarding fails, the error is not retryable, because no retry can succeed once the node has
+ * pruned that block.
  */
 export function lostState(number: number, { kind, address }: MissingKey): ForwardRequired {
   return oldState(
@@ -563,7 +587,8 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
 
   const { storeView, head } = context
   if (number < storeView.historyFrom) {
-    // If this replica still has the state of its own finalized block, a tag below the history is only outdated.
+    // The served `safe` or `finalized` block may be pruned only because this replica has already finalized a
+    // later one. If it has the state of that later block, the call can be retried at the next head.
     const isTagOutdated = storeView.heads.finalized.number >= storeView.historyFrom
     if (selector.kind === 'tag' && selector.tag !== 'earliest' && isTagOutdated)
       throw new TaggedStatePruned(number)

@@ -1,9 +1,10 @@
 /**
- * Derives the latest, safe and finalized heads to serve from a store view. They are the heads of the commit
- * that it shows.
+ * Derives the latest, safe and finalized heads to serve from a view of the store, with the feed position at
+ * which fork choice selected them. They are the heads of the commit that the view shows.
  *
- * During a commit that spans several transactions, the previous heads are returned. Nothing is served then,
- * but the heads reported for a feed position must never change.
+ * A large commit, such as a deep reorg, spans several database transactions. Between those, the heads from
+ * before the commit are returned. Nothing is served then, but the heads reported for a feed position must
+ * never change.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'

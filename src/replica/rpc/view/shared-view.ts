@@ -1,11 +1,11 @@
 /**
- * Shares one reference-counted store view among all requests on an RPC thread, for as long as it reflects
- * the latest commit.
+ * Shares one reference-counted *view* of the store, which is an LMDB read transaction, among all requests on
+ * an RPC thread, for as long as it reflects the latest commit.
  *
- * The applier increments the sequence number in the shared status before it commits, so a view with the
- * same sequence number is up to date. Otherwise each request opens a new one (docs/concepts/architecture.md). No
- * view is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages.
- * Frequently decoded data, such as the head's header and state view, is cached with the view.
+ * Each commit has a sequence number, which the applier publishes to all threads before it commits. A view
+ * with that number is therefore up to date. While the numbers differ, each request opens a new view. No view
+ * is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages. Frequently
+ * decoded data, such as the head's header and state view, is cached with the view.
  */
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -15,8 +15,8 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 
 /**
- * The age up to which new requests share a view. A request keeps it for `VIEW_MS_MAX` more, which is under a
- * second in all.
+ * The age up to which new requests share a view. A request keeps it for up to `VIEW_MS_MAX` more, so a view
+ * lives for at most 250 + 500 ms, which is under the store's limit of a second.
  */
 const SHARED_MS_MAX = 250
 const MEMOIZED_BLOCKS_MAX = 64

@@ -1,8 +1,8 @@
 /**
- * Serves non-canonical blocks by hash. A reorg leaves the frames of the removed blocks in the side-chain
- * store. A call for such a block runs in a view of its branch: the canonical chain up to the fork point,
- * followed by the branch's blocks. The view of a long branch has only its last blocks and no state, so its cost is
- * bounded at any depth.
+ * Serves non-canonical blocks by hash. After a reorg, the store keeps the frames of the removed blocks. A
+ * call for such a block runs in a *view* of its branch, which reads like a store whose chain is the canonical
+ * one up to the fork point, followed by the branch's blocks. The view of a long branch has only its last
+ * blocks and no state, so its cost is bounded at any depth.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
@@ -49,8 +49,8 @@ export function branchTo(
 }
 
 /**
- * Builds a view of a single block of a side chain, for code that walks the branch block by block. See {@link
- * branchTo}.
+ * Builds a view of a single block of a side chain, for code that walks the branch block by block. Returns
+ * undefined if the block is not stored, or is not served yet.
  */
 export function sideBlock(block: BlockRef, served: BlockRef, reads: ReadContext): StoreView | undefined {
   const branch = branchTo(block.hash, served, reads, 1)
@@ -154,7 +154,8 @@ function framesTo(
     pace()
     const bytes = storeView.side(fromHex(at)) ?? removedFrame(storeView, at)
     if (bytes === undefined) {
-      // Accept a removed branch whose older blocks are missing, because a reset of the store drops those.
+      // Accept a removed branch whose older blocks are missing, because a replica drops those when it resets
+      // its store to start over.
       const isPartlyStored = frames.length > 0 && wasRemoved(storeView, hash)
       return isPartlyStored ? frames.reverse() : undefined
     }

@@ -3,9 +3,9 @@
  * replica has one, in its compute queue, which asks it what each trace call should do next.
  *
  * A request for a whole block *fills* the cache as it runs. The first request for only a part of a block,
- * such as one transaction, runs without the cache, because no other may follow. The second such request
- * traces the whole block. If that fails, or the output is too large, the requests for that block run without
- * the cache for a while, so that each gets its own result or error.
+ * such as one transaction, runs without the cache, because it may be the only request for that block. The
+ * second such request traces the whole block. If that fails, or the output is too large, the requests for
+ * that block run without the cache for a while, so that each gets its own result or error.
  *
  * A key contains the block's hash, so a reorg invalidates nothing.
  */
@@ -39,7 +39,10 @@ const COMMA = 0x2c
 export interface BlockTracing {
   readonly method: string
   readonly options: readonly unknown[]
-  /** Overrides the form of the results of `trace_replayBlockTransactions`. */
+  /**
+   * Makes `trace_replayBlockTransactions` write each result in the form that `trace_replayTransaction` or the
+   * method itself returns. The two differ in reth's format.
+   */
   readonly of?: 'block' | 'transaction' | undefined
 }
 
@@ -52,7 +55,8 @@ export interface TracedBlocks {
    * - `block`: its result is the whole output.
    * - `transaction`: its result is one transaction's part.
    * - `list`: its result is that part in brackets.
-   * - `input`: it still runs, but reads the cached lists of traces instead of replaying their blocks.
+   * - `input`: it still runs, as `trace_filter` does, but reads the cached traces instead of replaying their
+   * blocks.
    */
   readonly use: 'block' | 'transaction' | 'list' | 'input'
   /** The position of the transaction, if the call has one. */
@@ -112,7 +116,9 @@ export class TraceCache {
   }
 
   /**
-   * Decides what a call does next.
+   * Decides what a call does next. It responds from the cache if its result is there. Otherwise it fills the
+   * first of its blocks that is not cached, if it wants that whole block or the block has been requested
+   * before. If no block is to be filled, it runs.
    *
    * @param filledTo the last block that the call has filled. Blocks up to it are skipped, so that the call
    * traces none twice.
@@ -141,7 +147,10 @@ export class TraceCache {
     return { kind: 'run' }
   }
 
-  /** Records that a call gets a worker. Returns the cached lists of traces that it can read, by block number. */
+  /**
+   * Records that a call starts on a compute thread, and that its blocks have been requested. Returns the
+   * cached lists of traces that it can read, by block number.
+   */
   start({ blocks, use, index }: TracedBlocks, step: TraceStep): ReadonlyMap<number, Uint8Array> {
     const lists = new Map<number, Uint8Array>()
     for (const { number, key } of blocks) {

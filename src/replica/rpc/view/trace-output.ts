@@ -4,8 +4,8 @@
  * being truncated.
  *
  * The trace of a caller's own call has fixed limits. The trace of a mined transaction is limited only by
- * --max-response-size: the inputs and outputs of its call frames spill to a second file, and if the rest does
- * not fit in memory, the call goes to a node.
+ * --max-response-size: the inputs and outputs of its call frames spill to a second file, and if the tracer's
+ * other data does not fit in memory, the call goes to a node.
  */
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 import type { JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
@@ -20,7 +20,10 @@ const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
 const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
 /** The most finished trace output that is held in memory. The rest is spooled to a file. */
 const UNSPOOLED_BYTES_MAX = 15 * 1024 * 1024
-/** The same for the inputs and outputs of one transaction's frames, and the size of the writes that spill them. */
+/**
+ * The most inputs and outputs of one transaction's call frames that are held in memory, and the size of the
+ * writes that spill further ones.
+ */
 const UNSPOOLED_DATA_BYTES_MAX = 8 * 1024 * 1024
 const DATA_WRITE_BYTES = 1024 * 1024
 /** The estimated memory of the getter that replaces spilled data. Data up to this size is not spilled. */
@@ -66,7 +69,8 @@ type Context = Pick<RpcContext, 'paging' | 'spools' | 'hasFreeMemory' | 'callerK
  * because a batch response is sent in one piece.
  *
  * @param options.of whether it traces mined transactions, or the caller's own calls
- * @param options.resumed the output of an earlier `write`, which has finished its buffer and then thrown
+ * @param options.resumed the output of an earlier run of the call, which has paused, and to which `write`
+ * appends
  * @throws whatever `write` throws
  */
 export function writeTrace(
