@@ -1,4 +1,7 @@
-/** Contract test of the `Control` interface, which every backend must pass. */
+/**
+ * Contract test of the control store's `Control` interface, which both the Raft and the etcd client must
+ * pass.
+ */
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import type { Change, Control, Put, ReadConsistency } from './control.ts'

@@ -1,6 +1,10 @@
 /**
  * Interface of the control store: a small, strongly consistent key-value store shared by all processes
- * (docs/internals/control-store.md). It is backed by Drover's own Raft members or by etcd, and one contract test covers both.
+ * (docs/internals/control-store.md). It is backed by Drover's own Raft members or by etcd, and one contract
+ * test covers both.
+ *
+ * As in etcd, a *revision* is a store-wide counter that orders all writes, and a *lease* deletes the keys
+ * that are attached to it unless it is renewed in time.
  *
  * Every call retries until its deadline, and a write takes effect at most once. Any call may throw the Faults
  * control/invalid, control/busy and control/unavailable. After control/unavailable, a write may still take
@@ -12,7 +16,8 @@ export interface Control {
   /** Lists all keys with the prefix at one revision, sorted. @throws Fault control/too-many */
   list(prefix: string, read?: ReadConsistency): Promise<Listing>
   /**
-   * Applies all puts atomically at one revision if all guards hold, and none otherwise.
+   * Applies all puts atomically at one revision if all guarded keys have their expected revisions, and none
+   * otherwise.
    *
    * @throws Fault control/full
    */
@@ -27,7 +32,8 @@ export interface Control {
    * Yields every change after revision `after`, once and in order, until the signal is aborted. Changes of
    * one revision arrive together. A watch keeps waiting while the store is down.
    *
-   * @throws Fault control/too-old: list again, and watch from that revision
+   * @throws Fault control/too-old if the store has discarded those changes: list again, and watch from that
+   *   revision
    */
   watch(prefix: string, after: number, signal: AbortSignal): AsyncIterable<readonly Change[]>
   /**

@@ -1,6 +1,7 @@
 /**
- * Inspects the gossip network for an operator, without joining it: connects to one member, queries all
- * members through it, and fetches its membership table.
+ * Inspects the gossip network for an operator, without joining it. It connects to one member, and has that
+ * member collect a current health report from all members. It then fetches the member's table of everything
+ * that the members have gossiped about themselves.
  */
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'

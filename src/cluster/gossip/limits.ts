@@ -3,8 +3,8 @@ import type { LimitTable } from '#base/lib/limit.ts'
 import { MEMBERS_MAX } from '#cluster/gossip/codec/facts.ts'
 
 /**
- * The regular interval between a member's ticks. Timeouts are counted in ticks instead of clock time, so that
- * a local pause does not make peers look dead.
+ * The regular interval between a member's *ticks*, at which it runs its periodic work and sends keep-alives.
+ * Timeouts are counted in ticks instead of clock time, so that a local pause does not make peers look dead.
  */
 export const TICK_MS = 200
 /**
@@ -33,5 +33,8 @@ export const gossipLimits = {
   },
 } as const satisfies LimitTable
 
-/** Timeout of a scan or probe of a member. A sync gets five times as long. */
+/**
+ * Timeout of a request that only checks whether a member is available. One that fetches data gets five times
+ * as long.
+ */
 export const PROBE_TIMEOUT_MS = 2_000

@@ -2,9 +2,14 @@
  * A gossip member: the entry point through which a process joins the cluster's gossip network
  * (docs/internals/gossip.md).
  *
- * A member starts with one known address and learns which other members exist, what they serve and which are
- * failing. `net/` handles connections and broadcasts, `membership/` holds the known facts, and `tasks/` keeps
- * them current. Any of this data may be stale, so nothing that needs consensus is sent through gossip.
+ * A member starts with one known address, a *contact*, and learns which other members exist, what they serve
+ * and which are failing. It stays connected to a few *neighbours*, which relay broadcasts, and sends them
+ * messages (*frames*) at each periodic *tick*.
+ *
+ * Each member publishes versioned *facts* about itself: its *record* (name, role and services), a health
+ * report, and *failure votes* against members that it cannot reach. An *entry* carries one member's facts.
+ * `net/` handles connections and broadcasts, `membership/` holds the known facts, and `tasks/` keeps them
+ * current. Any of this data may be stale, so nothing that needs consensus is sent through gossip.
  */
 import { type ListenAt, listenForServices } from '#cluster/net/listen.ts'
 import { type Conditions, createConditions } from '#base/telemetry/conditions.ts'
@@ -45,7 +50,8 @@ import { FailureDetector } from '#cluster/gossip/tasks/failure-detector.ts'
 /** How often a member updates its own health report. */
 const REPORT_INTERVAL_MS = 5_000
 /**
- * How long a member keeps ticking at the regular rate after a change of the membership, before it may idle.
+ * How long a member keeps ticking at the regular rate after a change of the membership, before it may *idle*,
+ * which means to tick less often.
  */
 const ACTIVE_MS = 2_000
 
@@ -239,7 +245,10 @@ export class Member {
     return [...this.#rejections.values()][0]
   }
 
-  /** Calls `listener` immediately, within one tick of an urgent change, and about once a second. */
+  /**
+   * Calls `listener` immediately, within one tick of a change to a record, a vote or a setting, and about
+   * once a second.
+   */
   watch(listener: () => void): void {
     this.#watchers.push(listener)
     listener()
@@ -303,8 +312,8 @@ export class Member {
     const entry = this.membership.setFact('record', { ...this.membership.own.record, hasLeft: true })
     gossip.broadcast({ kind: 'entry', entry })
 
-    // Also send the entry to every neighbour directly. The broadcast gives lazy neighbours only its id, and they
-    // cannot graft the payload from a process that has exited.
+    // Also send the entry to every neighbour directly. A broadcast gives some neighbours only its id, and
+    // they could not request the content from a process that has exited.
     for (const peer of gossip.node.peers.active)
       send(peer, { kind: 'delta', entries: [entry], settings: [], wanted: [] })
 
@@ -332,7 +341,10 @@ export class Member {
     this.#timer = gossip.schedule(this.#isIdle, () => this.#tick())
   }
 
-  /** Returns true if only routine exchanges are due, or if the member is isolated and knows nobody to join. */
+  /**
+   * Returns true if the member is in sync with its neighbours and has no extra exchange of facts scheduled,
+   * or if it is isolated and knows nobody to join.
+   */
   #isSettled(): boolean {
     if (!this.#isIsolated()) return this.#antiEntropy.isIdle()
     return this.#contacts.all().length === 0 && this.membership.table.rows.size === 1
@@ -402,7 +414,10 @@ export class Member {
     )
   }
 
-  /** Picks addresses to join through: one configured contact and one known member, both at random. */
+  /**
+   * Picks addresses to join through: one configured contact and one known member, both at random. The member
+   * is a live one if there is any, and otherwise a failing or forgotten one.
+   */
   #joinAddresses(): string[] {
     const { membership, random } = this.taskDeps
     const owners = (health: KnownMember['health']): string[] =>
@@ -421,7 +436,8 @@ export class Member {
     const { membership, gossip, clock } = this.taskDeps
     if (gossip.node.peers.active.length > 1) return
 
-    // Give the record a new version, so that peers see it as recent. A vector without versions selects all facts.
+    // Give the record a new version, so that peers see it as recent. Then select all of this member's facts,
+    // as those that a peer would lack if it had no version of any.
     membership.setFact('record', membership.own.record)
     const ownEntries = membership.table.missingFrom([[membership.self, []]], 'named', clock.nowMs())
     for (const entry of ownEntries) gossip.broadcast({ kind: 'entry', entry })

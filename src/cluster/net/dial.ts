@@ -1,11 +1,12 @@
 /**
- * The connection manager, which dials every connection between Drover's processes (docs/internals/connections.md).
+ * The connection manager, which dials every connection between Drover's processes
+ * (docs/internals/connections.md).
  *
- * After a few missed heartbeats, it resolves the name and dials again. That second connection is a probe,
- * which distinguishes a paused peer from a dead connection:
+ * After a few missed heartbeats, it resolves the peer's name and dials again. That second connection is a
+ * *probe*, which distinguishes a paused peer from a dead connection:
  *
- * - The probe is accepted, but as silent as the connection: the peer's kernel runs and its process does not. The
- *   connection is kept, so that a stall delays its requests and does not fail them.
+ * - The probe is accepted, but as silent as the connection: the peer's kernel runs and its process does not.
+ *   The connection is kept, so that a stall delays its requests and does not fail them.
  * - The probe gets a response: a new connection works, and the old one is given up.
  * - The probe cannot connect: the peer is unreachable, and the connection is given up.
  */
@@ -42,7 +43,10 @@ const ATTEMPTS = { dial: 3, probe: 2 }
 /** An address, and what the caller presents there in the handshake. */
 export interface Target extends ServiceRequest {
   readonly address: string
-  /** The role that is expected at the address, for the table of peers. Default: the name of the service. */
+  /**
+   * The role that is expected at the address, under which the cluster's status lists this connection. It
+   * defaults to the name of the service.
+   */
   readonly peerRole?: string | undefined
 }
 
@@ -71,7 +75,8 @@ export async function dial<T>(
   try {
     const raw = await connect(target, { attempts: ATTEMPTS.dial, signal }, deps)
 
-    // An abort closes the raw connection during the handshake, and the supervised one afterwards.
+    // An abort closes the raw connection during the handshake. Afterwards it closes the wrapper that adds the
+    // heartbeats, which also stops them.
     let close = (): void => raw.close()
     const onAbort = (): void => close()
     const release = (): void => signal?.removeEventListener('abort', onAbort)
@@ -160,9 +165,9 @@ function supervise(
 }
 
 /**
- * Sends a hello on a new connection, and closes it before the handshake completes, so the service never sees
- * it. Resolves to the reason for giving up the silent connection, or to undefined if the peer appears to be
- * paused.
+ * Sends the first message of the handshake on a new connection, and closes it before the handshake completes,
+ * so the service never sees it. Resolves to the reason for giving up the silent connection, or to undefined
+ * if the peer appears to be paused.
  */
 async function probe(
   target: Target,

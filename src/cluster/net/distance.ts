@@ -19,7 +19,10 @@ export function distanceMs(roundTrip: RoundTripView | undefined): number {
   return roundTrip?.minMs() ?? 0
 }
 
-/** Returns the greatest distance at which another peer is as near as this one. */
+/**
+ * Returns the greatest distance at which another peer counts as equally near as this one: this peer's
+ * smoothed round trip, plus the relative and the absolute tolerance.
+ */
 export function nearLimitMs(roundTrip: RoundTripView | undefined): number {
   const usualMs = Math.max(distanceMs(roundTrip), roundTrip?.smoothedMs() ?? Number.POSITIVE_INFINITY)
   return SAME_DISTANCE_FACTOR * usualMs + SAME_DISTANCE_MS

@@ -1,6 +1,7 @@
 /**
- * The request-response protocol of the `state` service, for bulk transfers in the background, and of `status`.
- * It carries one request at a time.
+ * A request-response protocol between members, which carries one request at a time. Two services use it:
+ * `state`, for bulk transfers of state in the background, and `status`, for the members' reports on their
+ * health.
  *
  * A response is a zero byte followed by the result, or another byte followed by the reason for a rejection.
  */

@@ -1,9 +1,12 @@
 /**
  * The wire format of the handshake between the processes of a cluster (docs/internals/handshake.md).
  *
- * There are four messages: hello, challenge, proof and welcome. Either end may send a rejection instead of
- * its next message. Each message is a kind byte followed by length-prefixed fields, so a transcript is
- * unambiguous. Both ends prove that they know the cluster secret without sending it.
+ * There are four messages. The *caller*, which has dialled, sends a hello that names a *service*, one of the
+ * protocols that the port offers. The server sends a challenge, the caller a proof, and the server a welcome
+ * with its own proof. Both ends thereby prove that they know the cluster secret without sending it. Either
+ * end may send a rejection instead of its next message.
+ *
+ * Each message is a kind byte followed by length-prefixed fields, so a transcript is unambiguous.
  */
 import { concatBytes, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'

@@ -1,10 +1,11 @@
 /**
- * Both sides of the handshake as I/O-free state machines. Each consumes a message and returns the reply,
- * until the handshake is complete. A Fault aborts it, and the driver (`handshake.ts`) reports that to the
- * peer.
+ * Both sides of the handshake between the processes of a cluster, as I/O-free state machines. The *caller*,
+ * which has dialled, sends a hello. The server's challenge, the caller's proof and the server's welcome
+ * follow. Each machine consumes a message and returns the reply, until the handshake is complete. A Fault
+ * aborts it, and `handshake.ts` reports that Fault to the peer.
  *
- * The caller proves the secret first, so that an attacker who connects obtains no proof for an offline
- * dictionary attack.
+ * The caller proves the cluster's secret first, so that an attacker who connects obtains no proof for an
+ * offline dictionary attack.
  */
 import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
@@ -23,8 +24,8 @@ import type { PortKind } from '#base/io/net/ports.ts'
 import { isWithin, rangeText, type Versions } from './versions.ts'
 
 /**
- * The role that a caller presents in the handshake. `dial-back` and `probe` are the two connections of a
- * dial-back check (cluster/gossip/tasks/dial-back.ts).
+ * The role that a caller presents in the handshake. A member checks that it is reachable by connecting to a
+ * peer as `dial-back`. That peer then connects to the member's advertised address as `probe`.
  */
 export type Role =
   | 'master'
@@ -291,8 +292,8 @@ function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
 }
 
 /**
- * The codes that a peer's rejection may keep. Others are replaced, because an unauthenticated peer could send
- * any.
+ * The error codes that are taken over from a peer's rejection. Any other code becomes `handshake/protocol`,
+ * because an unauthenticated peer could send any.
  */
 const ACCEPTED_CODES = /^(handshake\/[a-z]+|net\/timeout|net\/unreachable)$/
 

@@ -1,7 +1,10 @@
 /**
- * Runs the handshake on a new connection. A peer that times out, sends an oversized message or fails the
- * handshake is disconnected. Afterwards the connection is handed to `take`, which must set its own handlers
- * before it returns, so that no message is missed.
+ * Runs the handshake on a new connection between two processes of a cluster. In it, the *caller* (the end
+ * that has dialled) requests a service, and then each end sends a *proof* that it knows the cluster's secret.
+ *
+ * A peer that times out, sends an oversized message or fails the handshake is disconnected. Afterwards the
+ * connection is handed to `take`, which must set its own handlers before it returns, so that no message is
+ * missed.
  */
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'

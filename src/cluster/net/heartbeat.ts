@@ -25,8 +25,8 @@ const STEADY_PING_INTERVAL_MS = { inUse: 2_000, idle: 10_000 }
 /** A connection is in use if it carries this many messages in one direction and interval. */
 const IN_USE_MESSAGES_MIN = 5
 /**
- * Silence after which a server drops a caller. It is long, because a server cannot distinguish a dead caller
- * from a paused one.
+ * Silence after which the accepting end drops a *caller*, the end that has dialled. It is long, because the
+ * accepting end cannot distinguish a dead caller from a paused one.
  */
 export const CALLER_SILENCE_MS_MAX = 30_000
 /**
@@ -58,7 +58,10 @@ export interface PeerConnection extends Connection {
 
 export interface HeartbeatDeps {
   readonly clock: Clock
-  /** If set, the connection is listed in this table. */
+  /**
+   * If set, the connection is listed in this table, in which the process reports the health of its
+   * connections.
+   */
   readonly peers?: PeerTable | undefined
 }
 
@@ -174,7 +177,8 @@ export function startHeartbeats(
     const steadyIntervalMs = isInUse ? STEADY_PING_INTERVAL_MS.inUse : STEADY_PING_INTERVAL_MS.idle
     if (roundTrip.isSteady() && ageMs + HEARTBEAT_INTERVAL_MS < steadyIntervalMs) return
 
-    // Use a separate timer, because on the shared tick the round trip would include both ends' periodic work.
+    // Use a separate timer. All periodic work runs at the same shared ticks, so a ping sent at a tick would
+    // include that work of both ends in its round trip.
     answeredPingMs = undefined
     pingTimer = clock.after(HEARTBEAT_INTERVAL_MS - (ageMs % HEARTBEAT_INTERVAL_MS), ping)
   }

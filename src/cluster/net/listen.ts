@@ -1,7 +1,8 @@
 /**
- * A process's internal port. Services register with it, and a connection reaches the service that its handshake names
- * only after it has completed that handshake. A port that other machines can reach requires a secret. Unauthenticated
- * connections cannot lock others out, because the oldest one is evicted at the limit.
+ * A process's internal port, on which it serves the other processes of the cluster. *Services*, such as
+ * `gossip` or `feed`, register with it, and a connection reaches the service that its handshake names only
+ * after it has completed that handshake. A port that other machines can reach requires a secret.
+ * Unauthenticated connections cannot lock others out, because the oldest one is evicted at the limit.
  */
 import { assert } from '#base/lib/assert.ts'
 import { Fault, hasFaultCode, messageOf } from '#base/lib/fault.ts'
@@ -91,8 +92,8 @@ interface Registration {
  * @throws Fault net/port-in-use, net/listen-failed, net/bad-address
  */
 export async function openPort(settings: PortSettings, deps: PortDeps): Promise<ServicePort> {
-  // Servers are registered by port kind, because one server offers all services of a kind, such as `link` and
-  // `state`.
+  // Each service belongs to one kind of port (`PORT_OF`). Servers are registered by that kind, because one
+  // server offers all of its services: a replica offers both `link` and `state`, for example.
   const registered = new Map<PortKind | undefined, Registration>()
   const unauthenticated = new Set<Connection>()
   const logRejection = createRejectionLog(deps)
@@ -159,9 +160,11 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
 }
 
 /**
- * Codes of the failed handshakes that are routine, and therefore not logged. Every command probes its peers'
- * ports with an HTTP request, a caller that probes a silent connection disconnects after its hello, and
- * callers retry a service that is not available yet.
+ * Codes of the failed handshakes that are routine, and therefore not logged:
+ *
+ * - `net/http-caller`: every command probes its peers' ports with an HTTP request.
+ * - `net/lost`: a peer that checks a silent connection opens a second one, and closes it in mid-handshake.
+ * - `net/unreachable`: callers retry a service that is not available yet.
  */
 const ROUTINE_CODES: readonly FaultCode[] = ['net/http-caller', 'net/lost', 'net/unreachable']
 

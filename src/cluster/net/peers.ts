@@ -60,7 +60,10 @@ interface Row {
   lastErrorMs?: number
 }
 
-/** Holds one row for each service and dialled address, and one for each service and name of a caller. */
+/**
+ * Holds one row for each service and dialled address, and one for each service and name of a peer that has
+ * dialled in.
+ */
 export class PeerTable {
   readonly #clock: Clock
   readonly #rows = new Map<string, Row>()

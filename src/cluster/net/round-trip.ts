@@ -59,8 +59,8 @@ export class RoundTrip {
   }
 
   /**
-   * Returns true if the window is full, and further samples like the last one would hardly change the
-   * estimate.
+   * Returns true if there are `WINDOW` samples, and both the last one and the smoothed round trip are close
+   * to the minimum. Further samples like the last one would then hardly change the estimate.
    */
   isSteady(): boolean {
     const lastMs = this.#recentMs[WINDOW - 1] ?? Infinity

@@ -37,10 +37,11 @@ export interface ClusterStatus extends Network {
   readonly reads: Reads | null
   /** The load on nodes and replicas. Null if no member reports its load. */
   readonly load: Load | null
+  /** The results of the gateways' self-check, which compares a sample of replicas' responses with a node's. */
   readonly selfCheck?: SelfCheckReport | undefined
   /**
-   * A description of how many calls replicas serve without trusted rules, and of the samples that were
-   * checked at the node. Null while the rules are trusted.
+   * A description of how many calls replicas serve although the chain's rules are not trusted (portable
+   * calls), and of the sample of them that was checked at the node. Null while the rules are trusted.
    */
   readonly portableCalls?: string | null
   /** What the node still serves. Null unless the cluster is attached to a running node. */
@@ -100,7 +101,10 @@ export interface UnreachablePath {
 
 export type Role = MemberRole | 'feed' | 'control' | 'operator'
 
-/** What callers get at a gateway. */
+/**
+ * What callers get at a gateway. `stale head` means that the served head lags, so that `eth_syncing` reports
+ * a sync. `finalized blocks only` means that the gateway has no read lease.
+ */
 export type Service = 'serving' | 'stale head' | 'through the node' | 'finalized blocks only' | 'refusing'
 
 export interface Gateway {
@@ -121,6 +125,7 @@ export interface Gateway {
   readonly failingMethods: readonly string[]
   /**
    * The ways in which the gateway fails callers while it reports ready, so that load balancers keep using it.
+   * `wallets` means that a method fails which wallets need: for nonces, sending transactions or receipts.
    */
   readonly failures: readonly ('stale reads' | 'transactions' | 'wallets' | 'most requests')[]
   /** Whether the gateway is connected to any master. Null if it knows no master. */
@@ -282,8 +287,8 @@ export interface Load {
   readonly callsPerSecond: number | null
   readonly nodes: readonly NodeLoad[]
   /**
-   * The contracts, functions and keys that cause the most calls to the node, a few of each kind. Null if the
-   * reports came through a gateway's public port, which omits them.
+   * The contracts, functions and API keys that cause the most calls to the node, a few of each kind. Null if
+   * the reports came through a gateway's public port, which omits them.
    */
   readonly consumers: readonly NodeConsumer[] | null
   /** One row for each replica. */
@@ -297,7 +302,10 @@ export interface NodeLoad {
   /** The names of the node's masters, joined as in `m1 and m2`. */
   readonly masters: string
   readonly requestsPerSecond: number
-  /** The causes that occurred, most requests first. See master/client/request-count.ts. */
+  /**
+   * The reasons for which requests were sent to the node, most requests first. See
+   * master/client/request-count.ts.
+   */
   readonly causes: readonly { readonly cause: string; readonly requestsPerSecond: number }[]
 }
 
@@ -312,6 +320,7 @@ export interface ReplicaLoad {
   readonly queuedCalls: number
   /** The share of its calls for which it lacked no state. Null with the full state, or without calls. */
   readonly hitRatio: number | null
+  /** The share of the last 10 s for which its busiest kind of thread was busy. */
   readonly saturation: number | null
 }
 

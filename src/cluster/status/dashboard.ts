@@ -1,5 +1,6 @@
 /**
- * The dashboard server: follows a cluster and pushes the status document to every open page on each change.
+ * The dashboard server: keeps collecting the cluster's status, and pushes it as one JSON document to every
+ * open page on each change.
  */
 import type { HttpHandler } from '#base/io/net/http.ts'
 import type { Scope } from '#base/lib/scope.ts'

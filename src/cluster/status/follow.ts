@@ -1,5 +1,6 @@
 /**
- * Follows a cluster for the web page and the terminal view, by collecting the members' reports periodically.
+ * Follows a cluster for the web page and the terminal view. It periodically runs a *collection*, which
+ * requests from every member a report on itself, and builds the status document from these reports.
  *
  * If seed addresses are configured, this process requests the reports from the members itself. Otherwise a
  * gateway collects them, and this process takes over only while that gateway is unreachable. No member
@@ -22,7 +23,7 @@ import { orAborted } from '#base/lib/abort.ts'
 const PAUSE_MS = { min: 300, perMember: 25, max: 4_000 }
 /**
  * The cluster is idle if its head and health level are unchanged and nobody has read the status for
- * `unreadMs`. The further pause is then `pauseMs`.
+ * `unreadMs`. While nobody watches an idle cluster, the further pause is `pauseMs` instead of `PAUSE_MS.max`.
  */
 const IDLE = { pauseMs: 12_000, unreadMs: 300_000 }
 /**

@@ -1,6 +1,7 @@
 /**
- * The fields of a gateway's `/status` response that the dashboard and `drover status` read. A member's report
- * carries the full response, so the two types must stay compatible.
+ * The fields of a gateway's `/status` response that the dashboard and `drover status` read. A gateway
+ * includes that whole response in its report for the cluster's status, so `GatewayStatus`
+ * (gateway/status/status.ts) must stay assignable to `GatewayReport`.
  */
 import type { JsonInteger } from '#base/lib/json-integer.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
@@ -132,7 +133,8 @@ export function isStalled(report: GatewayReport): boolean {
       ({ conditions, head = number }) => conditions.includes('chain/stalled') && (head ?? -1) >= number,
     )
 
-  // No replica has a head that comes from the node, so check its age here. A dev chain may be idle for any time.
+  // The gateway follows the node, so no replica has the served head or can report its stall. Check the head's
+  // age here instead. A dev chain may be idle for any time.
   const limitMs = Math.max(OVERDUE.minMs, OVERDUE.blockTimes * (meanBlockTimeMs(report) ?? Infinity))
   return !DEV_CHAIN_IDS.includes(BigInt(report.chainId ?? 0)) && 1_000 * ageSeconds > limitMs
 }

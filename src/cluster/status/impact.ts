@@ -1,6 +1,6 @@
 /**
- * Ranks the health conditions by their impact, so that the cluster's `Verdict` names the one that matters
- * most.
+ * Ranks the health conditions by their impact, so that the headline of the cluster's status (its `Verdict`)
+ * names the one that matters most.
  *
  * Conditions of the ranks `callers` and `member` are reported in preference to a member that is down.
  * Conditions of the lower ranks are not, because the member that is down may be their cause.

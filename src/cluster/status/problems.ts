@@ -58,7 +58,7 @@ interface ProblemValues {
    * reports.
    */
   readonly cause: string
-  /** The title of a problem that is named after what was found: `g1 cannot reach r2`. */
+  /** The title of a problem whose title depends on the details, such as `g1 cannot reach r2`. */
   readonly finding: string
 }
 
@@ -362,7 +362,10 @@ export function listNames(names: readonly string[], max = 4): string {
   return shown.length < 3 ? shown.join(' and ') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
 }
 
-/** Describes a finding of the self-check: the field, both values and the request. */
+/**
+ * Describes a difference that a gateway has found between a replica's response and a node's: the field, both
+ * values and the request.
+ */
 export function describeDifference(
   difference: DifferenceReport | undefined,
 ): Record<'effect' | 'advice', string> {
@@ -387,8 +390,8 @@ export function sentences(...all: readonly string[]): string {
 }
 
 /**
- * A description of how each source proves blocks. A master of a later release may report a source that is not
- * listed.
+ * A description of how each change source proves blocks. A master of a later release may report a source that
+ * is not listed.
  */
 const PROVEN_BY: Readonly<Record<string, string>> = {
   execute: "executing them on the master's own state",

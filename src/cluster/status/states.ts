@@ -1,6 +1,6 @@
 /**
- * Maps the phases that links and the gateway's `/status` report to the member states that the dashboard
- * shows.
+ * Maps the *phases* that a gateway reports for each replica and each master's node, such as `draining` or
+ * `silent`, to the member states that the dashboard shows.
  */
 import type { MemberState } from './contract.ts'
 
@@ -33,9 +33,10 @@ export function replicaState(
 }
 
 /**
- * Returns the combined state of the cluster's nodes. One connected node is sufficient.
+ * Returns the combined state of the cluster's nodes. They are down only if every node whose phase is known is
+ * unreachable or silent.
  *
- * @param isStalled true if some replica receives heartbeats, but no master has a new block
+ * @param isStalled true if the next block is overdue, and no node has it
  */
 export function clientState(clients: readonly ClientPhase[], isStalled: boolean): MemberState {
   const known = clients.filter((phase) => phase !== 'unlinked')

@@ -2,11 +2,13 @@
  * Computes the cluster's `Verdict`, the summary of its health: the most severe problem, its effect on users,
  * and the action to take.
  *
- * The result is a pure function of the members' reports, so the dashboard and `drover status` show the same
- * text (problems.ts). The problem only names the cause, whereas the level depends on what callers get at the
- * gateways. A lost feed or replica is therefore not critical by itself, and a missing report counts as
- * unknown rather than as healthy or failed. The cluster is healthy only if every member has reported that it
- * is ready, and no path is cut.
+ * The result is a pure function of the reports that the members send about themselves, so the dashboard and
+ * `drover status` show the same text (problems.ts). The problem only names the cause, whereas the `Level` of
+ * severity depends on what callers get at the gateways. A lost feed or replica is therefore not critical by
+ * itself, and a missing report counts as unknown rather than as healthy or failed.
+ *
+ * A *path* is a connection that one process needs to another, and it is *cut* if it fails although both are
+ * up. The cluster is healthy only if every member has reported that it is ready, and no path is cut.
  */
 import { type Condition, type ConditionCode, conditionOf } from '#base/telemetry/condition-table.ts'
 import type { StopReport } from '#cluster/link/codec/master-status.ts'
@@ -54,7 +56,7 @@ export interface VerdictInput {
 
 /** What is unreachable. The lists hold sentences without full stops. */
 export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'control'> {
-  /** One sentence for each lost host. */
+  /** One sentence for each lost host, on which none of several processes is reachable. */
   readonly hosts: readonly string[]
   /** The names of the hosts that are up, but whose processes are all down. */
   readonly idleHosts?: readonly string[]
@@ -158,13 +160,14 @@ const RULES = {
     const areAllFaulty = nonEmpty(replicas)?.every((one) => !isDown(one) && isFaulty(one))
     if (areAllFaulty && !gateways.some(refuses)) return undefined
 
-    // Blame the feed instead if the replicas have lost it, and have therefore fallen behind a head from the node.
+    // Blame the feed instead if the replicas have lost it, and have therefore fallen behind a gateway that
+    // now takes its head from the node.
     const lacksFeed = ({ conditions }: MemberSummary) =>
       conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
     if (gatewayMembers.some(followsNode) && notDown(replicas)?.every(lacksFeed)) return undefined
 
-    // Do not blame replicas that are at the head if a cut path, a stalled feed or the gateways' own state explains why
-    // they are not used.
+    // Do not blame replicas that are at the head if something else explains why they are not used: a failed
+    // path, or a gateway that has no read lease, follows the node or is missing its feed.
     const hasOtherCause =
       network.cuts.length + network.services.length > 0 ||
       gateways.some(({ service }) => service === 'finalized blocks only') ||
@@ -383,7 +386,10 @@ function worstOf({ conditions }: MemberSummary): Condition | undefined {
   return worst === undefined ? undefined : conditionOf(worst)
 }
 
-/** Returns the running members that have the cluster's worst condition of these ranks. */
+/**
+ * Finds the most severe condition that any running member has, among those whose impact is one of `impacts`,
+ * and returns the members that have it.
+ */
 function mostAffected({ members }: Facts, impacts: readonly Impact[]): readonly MemberSummary[] | undefined {
   const running = notDown(members) ?? []
   const codes = running.flatMap(({ conditions }) => conditions)
@@ -403,7 +409,10 @@ function isOnlyBehind({ state, conditions }: MemberSummary): boolean {
   return state === 'catching up' && worstCondition(conditions, ['callers', 'member', 'waiting']) === undefined
 }
 
-/** Returns true if the replicas are behind a head that follows the node because no master has published its block. */
+/**
+ * Returns true if the replicas lag only because the masters do: a gateway takes its head from the node, no
+ * master is at the head, and nothing keeps any replica from catching up.
+ */
 function waitsForMasters({ masters, replicas, gatewayMembers }: Facts): boolean {
   if (!gatewayMembers.some(followsNode) || masters.some(({ state }) => state === 'at head')) return false
   return masters.length > 0 && replicas.length > 0 && replicas.every(isOnlyBehind)
@@ -446,7 +455,8 @@ function verdictOn(problem: Problem, affected: readonly MemberSummary[], facts: 
     serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,
   })
 
-  // Append what the problem's own text may leave out: gateways that differ, the network, and the harm to callers.
+  // Append what the problem's own text may leave out: what callers get at each gateway if that differs, the
+  // network failures, and the harm to callers.
   const more: string[] = []
   if (areGatewaysUneven(facts.gateways)) more.push(callers)
   if (APPENDS_CAUSE.includes(problem)) more.push(cause)
@@ -502,8 +512,8 @@ const UNSEEN_BY_GATEWAYS: readonly Problem[] = [
 const DESCRIBES_HARM: readonly Problem[] = ['clientDown', 'noMaster', 'noMasterReachable']
 
 /**
- * The problems to whose text the unreachable hosts and paths are appended. These are the problems that can stop reads
- * or the head, apart from those whose cause is already known.
+ * The problems to whose text the unreachable hosts and paths are appended. These are the problems that can
+ * stop reads or the head, apart from the four below, whose cause is already known.
  */
 const APPENDS_CAUSE = ORDER.slice(0, ORDER.indexOf('hostLost')).filter(
   (problem) => !['noBlockYet', 'replicasCatchUp', 'clientDown', 'mastersCatchUp'].includes(problem),
@@ -511,7 +521,9 @@ const APPENDS_CAUSE = ORDER.slice(0, ORDER.indexOf('hostLost')).filter(
 
 /**
  * Returns the severity, according to what callers get behind a load balancer that uses only the ready
- * gateways.
+ * gateways. It is `critical` if no gateway is ready, if a ready one fails its callers, or if a problem of
+ * `UNSEEN_BY_GATEWAYS` applies. It is `unknown` if the gateways that might be ready have not reported, and
+ * otherwise `warning`.
  */
 function levelOf(problem: Problem, facts: Facts): Level {
   const { gateways, gatewayMembers } = facts

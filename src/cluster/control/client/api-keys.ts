@@ -20,7 +20,7 @@ export const API_KEY_PATTERN = /^[\w-]{16,128}$/
 
 /** Limits and permissions of an API key. An absent field sets no limit. */
 export interface KeyPolicy {
-  /** Cost units per second, across the gateway group. */
+  /** Cost units per second, across the gateway group. Each call is charged a number of units for its work. */
   readonly rate?: number | undefined
   /** Burst size in cost units. Defaults to twice the rate. */
   readonly burst?: number | undefined
@@ -44,7 +44,10 @@ export interface KeyPolicy {
    * Patterns of the only origins that may use the key (`base/lib/origins.ts`). They replace `--cors-origins`.
    */
   readonly origins?: readonly string[] | undefined
-  /** Where the transactions of `eth_sendRawTransaction` go. */
+  /**
+   * Whether the transactions of `eth_sendRawTransaction` go to the public transaction pool, or to private
+   * endpoints.
+   */
   readonly lane?: 'public' | 'private' | undefined
 }
 
@@ -219,8 +222,9 @@ async function put(control: Control, name: string, row: { key: ApiKey; old?: Ite
 }
 
 /**
- * Throws if the table would be too large with `row`. Gateways read the table as one list, so they would
- * receive no more updates if it exceeded the limits of a list.
+ * Throws if the table of API keys would be too large with `row`. Gateways read the whole table with one
+ * `list` request, so they would receive no more updates if it exceeded that request's limits on count and
+ * size.
  */
 async function checkCapacity(control: Control, row: Pick<Item, 'key' | 'value'>): Promise<void> {
   const { controlListMax, controlListBytesMax, controlApiKeysPercent } = controlLimits

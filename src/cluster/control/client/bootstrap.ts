@@ -1,10 +1,12 @@
 /**
- * Creates the built-in control store among gateways that know only each other's addresses, and keeps its voters in line
- * with that list.
+ * Creates the built-in control store among gateways that know only each other's addresses, and keeps its
+ * voters in line with that list. Each *listed* gateway embeds one Raft member. A *topology* is a member's
+ * report of the store's members and leader.
  *
- * Only the gateway with the lowest address creates a store, with itself as the one member, and only after every other listed
- * gateway has responded that it belongs to none. All others start empty and add themselves through Raft. Two gateways that list
- * each other therefore never create two stores, however the list grows, shrinks or is reordered.
+ * Only the gateway with the lowest address creates a store, with itself as the one member, and only after
+ * every other listed gateway has responded that it belongs to none. All other gateways start empty and add
+ * themselves through Raft. Two gateways that list each other therefore never create two stores, however the
+ * list grows, shrinks or is reordered.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { createProblemLog, type Logger } from '#base/io/logger.ts'
@@ -20,7 +22,8 @@ const RECHECK_MS = 5_000
 /** Interval between attempts to join, once they have failed for `QUIET_MS`. */
 const SLOW_RETRY_MS = 1_000
 /**
- * How long a gateway waits for the others before it logs the problem, because gateways start in any order.
+ * How long a gateway waits for the other gateways before it logs the problem, because they start in any
+ * order.
  */
 const QUIET_MS = 2_000
 /** Number of voters, provided that at least this many gateways are listed. */
@@ -76,8 +79,10 @@ export function drawMemberId(random: Random): number {
 
 /**
  * Returns whether this member may discard its files and rejoin. That is safe if the other members have a
- * leader and a responsive majority, because they then have every committed entry. A standalone member can
- * rejoin only by replacing a member with the same address, so the store must list such a member.
+ * leader and a responsive majority, because they then have every committed entry.
+ *
+ * A standalone member runs in a process of its own instead of a gateway. It can rejoin only by replacing a
+ * member with the same address, so the store must list such a member.
  */
 export async function canRejoin(
   { address, listed, isStandalone }: Candidate & { readonly isStandalone: boolean },
@@ -101,7 +106,7 @@ export async function canRejoin(
 
 /**
  * Returns true if this gateway has the lowest listed address, and no other gateway belongs to a store. Waits
- * until one of the others reports a store, or all of them have responded.
+ * until another gateway reports a store, or all of them have responded.
  */
 async function shouldCreateStore(
   { address, listed }: Candidate,
@@ -140,7 +145,7 @@ async function shouldCreateStore(
  * Makes a running member a voter if the store needs it, now or later. Runs until `signal` is aborted.
  *
  * @param onSettled called whenever the store has a leader and needs no change from this member
- * @param plan chooses the change, by default as a gateway does
+ * @param plan chooses the membership change to request. The default is `planChange`, the rule for gateways.
  */
 export async function maintainMembership(
   self: Candidate & { readonly id: number },

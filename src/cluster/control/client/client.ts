@@ -1,5 +1,8 @@
 /**
  * Client of the built-in Raft control store. Implements the `Control` interface and connects on first use.
+ *
+ * Writes go through a *session*, which numbers the client's requests, so that the store runs a retried one
+ * only once.
  */
 import { assert } from '#base/lib/assert.ts'
 import { faultCode } from '#base/lib/fault.ts'
@@ -78,8 +81,8 @@ export function openControlClient(
     async *watch(prefix, from, signal) {
       for (let after = from; !signal.aborted; ) {
         const polling = poll('follower', prefix, after).catch((error: unknown) => {
-          // Fall back to the leader, because a follower that has just started or installed a snapshot has a
-          // shorter history than the other members.
+          // Fall back to the leader if the follower no longer has the changes after `after`. A follower that
+          // has just started or installed a snapshot remembers fewer changes than the other members.
           if (faultCode(error) !== 'control/too-old' || signal.aborted) throw error
           return poll('leader', prefix, after)
         })

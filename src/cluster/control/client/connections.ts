@@ -1,6 +1,9 @@
 /**
- * Connection pool for the control store: one connection per member, dialled on demand. Used by clients and by
- * the members themselves.
+ * Connection pool for the control store: one connection per Raft member, dialled on demand. Used by clients
+ * and by the members themselves.
+ *
+ * A *frame* here is one message on a connection: a request, a response, or a one-way message that gets no
+ * response.
  */
 import { dial, type DialDeps } from '#cluster/net/dial.ts'
 import type { PeerConnection } from '#cluster/net/heartbeat.ts'

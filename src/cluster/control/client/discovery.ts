@@ -1,8 +1,9 @@
 /**
  * Discovers the members of the control store and their leader, and routes requests to them.
  *
- * A refresh queries all known addresses in parallel, waits for a majority plus a short grace period, and uses
- * the most recent topology. Neither a dead member nor a nearby stale one can therefore decide the result.
+ * A *topology* is one member's report of the members and the leader. A *refresh* requests it from all known
+ * addresses in parallel, waits for a majority plus a short grace period, and uses the most recent one.
+ * Neither a dead member nor a nearby stale one can therefore decide the result.
  */
 import { Fault } from '#base/lib/fault.ts'
 import { distanceMs } from '#cluster/net/distance.ts'
@@ -60,7 +61,8 @@ export class MemberDiscovery {
   }
 
   /**
-   * Makes one attempt at a request. If it fails, the next attempt follows the redirect or refreshes first.
+   * Makes one attempt at a request. If a member rejects it and names the leader, the next attempt goes to
+   * that leader. After a network failure, or if no leader is known, the next attempt refreshes first.
    */
   async request<R extends ControlRequest>(
     target: Target,
@@ -128,7 +130,8 @@ export class MemberDiscovery {
     const { leader, members } = freshest
     this.#remember(freshest, hasMajority(reports) ? [] : this.#known.addresses)
 
-    // The member with the freshest report substitutes for a missing leader or follower.
+    // If the leader is unknown, or none of its followers has responded, use the member with the freshest
+    // report.
     const leaderAddress = members.find(({ id }) => id === leader)?.address
     const followers = reports.filter(
       ([from, topology]) =>
@@ -170,8 +173,9 @@ export class MemberDiscovery {
     })
 
     await Promise.any(queries).catch(({ errors }: AggregateError) => {
-      // Every query has failed. Report a seed's wrong secret or cluster if there is one, because that is more
-      // useful than a member that is down. At a cached address, which may have been reused, it would mislead.
+      // Every query has failed. If a seed has reported a wrong secret or cluster, throw that error, because
+      // it is more useful than that of a member that is down. The same error from a cached address would
+      // mislead, because another process may have taken over that address.
       const seedErrors = (errors as Fault[]).slice(0, new Set(this.#seeds).size)
       const mismatch = seedErrors.find(
         ({ code }) => code === 'handshake/secret' || code === 'handshake/cluster',

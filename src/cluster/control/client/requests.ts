@@ -28,7 +28,10 @@ import {
 } from '#base/lib/schema.ts'
 import { BATCH_WRITES_MAX, controlLimits } from './limits.ts'
 
-/** A change to the store. `open` creates a session, and `grant` a lease. */
+/**
+ * A change to the store. `grant` creates a lease, whose keys are deleted when it ends. `open` creates a
+ * session, within which the store recognizes a retried request and does not run it again.
+ */
 export type Command =
   | { readonly kind: 'write'; readonly puts: readonly Put[]; readonly guards?: readonly Guard[] }
   | { readonly kind: 'grant'; readonly ttlMs: number }
@@ -81,7 +84,9 @@ export interface Topology {
   readonly commit: number
   /** Id of the leader, or 0 if none is known. */
   readonly leader: number
-  /** Only the leader reports `match` and `isResponsive`. */
+  /**
+   * Only the leader reports `isResponsive` and `match`, the index up to which a member has stored its log.
+   */
   readonly members: readonly (MemberAddress &
     MemberSpec & { readonly match?: number; readonly isResponsive?: boolean })[]
 }
@@ -125,8 +130,8 @@ const readMode = v.union(
 const reading = { read: v.optional(readMode), atLeast: v.optional(integer()) }
 
 /**
- * The schema of a put. Like all schemas here it rejects unknown fields, so that a misspelt guard cannot cause
- * an unguarded write.
+ * The schema of a put. Like all schemas here it rejects unknown fields. Otherwise a write with a misspelt
+ * `guards`, its preconditions, would run unconditionally.
  */
 const put = v.strictObject({ key, value: v.nullable(valueText), lease: v.optional(lease) })
 const commandFields = strictVariants<Command['kind']>({
@@ -182,7 +187,7 @@ function validateWrite(command: Command): string | undefined {
   return commandSize(command) > VALUE_MAX ? `has more than ${VALUE_MAX} characters` : undefined
 }
 
-/** Returns the total number of characters in a command's keys and values. */
+/** Returns the total number of characters in the keys and values of a write, or 0 for any other command. */
 export function commandSize(command: Command): number {
   if (command.kind !== 'write') return 0
   const guarded = command.guards?.reduce((sum, each) => sum + each.key.length, 0) ?? 0

@@ -61,8 +61,8 @@ export async function retry<T>(
 }
 
 /**
- * Awaits one poll of a watch. Resolves to undefined as soon as the signal is aborted, or if the store is
- * unavailable.
+ * Awaits `work`, a long poll for changes in the store. Resolves to undefined as soon as the signal is
+ * aborted, or if the store is unavailable.
  */
 export function awaitPoll<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   const { promise, resolve, reject } = Promise.withResolvers<T | undefined>()

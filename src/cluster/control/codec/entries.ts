@@ -1,6 +1,7 @@
 /**
- * Encoding of Raft entries in messages and in the journal: each entry's data follows the JSON on a line of
- * its own. The data is itself JSON, and inside a string it would be escaped and unescaped at every hop.
+ * Encoding of Raft entries in messages and in the journal, Raft's write-ahead log. A message or record is one
+ * line of JSON, in which the entries have empty data. Each entry's data follows on a line of its own. The
+ * data is itself JSON, and inside a string it would be escaped and unescaped at every hop.
  */
 import { assert } from '#base/lib/assert.ts'
 import type { Entry } from '#cluster/control/raft/messages.ts'

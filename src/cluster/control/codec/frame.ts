@@ -1,9 +1,9 @@
 /**
- * Message framing of the `control` service.
+ * Framing of the messages that the control store's clients and members exchange.
  *
- * Most messages are text: one line with the JSON `[id, content]`, then one line for each entry's data. A
- * snapshot chunk is binary: a zero byte, the id as a little-endian u32, and the chunk. A response carries the
- * id of its request. Id 0 marks one-way messages between members.
+ * Most messages are text: one line with the JSON `[id, content]`, then one line for the data of each Raft
+ * entry in it. A chunk of a Raft snapshot's file is binary: a zero byte, the id as a little-endian u32, and
+ * the chunk. A response carries the id of its request. Id 0 marks one-way messages between members.
  */
 import { concatBytes, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -14,7 +14,9 @@ const CHUNK_HEAD_BYTES = 5
 export interface ControlFrame {
   readonly id: number
   readonly content: unknown
-  /** The data of the Raft entries in `content` (`entries.ts`). */
+  /**
+   * The data of each Raft entry in `content`, which is sent outside the JSON so that it needs no escaping.
+   */
   readonly lines?: readonly string[]
 }
 

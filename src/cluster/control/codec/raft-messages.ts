@@ -27,7 +27,9 @@ export interface Manifest {
   /** The address of every member, including removed ones, so that no id is ever reused. */
   readonly addresses: readonly MemberAddress[]
   /**
-   * One full file, then increments, in restore order. The order never depends on names or directory listings.
+   * The files in the order in which they are restored: one with all rows, and then the *increments*, which
+   * each have the rows that changed since the file before. The order never depends on names or directory
+   * listings.
    */
   readonly files: readonly SnapshotFile[]
 }

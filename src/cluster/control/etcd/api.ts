@@ -40,15 +40,18 @@ const INTERNAL = 13
 const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
 
 /**
- * The minimum timeout of a call, as a multiple of the member's round-trip timeout. A call takes one round
- * trip to the member, and another from there to a quorum.
+ * The minimum timeout of a call, as a multiple of the timeout for one round trip to the member. A call takes
+ * one round trip to the member, and another from there to a quorum.
  */
 const CALL_TIMEOUTS = 2
 
 export interface EtcdDeps {
   readonly gateway: EtcdGateway
   readonly clock: Clock
-  /** If set, each etcd member is listed in this table. */
+  /**
+   * If set, each etcd member is listed in this table, in which the process reports the health of its
+   * connections.
+   */
   readonly peers?: PeerTable | undefined
 }
 

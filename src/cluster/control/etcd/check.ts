@@ -1,4 +1,6 @@
-/** Checks each member of an etcd cluster, without changing anything. */
+/**
+ * Checks that each member of an etcd cluster responds and discards old revisions, without changing anything.
+ */
 import { messageOf } from '#base/lib/fault.ts'
 import { EtcdApi, type EtcdDeps, toEtcd } from './api.ts'
 import { REVISIONS_MAX } from './compaction.ts'
@@ -25,15 +27,15 @@ export type EtcdMemberCheck = { readonly address: string } & (
 )
 
 /**
- * Makes a linearizable read at each address. Failures are part of the result. The caller must close the
- * gateway.
+ * Makes a linearizable read at each address. Failures are part of the result. The caller must close
+ * `deps.gateway`, the transport to etcd's JSON API.
  */
 export function checkEtcd(
   { addresses, namespace }: { readonly addresses: readonly string[]; readonly namespace: string },
   deps: Omit<EtcdDeps, 'peers'>,
   revisionsMax = REVISIONS_MAX,
 ): Promise<readonly EtcdMemberCheck[]> {
-  // All checks share the gateway, so closing one check's client must leave it open.
+  // All checks share one transport, so closing one check's client must leave it open.
   const gateway = { post: deps.gateway.post.bind(deps.gateway), close() {} }
   const key = toEtcd(`${namespace}/`)
 

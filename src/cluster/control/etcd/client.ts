@@ -1,6 +1,7 @@
 /**
- * The `Control` interface on etcd. etcd offers only linearizable and serializable reads: `any` uses the
- * latter, and all other consistency levels are linearizable.
+ * The control store's `Control` interface on etcd. etcd offers only linearizable reads and serializable ones,
+ * which a member serves from its own, possibly stale state. The consistency level `any` uses serializable
+ * reads, and all other levels are linearizable.
  */
 import { controlLimits } from '#cluster/control/client/limits.ts'
 import { checkCommand, checkRequest, checkListSize } from '#cluster/control/client/requests.ts'
@@ -90,8 +91,8 @@ export function openEtcdControl(
     async renew(lease) {
       checkCommand({ kind: 'renew', lease })
       return retry(options, deps, async (timeoutMs) => {
-        // Make a linearizable read first, so that no deposed leader serves the renewal, which bypasses etcd's
-        // log.
+        // A renewal bypasses etcd's log, so a deposed leader could serve it. Make a linearizable read first,
+        // which such a member would fail.
         await api.call('kv/range', { key: toEtcd(prefixes.keys) }, timeoutMs)
         return Number((await api.call('lease/keepalive', { ID: lease }, timeoutMs))?.TTL) > 0
       })

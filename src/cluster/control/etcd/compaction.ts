@@ -8,8 +8,8 @@ import { Fault } from '#base/lib/fault.ts'
 import { type EtcdApi, toEtcd } from './api.ts'
 
 /**
- * The most revisions that etcd may keep while it counts as compacted. They take about 100 MB if each is a
- * gateway group's record of its served head.
+ * The most revisions that etcd may keep while it counts as compacted. A gateway group's record of its served
+ * head takes about 2.5 kB per revision, so 40,000 of them take about 100 MB.
  */
 export const REVISIONS_MAX = 40_000
 const PROBE_INTERVAL_MS = 60_000
@@ -19,8 +19,8 @@ export const COMPACTION_REMEDY =
 
 /**
  * Returns a function that takes the current revision, and returns whether etcd is known to keep fewer than
- * `revisionsMax` revisions. To find out, the function periodically reads `key` at an old revision in the
- * background.
+ * `revisionsMax` revisions. To find out, the function reads `key` in the background, at most once a minute,
+ * at the revision that is `revisionsMax / 2` old. etcd rejects that read if it has discarded the revision.
  */
 export function trackCompaction(
   key: string,

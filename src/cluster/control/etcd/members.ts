@@ -1,7 +1,8 @@
 /**
- * Chooses the etcd member that receives requests. The client stays with one member until a request to it fails, and then
- * moves to the healthiest of the others. All members are probed, so that no request waits for one that is known to be down,
- * and so that each has a row in the table of peers.
+ * Chooses the etcd member that receives requests. The client stays with one member until a request to it
+ * fails, and then moves to the healthiest member. All members are probed, so that no request waits for one
+ * that is known to be down. The probes also give each member a row in the *table of peers*, in which the
+ * process reports the health of its connections.
  */
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -11,8 +12,8 @@ import { RoundTrip } from '#cluster/net/round-trip.ts'
 const PROBE_INTERVAL_MS = 1_000
 const PROBE_TIMEOUT_MS_MIN = 1_500
 /**
- * A probe's timeout, as a multiple of the member's round-trip timeout. A probe may have to connect first,
- * which takes up to three more round trips.
+ * A probe's timeout, as a multiple of the timeout for one round trip to the member. The probe itself takes
+ * one round trip, and up to three more if it has to connect first.
  */
 const PROBE_TIMEOUTS = 4
 

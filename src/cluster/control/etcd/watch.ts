@@ -59,7 +59,8 @@ export async function* watchEtcd(
         throw new Fault('control/too-old', 'the watch is too far behind: list the keys again')
       if (!isTransient(error)) throw error
 
-      // Wait for the probe to finish before reconnecting. It delays the retry, and detects a restored etcd.
+      // Wait for the probe to finish before reconnecting. That delays the retry, and detects an etcd whose
+      // revision has gone back because it was restored from a backup.
       broken.value = true
       if ((await probing) === 'revisionRegressed')
         throw new Fault(

@@ -1,7 +1,7 @@
 /**
- * Exactly-once writes on etcd. A session is a key that holds its last sequence number and outcome. A single
- * transaction compares that number, applies the write and stores the new number, so a repeated or delayed
- * request changes nothing.
+ * Exactly-once writes on etcd. A client numbers its writes within a *session*, which is an etcd key that
+ * holds the last sequence number and its outcome. A single transaction compares that number, applies the
+ * write and stores the new number, so a repeated or delayed request changes nothing.
  */
 import type { Command, Outcome } from '#cluster/control/client/requests.ts'
 import type { RetryDeps } from '#cluster/control/client/retry.ts'
@@ -14,7 +14,7 @@ import { type EtcdApi, fromEtcd, toEtcd } from './api.ts'
 
 const SESSION_TTL_MS = 600_000
 
-/** Prefixes of etcd's keys. */
+/** The prefixes under which etcd holds the control store's own keys, and the keys of the sessions. */
 export type KeyPrefixes = Record<'keys' | 'sessions', string>
 
 /**
@@ -62,8 +62,8 @@ export function etcdEngine(prefixes: KeyPrefixes, api: EtcdApi, { clock, random 
         renewedMs = clock.nowMs()
       }
 
-      // The inner transaction applies the write if its guards hold, and stores the outcome in the session's
-      // key.
+      // The inner transaction applies the write if its guards (the revisions that it expects of keys) hold,
+      // and stores the outcome in the session's key.
       const storeOutcome = (kind: Outcome['kind']) => ({
         request_put: sessionEntry(id, `${padded(number)} ${kind}`),
       })

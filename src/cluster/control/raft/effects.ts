@@ -1,6 +1,7 @@
 /**
- * The output of the Raft state machine: what its driver must send, persist and apply. The driver must handle
- * the fields in their numbered order, which guarantees durability.
+ * The output of the Raft state machine, which does no I/O itself: what its *driver*, the code that runs it,
+ * must send, persist and apply. The driver must handle the fields in their numbered order, which guarantees
+ * durability. "Thesis" refers to Ongaro's dissertation on Raft.
  */
 import type { Entry, EntryId, HardState, Message, SnapshotMetadata } from './messages.ts'
 import type { Raft, ReadPoint } from './state.ts'
@@ -30,11 +31,11 @@ export interface Effects {
   /** 5. The event that the driver then passes to `step`, to report that the write is durable. */
   readonly receipt: StoredEvent | undefined
   /**
-   * 6. Committed entries. The driver applies them and reports `applied`. With `background` storage it need
-   *   not wait for the write.
+   * 6. Committed entries. The driver applies them and reports `applied`. If the option `storage` is
+   * `background`, they are already durable, so the driver need not wait for this write.
    */
   readonly apply: readonly Entry[]
-  /** 7. Confirmed reads, each of which may be served once its index is applied. */
+  /** 7. Linearizable reads that the leader has confirmed. Each may be served once its index is applied. */
   readonly reads: readonly ReadPoint[]
 }
 
@@ -87,8 +88,9 @@ export function takeEffects(raft: Raft): Effects | undefined {
 export function onStored(raft: Raft, { term, last, installed }: StoredEvent): void {
   if (installed?.index === raft.snapshot.index) raft.isInstalling = false
 
-  // Ignore events from an older term: the entry may have been replaced and restored since, with those writes
-  // still in flight.
+  // Ignore an event from an older term. Since then, one leader may have overwritten its last entry and
+  // another may have put the same entry back. The log would then have the entry, although those two writes
+  // are not durable yet.
   if (last === undefined || term !== raft.term || !raft.log.has(last)) return
   raft.log.stored = Math.max(raft.log.stored, last.index)
 }

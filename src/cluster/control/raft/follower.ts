@@ -1,6 +1,6 @@
 /**
- * Raft follower: handles appends, heartbeats and snapshots from the leader of the current term (paper §5.3,
- * §7).
+ * Raft follower: handles appends, heartbeats and snapshots from the leader of the current term (Raft paper
+ * §5.3, §7).
  */
 import { assert } from '#base/lib/assert.ts'
 import { Log } from './log.ts'
@@ -37,6 +37,7 @@ function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>
   return { kind: 'appended', index }
 }
 
+/** Acknowledges a heartbeat, and promises the leader to elect no other one before `leaseUntilMs`. */
 function onHeartbeat(raft: Raft, { commit, round, sentMs, cause }: BodyOf<'heartbeat'>): Body {
   raft.log.commitTo(commit)
   raft.leaseTicks = raft.options.electionTicks

@@ -63,8 +63,13 @@ export function onVoteRequest(raft: Raft, { from, term }: Message, request: Vote
 }
 
 /**
- * Checks for an active leader lease: a member that was recently contacted by a leader ignores candidates
- * (thesis §4.2.3, §6.4.1).
+ * Checks whether this member must ignore a candidate for `requestedTerm`, because a leader has contacted it
+ * recently (thesis §4.2.3, §6.4.1). This holds in two cases:
+ *
+ * - Lease reads are enabled, and the promise in this member's last heartbeat reply, to elect no other leader,
+ *   still runs.
+ * - CheckQuorum is enabled, the candidate would start a new term, and the leader was heard within an election
+ *   timeout.
  */
 function isInLeaderLease(
   { options, leader, elapsedTicks, leaseTicks, term }: Raft,
@@ -105,8 +110,9 @@ export function onVoteReply(
   if (isPreVote !== (body.kind === 'preVoteReply')) return
   if (isPreVote && body.isGranted && term !== raft.term + 1) return
 
-  // Ignore a reply to a request whose last entry this log lacks. Requests are sent before the sync, so this
-  // member may have campaigned in the same term before a restart, with entries that it then lost.
+  // Ignore a reply to a request whose last entry this log lacks. Vote requests are sent before the log is
+  // synced to disk, so this member may have campaigned in the same term before a restart, with entries that
+  // it then lost.
   if (!log.has(body.last)) return
 
   role.votes.set(from, body.isGranted)

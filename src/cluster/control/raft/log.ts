@@ -1,6 +1,7 @@
 /**
  * The in-memory Raft log: the entries since the last compaction, with the stored, committed and applied
- * indexes.
+ * indexes. The *driver* is the code that runs the Raft state machine, and stores and applies the entries for
+ * it.
  */
 import { assert } from '#base/lib/assert.ts'
 import type { Entry, EntryId } from './messages.ts'

@@ -1,6 +1,6 @@
 /**
- * Raft membership changes and quorum arithmetic (thesis §4). A direct change adds or removes one voter. A
- * larger change goes through joint consensus, in which every decision needs a majority of both the old and
+ * Raft membership changes and quorum arithmetic (Raft thesis §4). A direct change adds or removes one voter.
+ * A larger change goes through joint consensus, in which every decision needs a majority of both the old and
  * the new voters.
  */
 import { countVotes, reachedByMajority } from '#base/lib/quorum.ts'

@@ -15,7 +15,9 @@ export interface Entry extends EntryId {
   readonly change?: MembershipChange
 }
 
-/** Identifies the last entry that a snapshot covers. The driver stores and transfers the content. */
+/**
+ * Identifies the last entry that a snapshot covers. The code that runs Raft stores and transfers the content.
+ */
 export interface SnapshotMetadata extends EntryId {
   readonly membership: Membership
 }
@@ -28,7 +30,7 @@ export interface HardState {
 }
 
 export type Body =
-  /** A `preVote` carries the term that its sender would start (thesis §9.6). */
+  /** A `preVote` carries the term that its sender would start (Raft thesis §9.6). */
   | { readonly kind: 'vote' | 'preVote'; readonly last: EntryId; readonly isTransfer: boolean }
   | {
       readonly kind: 'voteReply' | 'preVoteReply'

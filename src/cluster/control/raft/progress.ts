@@ -16,11 +16,11 @@ export interface Progress {
   flow: Flow
   /** If set, no append is sent until the member responds to an append or a heartbeat. */
   isPaused: boolean
-  /** True if the member has responded since the last quorum check. */
+  /** True if the member has responded since the leader last checked that a quorum is alive (CheckQuorum). */
   isActive: boolean
   /** The commit index that the member was last sent. */
   sentCommit: number
-  /** The latest heartbeat round that the member has acknowledged. */
+  /** The number of the latest heartbeat that the member has acknowledged. */
   round: number
   /** The time on the leader's clock before which the member will not elect another leader. */
   leaseUntilMs: number
@@ -47,8 +47,8 @@ export function unknownProgress(next: number): Progress {
 }
 
 /**
- * Returns the progress of each of `members`. A new member is first probed with the last entry, and counts as
- * active.
+ * Returns the progress of each of `members`, which it takes from `known` if it is there. A new member is
+ * first probed with the last entry, and counts as active.
  */
 export function progressForMembers(
   known: ReadonlyMap<number, Progress>,

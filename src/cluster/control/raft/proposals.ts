@@ -1,7 +1,7 @@
 /**
- * Proposes Raft entries and handles them once applied. A membership change takes effect when it is applied,
- * not when it is stored as in the thesis (decision 0022). It is therefore never undone, and only one may be
- * in progress.
+ * Proposes Raft entries, and handles them once the *driver*, the code that runs Raft, has applied them. A
+ * membership change takes effect when it is applied, not when it is stored as in the Raft thesis (decision
+ * 0022). It is therefore never undone, and only one may be in progress.
  */
 import { bytesOf } from './log.ts'
 import {
@@ -51,7 +51,10 @@ export function onApplied(raft: Raft, index: number): void {
   leaveJointIfDue(raft)
 }
 
-/** Proposes to leave an automatic joint consensus, if this member leads and has applied its last change. */
+/**
+ * Proposes the entry that ends joint consensus, if the membership is marked to leave it automatically, and
+ * this member leads and has applied the last membership change.
+ */
 export function leaveJointIfDue(raft: Raft): void {
   const { role, membership, log } = raft
   if (role.kind === 'leader' && membership.leavesByItself && role.changeIndex <= log.applied)

@@ -2,8 +2,9 @@
  * Raft as a pure state machine, after Ongaro and Ousterhout, "In Search of an Understandable Consensus
  * Algorithm" (the paper), and Ongaro, "Consensus: Bridging Theory and Practice" (the thesis).
  *
- * A driver creates a member with `createRaft`, calls `step` and `propose` any number of times, and then
- * executes the effects returned by `takeEffects`. All members apply the same entries in the same order.
+ * A *driver* runs the machine and does its I/O. It creates a member with `createRaft`, calls `step` and
+ * `propose` any number of times, and then executes the effects returned by `takeEffects`: messages to send,
+ * and entries to store and apply. All members apply the same entries in the same order.
  */
 import { onStored, type StoredEvent } from './effects.ts'
 import { campaign, learnFromRejection, onVoteReply, onVoteRequest } from './leader-election.ts'
@@ -28,8 +29,8 @@ export type RaftEvent =
   | { readonly kind: 'snapshotted'; readonly mark: SnapshotMetadata; readonly dropUpTo: number }
   | { readonly kind: 'transfer' | 'unreachable' | 'snapshotFailed'; readonly member: MemberId }
   /**
-   * Events for a driver that has detected the leader's failure by other means. Both are ignored if they could
-   * violate a lease.
+   * Events for a driver that has detected the leader's failure by other means. Both are ignored if the leader
+   * may still be serving reads on this member's promise to elect no other leader (its lease).
    */
   | { readonly kind: 'campaign' | 'forgetLeader' }
 

@@ -1,9 +1,10 @@
 /**
- * Linearizable reads that bypass the Raft log: ReadIndex and lease reads (thesis §6.4).
+ * Linearizable reads that bypass the Raft log: ReadIndex and lease reads (Raft thesis §6.4).
  *
  * A leader's commit index covers every completed write if the leader has committed in its term and no newer
- * leader exists. A heartbeat round sent after the read proves the second condition. So does a lease, if clock
- * drift is bounded.
+ * leader exists. The leader knows that none exists once a quorum has acknowledged a *round* of heartbeats
+ * that it sent after the read arrived. If clock drift is bounded, it also knows that while it holds a
+ * *lease*: a quorum's promise to elect no other leader before a certain time.
  */
 import { type MemberId, reachedByQuorum } from './membership.ts'
 import type { BodyOf } from './messages.ts'
@@ -20,13 +21,17 @@ export function sendHeartbeats(
 
   for (const [id, progress] of leader.progress) {
     if (id === raft.options.id) continue
-    // Cap the commit index at `match`, because the member may still hold another leader's entries above it.
+    // Cap the commit index at `match`, the last entry that the member is known to share with this leader.
+    // Above it, the member may still hold another leader's entries.
     progress.sentCommit = Math.min(progress.match, raft.log.commit)
     send(raft, id, { kind: 'heartbeat', commit: progress.sentCommit, round, sentMs, cause })
   }
 }
 
-/** Starts a ReadIndex round. The read may be dropped, in which case the driver retries. */
+/**
+ * Starts a ReadIndex round. Drops the read if this member is not the leader or too many reads wait, so the
+ * caller must be prepared to retry.
+ */
 export function beginRead(
   raft: Raft,
   read: { readonly from: MemberId; readonly id: number },

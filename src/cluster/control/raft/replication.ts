@@ -1,4 +1,10 @@
-/** Raft leader: log replication, commitment and leadership transfer (paper §5.3, §5.4.2). */
+/**
+ * Raft leader: log replication, commitment and leadership transfer (Raft paper §5.3, §5.4.2).
+ *
+ * The leader sends to each member in one of three *flows*. While `probing`, it sends one append at a time, to
+ * find the last entry on which their logs match. While `streaming`, it pipelines appends up to a *window*,
+ * the limit on unacknowledged ones. While it offers a `snapshot`, it sends no appends.
+ */
 import { bytesOf } from './log.ts'
 import { type MemberId, membersOf, NO_MEMBER, reachedByQuorum } from './membership.ts'
 import type { BodyOf, Entry } from './messages.ts'
@@ -37,7 +43,7 @@ export function extendLog(raft: Raft, leader: Leader, proposal: Proposal): void 
   leader.uncommittedBytes += bytesOf([proposal])
   if (proposal.change !== undefined) leader.changeIndex = index
 
-  // The leader acknowledges the entry to itself, which the driver delivers once the entry is durable.
+  // The leader acknowledges the entry to itself. That message is held back until the entry is durable.
   send(raft, raft.options.id, { kind: 'appended', index })
   for (const [id, progress] of leader.progress) replicate(raft, id, progress)
 }

@@ -1,4 +1,10 @@
-/** The state and options of one Raft member, with the helpers for changing role and sending messages. */
+/**
+ * The state and options of one Raft member, with the helpers for changing role and sending messages.
+ *
+ * The *driver* is the code that runs the state machine, and executes its *effects*: it sends messages, and
+ * stores and applies entries. A leader's *lease* is a quorum's promise to elect no other leader for a time,
+ * during which the leader serves reads without a round trip.
+ */
 import { Log } from './log.ts'
 import { type MemberId, type Membership, NO_MEMBER } from './membership.ts'
 import type { Body, Entry, HardState, Message, SnapshotMetadata } from './messages.ts'
@@ -12,8 +18,8 @@ export interface RaftOptions extends Window {
   readonly hasPreVote: boolean
   readonly checksQuorum: boolean
   /**
-   * A lower bound on the duration of this member's `electionTicks - 1` ticks, by any member's clock. 0
-   * disables lease reads.
+   * How long this member's promise to a leader lasts, from the sending of a heartbeat. It must not exceed the
+   * time that `electionTicks - 1` of this member's ticks take, by any member's clock. 0 disables lease reads.
    */
   readonly leaseMs: number
   readonly appendBytesMax: number
@@ -28,7 +34,7 @@ export interface RaftOptions extends Window {
   readonly storage: 'inline' | 'background'
   /** What a leader does when a membership change takes its vote. */
   readonly removedLeader: 'stepsDown' | 'stays'
-  /** Which side ensures that only one membership change is in progress. */
+  /** Whether this state machine or its driver ensures that only one membership change is in progress. */
   readonly changesCheckedBy: 'machine' | 'driver'
 }
 
@@ -84,7 +90,7 @@ export interface Raft {
   /** Number of remaining ticks during which a leader's lease may depend on this member. */
   leaseTicks: number
 
-  /** The hard state last handed to the driver. */
+  /** The term, vote and commit index that were last handed to the driver for storing. */
   hardState: HardState
   /** The output that has accumulated since the last `takeEffects`. */
   out: { send: Message[]; afterSync: Message[]; reads: ReadPoint[]; install: SnapshotMetadata | undefined }

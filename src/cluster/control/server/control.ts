@@ -5,8 +5,8 @@
  *
  * - `api/`: requests from clients and operators
  * - `member/`: the Raft driver
- * - `store/`: keys, leases and sessions
- * - `disk/`: journal and snapshots
+ * - `store/`: keys, leases, and the client sessions by which a retried write is recognized
+ * - `disk/`: Raft's write-ahead log (the journal) and its snapshots
  */
 import type { DialDeps } from '#cluster/net/dial.ts'
 import { openScope } from '#base/lib/scope.ts'
@@ -82,7 +82,8 @@ export async function startControlMember(
 }
 
 /**
- * If this member leads, transfers leadership to a ready voter, and waits up to one election timeout for it.
+ * Transfers leadership, if this member leads, to a voter that is responsive and has nearly caught up. Waits
+ * up to one election timeout for that voter to take over.
  */
 async function resign(member: Member): Promise<void> {
   const { raft, clock, settings, scope } = member

@@ -15,8 +15,8 @@ export const controlMemberLimits = {
     over: 'leases, lease reads and the age of stale reads may be wrong',
   },
   controlElectionTimeoutMs: {
-    // Long enough for TCP to retransmit a heartbeat once. etcd's 1,000 ms would leave gateways too little
-    // time for a takeover.
+    // Long enough for TCP to retransmit a heartbeat once. Gateways need the store to replace a failed
+    // coordinator, and etcd's default of 1,000 ms would leave them too little time for that.
     value: 500,
     unit: 'ms',
     what: "time without a message from the control store's leader, or four round trips if that is longer",

@@ -41,7 +41,10 @@ export const embeddedMemberOptions = {
   ...vhostOptions,
 } as const satisfies OptionTable
 
-/** Options of a standalone member, whose id and initial peers the operator chooses. */
+/**
+ * Options of a standalone member, which runs in a process of its own. The operator chooses its id and initial
+ * peers.
+ */
 export const memberOptions = {
   controlId: {
     flag: 'control-id',

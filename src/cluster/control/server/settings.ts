@@ -8,8 +8,8 @@ import type { MemberAddress } from '#cluster/control/codec/raft-messages.ts'
 import { controlMemberLimits, PENDING_READS_MAX, UNCOMMITTED_BYTES_MAX } from './limits.ts'
 
 /**
- * Limit on client sessions. At the limit, the least recently used one is evicted, and its client opens a new
- * one.
+ * Limit on client sessions, each of which holds the outcome of one client's last write for a retry. At the
+ * limit, the least recently used one is evicted, and its client opens a new one.
  */
 const SESSIONS_MAX = 1_024
 /** Limit on the unacknowledged AppendEntries messages to one follower. */
@@ -33,7 +33,8 @@ export const defaultSettings = {
   electionTicks: 15,
   heartbeatTicks: 3,
   sizeBytesMax: controlMemberLimits.controlSizeBytesMax.value,
-  // At a quarter of the size limit, a snapshot writes at most four times as much as the log that it replaces.
+  // Take a snapshot whenever the log has grown by a quarter of the store's size limit. A snapshot then writes
+  // at most four times as much as the log that it replaces.
   snapshotAfterBytes: controlMemberLimits.controlSizeBytesMax.value / 4,
   segmentBytesMax: 2 * 1024 * 1024,
   chunkBytes: 64 * 1024,
@@ -45,8 +46,8 @@ export const defaultSettings = {
 export const DRIFT = 1 + controlMemberLimits.controlClockDriftPercent.value / 100
 
 /**
- * Derives the Raft options from a member's settings. PreVote and CheckQuorum are always on, and the leader
- * lease is shortened by one tick and by the maximum clock drift.
+ * Derives the Raft options from a member's settings. PreVote and CheckQuorum are always on. The leader lease
+ * lasts one election timeout, shortened by one tick and by the maximum clock drift.
  */
 export function raftOptionsOf({
   id,

@@ -1,30 +1,34 @@
 /**
- * Admission control for work in which one node may contact many peers. A *scan* checks which of several peers
- * are available, and is cheap. A *sync* fetches data from one of them, and is expensive.
+ * Admission control for work in which one gossip member may contact many peers. A *scan* checks which of
+ * several peers are available, and is cheap. A *sync* fetches data from one of them, and is expensive. A
+ * member serves either one only if it has a free *slot*, which the requesting peer then holds for a limited
+ * time.
  *
- * If both share the same slots, scans fill them as the network grows. Rejected nodes then scan again, and
- * syncs stop everywhere (see the plot in docs/internals/gossip.md). Scans therefore have their own slots, are limited
- * in rate and fan-out, and their results are reused.
+ * If both share the same slots, scans fill them as the network grows. Rejected members then scan again, and
+ * syncs stop everywhere (see the plot in docs/internals/gossip.md). Scans therefore have their own slots, are
+ * limited in rate and fan-out, and their results are reused.
  */
 import type { Prng } from '#base/lib/prng.ts'
 import { type SlotOptions, Slots } from './slots.ts'
 
-/** Maximum number of peers in cooldown. Further peers get no cooldown. */
+/**
+ * Maximum number of peers in cooldown, which are avoided after a recent sync. Further peers get no cooldown.
+ */
 const COOLING_MAX = 1_024
 
 export interface AdmissionOptions {
   readonly syncs: SlotOptions
   /** `shared` makes scans use the sync slots. It exists only to simulate the congestion collapse. */
   readonly scans: SlotOptions | 'shared'
-  /** Minimum interval between this node's scans. Up to 50 % is added as jitter. */
+  /** Minimum interval between this member's scans. Up to 50 % is added as jitter. */
   readonly scanEveryMs: number
   readonly scanPeersMax: number
-  /** How long this node avoids a peer after a sync or an attempted sync in either direction. */
+  /** How long this member avoids a peer after a sync or an attempted sync in either direction. */
   readonly cooldownMs: number
 }
 
 /**
- * Limits the scans and syncs that a node serves, and schedules its own. `P` identifies a peer. It does no
+ * Limits the scans and syncs that a member serves, and schedules its own. `P` identifies a peer. It does no
  * I/O.
  */
 export class Admission<P> {

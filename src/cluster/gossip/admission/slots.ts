@@ -1,6 +1,6 @@
 /**
- * A fixed pool of slots that peers lease for a limited time, so a peer that disappears cannot hold one
- * forever.
+ * Limits how many peers are served at once. Each needs one of a fixed number of *slots*, which it leases for
+ * a limited time, so a peer that disappears cannot hold one forever.
  */
 
 export interface SlotOptions {

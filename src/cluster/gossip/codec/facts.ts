@@ -1,7 +1,7 @@
 /**
- * Schemas of the facts (versioned values, such as a member record or a health report) that members gossip
- * about themselves, and of the cluster-wide settings. Every field is bounded and unknown fields are dropped,
- * so a parsed value has a bounded size and a newer release may add fields.
+ * Schemas of the *facts* that members gossip about themselves, and of the cluster-wide settings. A fact is a
+ * versioned value, such as a member record or a health report. Every field is bounded and unknown fields are
+ * dropped, so a parsed value has a bounded size and a newer release may add fields.
  */
 import * as v from 'valibot'
 import { Fault } from '#base/lib/fault.ts'
@@ -9,11 +9,11 @@ import { boundedArray, integer, matching, parse, type Schema } from '#base/lib/s
 
 /** Maximum number of members in a membership table. */
 export const MEMBERS_MAX = 2_048
-/** Maximum number of failure votes that one member publishes. */
+/** Maximum number of failure votes that one member publishes. Each names a member that it could not reach. */
 export const VOTES_MAX = 32
 /** Maximum number of snapshots that one member offers. */
 export const OFFERS_MAX = 4
-/** Maximum number of names in a ranking. */
+/** Maximum number of names in a gateway's list of its most requested methods or contracts. */
 export const TOP_MAX = 16
 /** Number of registers in a HyperLogLog sketch. */
 export const SKETCH_REGISTERS = 256
@@ -62,13 +62,16 @@ export const memberRecordSchema = v.object({
   genesis: v.optional(hashSchema),
   /** Set by a replica that has the full state from before the feed (`full`), or is syncing it from a node. */
   state: v.optional(v.picklist(['full', 'syncing'])),
-  /** Set by a `syncing` replica that can read reth's database: the progress of its copy. */
+  /**
+   * Set by a `syncing` replica that can read reth's database: how much of it the replica has copied, in
+   * thousandths.
+   */
   rethPermille: v.optional(integer()),
   /**
    * Set by a replica that has the full state, from any source, and so serves keys to replicas that lack it.
    */
   isComplete: v.optional(v.literal(true)),
-  /** The newest complete snapshot of each generation that it serves on its link. */
+  /** For each generation, the newest complete snapshot that the member serves at its `link` address. */
   snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),
   /** Set by a replica that has not caught up yet, and by a master that has not read its feed yet. */
   isStarting: v.optional(v.literal(true)),
@@ -95,8 +98,8 @@ const votes = boundedArray(
 /** The most frequent names with their counts. `rest` is an upper bound for the count of any unlisted name. */
 const ranking = v.object({ top: boundedArray(pair(text(64), integer()), TOP_MAX), rest: integer() })
 /**
- * A gateway's most requested methods and contracts. `sketch` estimates the number of distinct contracts
- * (cluster/gossip/membership/distinct.ts).
+ * A gateway's most requested methods and contracts. `sketch` is a HyperLogLog sketch, from which the number
+ * of distinct contracts is estimated.
  */
 const trend = v.object({ methods: ranking, contracts: ranking, sketch: text(SKETCH_REGISTERS, /^[\da-z]*$/) })
 
@@ -126,14 +129,17 @@ export const entrySchema = v.object({
   }),
 })
 
-/** A version vector. For each member: its incarnation, then the version of each topic. */
+/**
+ * A version vector, which tells a peer what the sender has. For each member: its incarnation, then the
+ * version of each of its `TOPICS`.
+ */
 export const vectorSchema = boundedArray(
   pair(addressSchema, boundedArray(integer(), 1 + TOPICS.length)),
   MEMBERS_MAX,
 )
 
 export const settingFields = { name: text(32), value: text(1_024) }
-/** A change of a cluster-wide setting. The change with the highest `stamp` wins. */
+/** A change of a cluster-wide setting. The change with the highest `stamp`, a wall-clock time, wins. */
 export const settingSchema = v.object({ ...settingFields, stamp: integer() })
 
 export type MemberRecord = Readonly<v.InferOutput<typeof memberRecordSchema>>

@@ -1,4 +1,11 @@
-/** The wire format of gossip: one JSON object per frame. The connection identifies the sender and the receiver. */
+/**
+ * The wire format of gossip. A *frame* here is one message, encoded as a JSON object. The connection
+ * identifies the sender and the receiver.
+ *
+ * Frames belong to four protocols. HyParView chooses each member's neighbours, and Plumtree broadcasts over
+ * the connections to them. Anti-entropy repairs missed broadcasts, by comparing the versions of the *facts*
+ * that members publish about themselves. Requests go to one peer, and queries to all.
+ */
 import * as v from 'valibot'
 import { equalBytes, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { boundedArray, integer } from '#base/lib/schema.ts'
@@ -28,7 +35,10 @@ const KEEP_ALIVE = utf8('{"kind":"keepAlive"}')
 export const PIECE_CHARACTERS_MAX = 65_536
 export const QUERY_TIME_MAX_MS = 10_000
 const SETTINGS_MAX = 32
-/** Maximum number of peers in a shuffle: the sender, and some of its active and passive peers. */
+/**
+ * Maximum number of addresses in a HyParView shuffle: the sender, some of its neighbours, and some of its
+ * backup peers.
+ */
 const SAMPLE_MAX = 1 + PEER_OPTIONS.shuffleActive + PEER_OPTIONS.shufflePassive
 
 const ttl = integer(0, PEER_OPTIONS.activeWalk)
@@ -51,7 +61,9 @@ const broadcast = v.variant('kind', [
   v.object({ kind: v.literal('query'), caller: address, id, timeoutMs }),
 ])
 
-/** The kinds of work that a member does for its peers. Each kind has its own admission control. */
+/**
+ * The kinds of work that a member does for its peers. It limits the number of peers separately for each kind.
+ */
 const work = v.picklist(['probe', 'fullSync', 'genesis', 'state'])
 const request = v.variant('kind', [
   v.object({ kind: v.literal('scan'), work }),
@@ -102,7 +114,8 @@ const frame = v.variant('kind', [
   v.object({ kind: v.literal('vector'), vector: vectorSchema }),
   // `wanted` holds the sender's versions of the members for which the receiver has newer facts.
   v.object({ kind: v.literal('delta'), ...stateFields, wanted: vectorSchema }),
-  // `behind` is sent instead of a delta that would be too large, and makes the receiver run a full sync.
+  // `behind` is sent instead of a `delta` that would be too large. It makes the receiver fetch one peer's
+  // whole table of facts with a `fullSync` request.
   v.object({ kind: v.literal('behind') }),
 
   // Requests and queries

@@ -1,6 +1,10 @@
 /**
- * The events, effects and options of the HyParView state machine. A message is an effect at its sender and an
- * event at its receiver.
+ * The events, effects and options of the state machine for HyParView, the protocol that chooses a gossip
+ * member's neighbours (Leitão, Pereira and Rodrigues, DSN 2007: "the paper"). A message is an effect at its
+ * sender and an event at its receiver.
+ *
+ * Each member, which the paper calls a node, has an *active set* of neighbours and a *passive set* of backup
+ * peers. Once per *cycle* it starts a *shuffle*, in which it trades a sample of both sets with a random node.
  */
 
 /** A sample of peers. `ages[i]` is the number of cycles since some node last saw `peers[i]` alive. */
@@ -27,8 +31,8 @@ export type PeerEffect<P> =
   | PeerMessage<P>
   | { readonly kind: 'neighbourUp' | 'neighbourDown'; readonly peer: P }
   /**
-   * Requests a peer to join through, because the node may be isolated. The driver responds with
-   * `contactFound`.
+   * Requests a peer to join through, because the node may be isolated. The code that runs the state machine
+   * responds with `contactFound`.
    */
   | { readonly kind: 'findContact' }
 

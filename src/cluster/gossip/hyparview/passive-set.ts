@@ -1,6 +1,7 @@
 /**
- * HyParView's passive set: the backup peers of one node. Entries expire with age, because in a small overlay
- * no new peer would ever displace a dead one.
+ * The passive set of the HyParView gossip protocol: the backup peers with which a member replaces a lost
+ * neighbour. Members trade random *samples* of these sets once per *cycle*, the protocol's period. Entries
+ * expire with age, because in a small network no new peer would ever displace a dead one.
  */
 import type { Prng } from '#base/lib/prng.ts'
 import type { PeerOptions } from './messages.ts'

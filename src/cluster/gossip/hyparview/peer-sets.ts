@@ -1,9 +1,11 @@
 /**
- * HyParView membership (Leitão, Pereira and Rodrigues, DSN 2007, section 4).
+ * HyParView membership (Leitão, Pereira and Rodrigues, DSN 2007, section 4). As in the paper, a *node* here
+ * is a gossip member, and a *link* is the connection between two neighbours.
  *
  * A node keeps links to a few neighbours (the active set) and the addresses of more peers (the passive set).
- * Random walks insert a joining node, shuffles mix the passive sets, and a passive peer replaces a lost
- * neighbour.
+ * It joins through a *contact*, any running node, and random walks from there find it further neighbours. In
+ * each periodic *cycle* it starts a *shuffle*, which trades some addresses with a random node. A passive peer
+ * replaces a lost neighbour.
  *
  * The two sets are disjoint, and neither contains the node itself. Links eventually become symmetric despite
  * lost or reordered messages, because a node responds to a keep-alive from a non-neighbour with `disconnect`.
@@ -116,9 +118,10 @@ export class PeerSets<P> {
     if (!this.#unlink(peer, effects)) return
     this.#remember(peer, 0)
 
-    // Search all passive peers only if no link is left, and try a single one if few are left. Otherwise wait for the
-    // next cycle, as in the paper. Each join evicts about five nodes, so if each of them contacted every passive
-    // peer, a join would cost a hundred connections.
+    // Search all passive peers only if no link is left, and try a single one if few are left. Otherwise wait
+    // for the next cycle, as in the paper. A joiner gains about five neighbours, each of which evicts one
+    // node. If these five each contacted up to 30 passive peers, a join could cost more than a hundred
+    // connections.
     if (this.#isIsolated()) this.#search(effects)
     else if (this.#pendingPeer === undefined && this.#hasFew()) this.#search(effects, 1)
   }
@@ -216,8 +219,8 @@ export class PeerSets<P> {
   }
 
   /**
-   * Rejects a neighbour request. Unlike in the paper, the node also probes its links, at most once per cycle,
-   * because the active set may be full of dead nodes.
+   * Rejects a neighbour request. Unlike in the paper, the node also sends its neighbours keep-alives, at most
+   * once per cycle, because the active set may be full of dead nodes.
    */
   #reject(peer: P, effects: Effects<P>): void {
     this.#send('reject', peer, effects)

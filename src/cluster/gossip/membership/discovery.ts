@@ -1,6 +1,11 @@
 /**
- * Service discovery: finds replicas, masters, state and snapshot servers, and the feed in the records of
- * other members.
+ * Service discovery: finds replicas, masters, state and snapshot servers, and the feed in the *records* that
+ * other members gossip about themselves.
+ *
+ * A member's *link address* is where it serves its role, and `owner` is its gossip address. A member is
+ * *failing* if several members have voted that they cannot reach it, or if it has been silent for too long. A
+ * *state server* is a replica that has the full state or is syncing it, and from which other replicas can
+ * copy it.
  */
 import type { JsonInteger } from '#base/lib/json-integer.ts'
 import type { Members } from '#cluster/link/directory.ts'
@@ -17,9 +22,9 @@ const STATE_SERVERS_MAX = 4
 /**
  * Returns the link addresses of the replicas and masters that a gateway should connect to.
  *
- * Failing members other than on-demand replicas stay listed until they are forgotten. A gateway's own link
- * detects a failure sooner and more reliably, and a wrong vote must not take a working replica out of service
- * (docs/decisions/0021).
+ * Failing members other than on-demand replicas stay listed until gossip forgets them, after a long silence.
+ * A gateway's own link detects a failure sooner and more reliably, and a wrong vote must not take a working
+ * replica out of service (docs/decisions/0021).
  */
 export function directoryOf(membership: MembershipView): Members {
   const withRole = (role: string): KnownMember[] =>
@@ -83,7 +88,7 @@ export function bestStateServers(membership: MembershipView): { servers: string[
 
 /**
  * Returns the link addresses of live members that serve a snapshot, best first. The best server of each
- * generation is listed before all others, so that the limit on the list's length drops no generation.
+ * generation is listed before all other servers, so that the limit on the list's length drops no generation.
  */
 export function snapshotServers(membership: MembershipView): string[] {
   const { self, own } = membership
@@ -121,8 +126,8 @@ function compareSnapshotServers(a: KnownMember, b: KnownMember, self: string): n
  * Returns the feed address, chain id and genesis hash that the masters announce, or undefined if no master is
  * known. Live masters take precedence.
  *
- * @param own the feed that the store has been reading. It is kept while a live master announces it, even if a
- *   new generation exists.
+ * @param own the feed that this replica's store has been reading. It is kept while a live master announces
+ *   it, even if a new generation exists.
  */
 export function discoverChain(
   membership: MembershipView,
@@ -152,8 +157,8 @@ export function discoverChain(
 }
 
 /**
- * Returns the members' link addresses that are reachable from this machine. Members in the `avoid` setting
- * are omitted, unless no serving member would remain.
+ * Returns the members' link addresses that are reachable from this machine. Members that an operator has
+ * named in the cluster-wide setting `avoid` are omitted, unless no live, started member would remain.
  */
 export function linksOf(members: readonly KnownMember[], { self, settings }: MembershipView): string[] {
   const reachable = members.filter(
@@ -174,8 +179,8 @@ export function hostOf(address: string): string {
 }
 
 /**
- * Returns true if `self` can reach an address that `owner` announced. A local address is valid only on its
- * owner's machine.
+ * Returns true if `self` can reach an address that `owner` announced. A local address (loopback or a Unix
+ * socket) is valid only on its owner's machine.
  */
 function reaches(self: string, owner: string, address: string): boolean {
   const firstBroker = /^kafka:\/\/([^,/]+)/.exec(address)?.[1]

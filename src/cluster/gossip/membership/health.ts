@@ -1,8 +1,9 @@
 /**
- * Derives the health of each member from the membership table.
+ * Derives the health of each member from the membership table, which has a row with the *facts* that each
+ * member has gossiped about itself. One such fact lists a member's *votes*: the members that it cannot reach.
  *
- * A member is failing if enough distinct members have voted that they cannot reach it, or if it has published
- * nothing for too long. The result is never final: a newer fact from the member voids the votes.
+ * A member is failing if enough distinct members have voted against it, or if it has published nothing for
+ * too long. The result is never final: a newer fact from the member voids the votes.
  */
 import { gossipLimits } from '#cluster/gossip/limits.ts'
 import type { Row } from './table.ts'
@@ -32,6 +33,8 @@ export interface KnownMember extends Row {
 /**
  * Returns all members with their health, sorted by name. A member that has restarted at another address is
  * listed once.
+ *
+ * @param votesWanted the number of votes that mark a member as failing. A small cluster needs fewer.
  */
 export function assessHealth(
   rows: ReadonlyMap<string, Row>,
@@ -97,7 +100,8 @@ function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string,
   const reporters = new Map<string, Set<string>>()
   for (const { owner, votes } of rows.values()) {
     for (const { against, incarnation, votedMs } of votes) {
-      // Skip a vote that concerns another incarnation, has expired, or was voided by a newer fact of its target.
+      // Skip a vote if its target has restarted since (it has another incarnation), if it has expired, or if
+      // a newer fact of its target has voided it.
       const target = rows.get(against)
       if (target?.incarnation !== incarnation || nowMs - votedMs > VOTE_WINDOW_MS) continue
       if (target.lastSeenMs >= votedMs + FLAP_GUARD_MS) continue

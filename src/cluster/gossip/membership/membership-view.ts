@@ -1,6 +1,10 @@
 /**
  * One member's view of the cluster: the membership table including its own row, the gossip settings, and the
  * cluster name.
+ *
+ * A row holds the versioned *facts* that a member publishes about itself, such as its *record* (name, role
+ * and services), and an *entry* is a message with some of them. A member's *incarnation* is a number that
+ * rises with each restart, so that its new facts replace the old ones.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -18,15 +22,15 @@ import { Settings } from './settings.ts'
 import { type Row, silentMsOf, Table } from './table.ts'
 
 /**
- * How long assessed health is cached. An urgent change clears the cache, whereas the effects of passing time
- * and of routine health reports can wait this long.
+ * How long the members' assessed health is cached. A change to a record, a failure vote or a setting clears
+ * the cache, whereas the effects of passing time and of routine health reports can wait this long.
  */
 const HEALTH_CACHE_MS = 1_000
 /** How many addresses of forgotten members are kept and dialled occasionally. */
 const LOST_MAX = 16
 /**
- * How far in the future a setting's stamp may be. A later one is ignored, because no new change could
- * override it.
+ * How far in the future the timestamp of a setting's change may be. A later change is ignored, because the
+ * highest timestamp wins, so no new change could override it.
  */
 const STAMP_AHEAD_MAX_MS = 365 * 86_400_000
 const REJECTION_LOG_INTERVAL_MS = 60_000
@@ -217,8 +221,9 @@ export class MembershipView {
   }
 
   /**
-   * Refutes facts about this member that it has not published, by raising its incarnation, and returns true
-   * if it had to. An earlier incarnation whose clock was ahead leaves such facts behind.
+   * Handles an entry about this member that is newer than its own row. An earlier run whose clock was ahead
+   * leaves such entries behind, because incarnations start at the wall-clock time. The member then raises its
+   * incarnation above the entry's, so that its real facts win, and returns true.
    */
   #refute({ incarnation, facts }: Entry): boolean {
     const isAhead = TOPICS.some(

@@ -1,6 +1,7 @@
 /**
- * Aggregates the responses to a gossip query. A member that did not respond may be dead or just slow, and the
- * error bounds cover both cases.
+ * Aggregates the responses to a gossip query, which asks every member for its current health report (head,
+ * generation and load). A member that did not respond may be dead or just slow, and the error bounds cover
+ * both cases.
  */
 import type { SnapshotOffer, HealthReport } from '#cluster/gossip/codec/facts.ts'
 import type { KnownMember } from './health.ts'
@@ -17,8 +18,8 @@ export interface Bounded {
 /**
  * Computes the count, sum, minimum and maximum of one field of the health reports.
  *
- * `value` covers the members that responded. `error` is how far it would move if the others were included
- * with their last known report. Returns undefined if no response has the field.
+ * `value` covers the members that responded. `error` is how far it would move if the members that did not
+ * respond were included with their last known report. Returns undefined if no response has the field.
  */
 export function aggregate(
   members: readonly KnownMember[],
@@ -61,7 +62,7 @@ export function snapshotHolders(
   })
 }
 
-/** Lists the replicas that have the full state at a matching block. */
+/** Lists the replicas that have the full state, and whose response reports a head that matches the filter. */
 export function holders(
   members: readonly KnownMember[],
   responses: QueryResponses,

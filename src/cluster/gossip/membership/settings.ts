@@ -7,11 +7,14 @@ import type { Setting } from '#cluster/gossip/codec/facts.ts'
 import { VOTES_MIN } from './health.ts'
 
 const SETTINGS = {
-  /** The number of distinct failure votes that mark a member as failing. */
+  /** The number of members that must report that they cannot reach a member, to mark it as failing. */
   votes: { defaultValue: '3', range: [VOTES_MIN, 16] },
   /** How long a member may be silent before it is forgotten. */
   'forget-seconds': { defaultValue: '900', range: [60, 604_800] },
-  /** Comma-separated names of members that the directory omits. */
+  /**
+   * Comma-separated names of members that other members do not connect to, as long as an alternative is
+   * available.
+   */
   avoid: { defaultValue: '', range: undefined },
 } as const
 

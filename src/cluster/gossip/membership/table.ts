@@ -1,8 +1,12 @@
 /**
- * The membership table: one member's copy of the facts of all members.
+ * The membership table: one member's copy of the *facts* that all members gossip about themselves. A member
+ * has one fact for each *topic*: its record (name, role and services), its health report, its failure votes
+ * against members that it cannot reach, and its most frequent requests. An *entry* is a message with some
+ * facts of one member, their *owner*.
  *
  * Only its owner changes a fact, so the highest version wins. Two tables converge when each sends the facts
- * that the other's version vector lacks. A new incarnation replaces all facts of the previous one.
+ * that the other's version vector lacks. A member's *incarnation* rises when it restarts, and a new
+ * incarnation replaces all facts of the previous one.
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import { gossipLimits } from '#cluster/gossip/limits.ts'
@@ -58,8 +62,8 @@ export class Table {
   }
 
   /**
-   * Merges the newer facts of an entry. Facts of a member without a record are ignored until the next
-   * exchange delivers both. This member's own entry is exempt from the size limits.
+   * Merges the newer facts of an entry. Facts of a member whose record is unknown are ignored, until a later
+   * entry delivers them together with the record. This member's own entry is exempt from the size limits.
    */
   merge({ owner, incarnation, upMs, facts: received }: Entry, nowMs: number, whose?: 'own'): MergeResult {
     const before = this.#rows.get(owner)
@@ -150,7 +154,8 @@ export function silentMsOf({ upMs, facts }: Pick<Entry, 'upMs' | 'facts'>): numb
 
 /**
  * Dates a vote by the local clock. A delayed entry makes all its facts look more recent, so a vote keeps the
- * earliest time estimated for it. Otherwise such an entry could move the vote past the fact that voided it.
+ * earliest time estimated for it. A vote is void once its target has published a newer fact, and a later
+ * estimate could make it count again.
  */
 function dated(vote: Vote, estimatedMs: number, earlier: readonly DatedVote[]): DatedVote {
   const same = earlier.find(({ against, atMs }) => against === vote.against && atMs === vote.atMs)

@@ -17,8 +17,8 @@ export interface Ranked {
 }
 
 /**
- * Summarizes one gateway's request counts: the top methods, the top contracts, and a sketch of the distinct
- * contracts.
+ * Summarizes one gateway's request counts: the top methods, the top contracts, and a HyperLogLog sketch for
+ * counting the distinct contracts.
  */
 export function trendOf({
   methods,
@@ -49,7 +49,10 @@ function rankingOf(counts: ReadonlyMap<string, number>): Ranking {
   return { top: all.slice(0, TOP_MAX), rest: all[TOP_MAX]?.[1] ?? 0 }
 }
 
-/** Sums the rankings of several members. Each ranking that omits a name adds its `rest` to that name's error. */
+/**
+ * Sums the rankings of several members. A ranking that omits a name may have counted it up to `rest` times,
+ * its highest unlisted count, so `rest` is added to that name's error.
+ */
 function mergeRankings(rankings: readonly Ranking[]): Ranked[] {
   const counts = new Map<string, number>()
   for (const [name, count] of rankings.flatMap(({ top }) => top))

@@ -1,7 +1,8 @@
 /**
- * The addresses through which a member joins: its `--join` list, with each name that resolves to several
- * members (such as a headless Service in Kubernetes) replaced by their addresses. Without that, every dial of
- * the name would reach the same member, which may be this member itself.
+ * The *contacts*, or addresses through which a member joins the gossip network: its `--join` list, with each
+ * name that resolves to several members (such as a headless Service in Kubernetes) replaced by their
+ * addresses. Without that replacement, every dial of the name would reach the same member, which may be this
+ * member itself.
  */
 import type { Clock } from '#base/io/clock.ts'
 
@@ -53,7 +54,10 @@ export class Contacts {
     if (this.#addresses.includes(address)) this.#members.set(address, member)
   }
 
-  /** Resolves the contacts again if a refresh is due, which is more often while the member is isolated. */
+  /**
+   * Resolves the contacts again if a refresh is due, which is more often while the member has no gossip
+   * neighbours.
+   */
   tick(state: keyof typeof REFRESH_MS): void {
     if (this.#clock.nowMs() - this.#refreshedMs >= REFRESH_MS[state]) void this.#refresh()
   }

@@ -1,6 +1,11 @@
 /**
- * The gossip driver: runs one node's state machine (node.ts) over real connections. It handles keep-alives,
- * shuffle cycles, timers and the search for a contact.
+ * The gossip driver: runs the state machine of one gossip node (node.ts) over real connections. A *node* here
+ * is a gossip member. Its machine combines HyParView, which chooses a few *neighbours*, and Plumtree, which
+ * broadcasts through them.
+ *
+ * At each periodic *tick*, the driver sends keep-alives and drops silent neighbours. While the node has none,
+ * it dials a *contact*, an address through which it may join. While the membership is stable, a node is
+ * *idle*, and ticks less often.
  */
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -21,7 +26,10 @@ import { onTick } from '#base/io/ticks.ts'
 const NEIGHBOUR_TIMEOUT_MS = { min: 4 * TICK_MS, max: PROBE_TIMEOUT_MS }
 /** Extra ticks before a new neighbour times out, because it may have to be dialled first. */
 const GRACE_TICKS = PROBE_TIMEOUT_MS / TICK_MS
-/** Interval between HyParView's cycles, which shuffle and refill the active set. */
+/**
+ * Interval between HyParView's *cycles*, in which a node replaces missing neighbours and trades backup
+ * addresses with a peer.
+ */
 const CYCLE_TICKS = 10_000 / TICK_MS
 /** A node with fewer than three neighbours runs a cycle this soon after it has lost one. */
 const EARLY_CYCLE_TICKS = 2
@@ -51,7 +59,10 @@ export interface GossipDriverDeps {
   readonly onNeighbour: (peer: string) => void
   /** Called when a neighbour's connection breaks or times out. */
   readonly onNeighbourLost: (peer: string) => void
-  /** Called when an announced broadcast could not be fetched, so that anti-entropy delivers its content instead. */
+  /**
+   * Called when a neighbour has announced a broadcast whose content could not be fetched. The member must
+   * then get that content by comparing its data with its neighbours' (anti-entropy).
+   */
   readonly onMissed: () => void
   /** Called when a contact belongs to another cluster, has another secret, or is not a gossip member. */
   readonly onRejected: (fault: Fault) => void
@@ -215,8 +226,9 @@ export class GossipDriver {
   }
 
   /**
-   * Returns the ticks of silence after which a neighbour times out. The limit leaves time for TCP to
-   * retransmit a keep-alive twice, or once if the neighbour is idle and therefore sends them less often.
+   * Returns the ticks of silence after which a neighbour times out: one tick and three round-trip timeouts,
+   * within `NEIGHBOUR_TIMEOUT_MS`. The limit leaves time for TCP to retransmit a keep-alive twice, or once if
+   * the neighbour is idle and therefore sends them less often.
    */
   #silentTicksMax(peer: string): number {
     const { min, max } = NEIGHBOUR_TIMEOUT_MS

@@ -1,9 +1,10 @@
 /**
- * A member's connection pool, keyed by peer address.
+ * A member's pool of gossip connections, keyed by peer address. A *frame* here is one gossip message, and a
+ * *tick* is one round of the member's periodic work.
  *
  * Sending to a peer without a connection dials one. The dialling side closes idle connections, so only those
- * to neighbours stay open. If two peers dial each other simultaneously, both send on the same connection, and
- * the other one times out as idle.
+ * to the member's neighbours, which get regular keep-alives, stay open. If two peers dial each other
+ * simultaneously, both send on the same connection, and the other one times out as idle.
  */
 import { dial, type DialDeps } from '#cluster/net/dial.ts'
 import type { PeerIdentity } from '#cluster/net/handshake-machine.ts'
@@ -42,7 +43,8 @@ export interface LinksDeps extends DialDeps {
   readonly isAwaited?: (peer: string) => boolean
   /**
    * Returns false for an address at which no member needs to be running. A failed dial of such an address is
-   * not recorded in the process's table of peers (cluster/net/peers.ts).
+   * not recorded in the table in which the process reports the health of its connections
+   * (cluster/net/peers.ts).
    */
   readonly isExpected?: (address: string) => boolean
 }
@@ -84,7 +86,10 @@ export class Links {
     return this.#byPeer.get(peer)?.[0]?.roundTrip
   }
 
-  /** Returns true if the peer is connected, and tolerates the keep-alives of an idle member. */
+  /**
+   * Returns true if the peer is connected, and its protocol version tolerates the less frequent keep-alives
+   * of an idle member.
+   */
   allowsIdling(peer: string): boolean {
     return (this.#byPeer.get(peer)?.[0]?.version ?? 0) >= IDLE_TICK_VERSION
   }

@@ -1,6 +1,6 @@
 /**
- * Combines HyParView and Plumtree into the state machine of one gossip node. HyParView chooses the links, and
- * Plumtree broadcasts over them.
+ * Combines two gossip protocols into the state machine of one member, which both call a node. HyParView
+ * chooses the member's neighbours, and Plumtree broadcasts over the connections to them.
  */
 import type { PeerEffect, PeerEvent, PeerMessage } from '#cluster/gossip/hyparview/messages.ts'
 import type { PeerSets } from '#cluster/gossip/hyparview/peer-sets.ts'

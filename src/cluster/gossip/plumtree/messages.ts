@@ -1,10 +1,15 @@
 /**
- * The events, effects and options of the Plumtree state machine. A message is an effect at its sender and an
- * event at its receiver.
+ * The events, effects and options of the state machine for Plumtree, the gossip broadcast protocol. A message
+ * is an effect at its sender and an event at its receiver.
+ *
+ * A *node* here is a gossip member, and a *link* its connection to a neighbour. A node pushes a broadcast's
+ * payload over its *eager* links, which form a spanning tree, and only announces it over its *lazy* links.
+ * `graft` makes a link eager, and `prune` makes it lazy.
  */
 
 /**
- * The highest round. The counter saturates here, so a node can always forward a message that it has accepted.
+ * The highest round, which counts a broadcast's hops. The counter saturates here, so a node can always
+ * forward a message that it has accepted.
  */
 export const ROUND_MAX = 255
 
@@ -39,7 +44,8 @@ export type TreeEffect<P, T> =
   /** Schedules a `woken` event, replacing any earlier timer. */
   | { readonly kind: 'wake'; readonly atMs: number }
   /**
-   * Requests anti-entropy, which must deliver the content of an announced payload that could not be fetched.
+   * Reports that an announced payload could not be fetched. The member must then get its content by comparing
+   * its data with its neighbours' (anti-entropy).
    */
   | { readonly kind: 'repair' }
 
@@ -61,9 +67,12 @@ export interface TreeOptions {
   readonly batchMax: number
   /** How long to wait for an announced payload before the first graft, plus up to 50 % jitter. */
   readonly graftAfterMs: number
-  /** How long to wait before grafting the next announcer. */
+  /**
+   * How long to wait for a grafted payload, before requesting it from the next neighbour that has announced
+   * it.
+   */
   readonly graftAgainMs: number
-  /** A lazy link replaces the eager one if it is shorter by this many rounds. */
+  /** A lazy link replaces the eager one if its path from the origin is shorter by this many hops. */
   readonly shorterByRounds: number
   /** Payloads more recent than this are announced to a new neighbour. */
   readonly recentMs: number

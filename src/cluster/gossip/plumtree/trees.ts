@@ -1,13 +1,15 @@
 /**
- * Plumtree broadcast (Leitão, Pereira and Rodrigues, SRDS 2007, section 3).
+ * Plumtree broadcast (Leitão, Pereira and Rodrigues, SRDS 2007, section 3). As in the paper, a *node* here is
+ * a gossip member, and a *link* is its connection to a neighbour.
  *
- * Payloads are pushed over eager links, and only their ids over lazy links. A duplicate makes its link lazy,
- * so the first broadcast leaves a spanning tree. An id whose payload does not follow makes its link eager
- * again, which repairs the tree.
+ * Payloads are pushed over *eager* links. Over *lazy* links they are only announced, by a *notice* with their
+ * id. A node that receives a duplicate *prunes* that link, which makes it lazy, so the first broadcast leaves
+ * a spanning tree. If an announced payload does not follow, the node *grafts* the announcing link, which
+ * makes it eager again and repairs the tree.
  *
- * Unlike in the paper, a node keeps many trees over the same links. A prune applies in one direction only,
- * and is never sent to the parent, because two reordered payloads could otherwise disconnect a node. A
- * payload is delivered at most once while its id is retained.
+ * Unlike in the paper, a node keeps many trees over the same links, by default one for each origin. A prune
+ * applies in one direction only, and is never sent to the parent, because two reordered payloads could
+ * otherwise disconnect a node. A payload is delivered at most once while its id is retained.
  */
 import type { Prng } from '#base/lib/prng.ts'
 import {
@@ -181,7 +183,8 @@ export class Trees<P, T> {
     const wanted = new Map<P, Notice[]>()
     for (const [id, missing] of this.#missing) {
       if (missing.dueMs <= this.#nowMs) {
-        // Request the payload from its next announcer, or leave it to anti-entropy if all have been tried.
+        // Request the payload from its next announcer. If all have been tried, emit `repair`, so that the
+        // member gets the content by comparing its data with its neighbours' (anti-entropy).
         const [first] = missing.announcers
         if (first === undefined) {
           this.#missing.delete(id)

@@ -1,6 +1,10 @@
 /**
- * Runs admission control (admission/admission.ts) over the network. Each kind of work has its own slots and
- * scan schedule.
+ * Runs admission control (admission/admission.ts) over the gossip network. A member that needs data first
+ * *scans* a few peers, which checks that they are available, and then *syncs*: it fetches the data from one
+ * that has responded.
+ *
+ * A member serves a scan or a sync only if it has a free *slot*, which the requesting peer then holds for a
+ * limited time. Each kind of work has its own slots and scan schedule.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -79,7 +83,8 @@ export function createAdmissionControl({
         ),
       )
 
-      // Use one fixed time for the whole loop, so that no cooldown expires and each peer is tried only once.
+      // `next` skips a peer until its cooldown has passed. Use one fixed time for the whole loop, so that no
+      // cooldown expires and each peer is tried only once.
       const startMs = clock.nowMs()
       for (let peer = machine.next(startMs); peer !== undefined; peer = machine.next(startMs)) {
         if (!known.includes(peer)) continue

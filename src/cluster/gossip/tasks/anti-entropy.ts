@@ -1,11 +1,13 @@
 /**
- * Anti-entropy: keeps a member's table in sync, whichever broadcasts it has missed.
+ * Anti-entropy: keeps a member's table of *facts*, the versioned values that members gossip about themselves,
+ * in sync, whichever broadcasts it has missed.
  *
- * Once a second the member sends its version vector to one neighbour, and two more frames deliver what each
- * side lacks. Routine health reports and trends spread only this way.
+ * Once a second the member starts an *exchange*: it sends its version vector to one neighbour, and two
+ * `delta` messages deliver the facts that each side lacks. Routine health reports and request statistics
+ * spread only this way.
  *
- * A member that is new, was disconnected or is far behind runs one full sync from a single peer. Until then
- * it requests no deltas, because every neighbour would send the same data.
+ * A member that is new, was disconnected or is far behind runs one *full sync*, which fetches the whole table
+ * from a single peer. Until then it requests no deltas, because every neighbour would send the same data.
  */
 import { gossipLimits, TICK_MS } from '#cluster/gossip/limits.ts'
 import type { Entry, Vector } from '#cluster/gossip/codec/facts.ts'
@@ -68,7 +70,8 @@ export class AntiEntropy {
     this.#ticks %= EXCHANGE_TICKS
     this.#expeditedTicks = Math.max(0, this.#expeditedTicks - 1)
 
-    // Do not forget silent members soon after a full sync, because its source may have been disconnected too.
+    // Do not forget silent members soon after a full sync. The peer that served it may have been disconnected
+    // too, so that live members still look silent in its table.
     if (clock.nowMs() - this.#fullSyncMs > STALE_AFTER_MS) membership.forgetSilent()
 
     const neighbour = active[this.#exchanges % active.length] as string

@@ -3,9 +3,9 @@
  * advertises.
  *
  * Gossip itself does not notice, because it also runs over the connections that the member dials. So the
- * member asks its neighbours, or its contacts while it has none, to dial that address and to report who
- * responded. Each request has its own connection, because the pooled ones are keyed by the very address that
- * is being checked.
+ * member asks its gossip neighbours, or its `--join` addresses while it has none, to dial that address and to
+ * report who responded. Each request has its own connection, because the pooled ones are keyed by the very
+ * address that is being checked.
  */
 import * as v from 'valibot'
 import { isLocal } from '#base/io/net/transport.ts'
@@ -174,8 +174,8 @@ export class DialBack {
   }
 
   /**
-   * Opens a connection for the duration of `use`. The connection is not listed in the process's table of
-   * peers.
+   * Opens a connection for the duration of `use`. It is left out of the table in which the process reports
+   * the health of its connections.
    */
   async #call<T>(
     address: string,

@@ -1,11 +1,12 @@
 /**
- * The gossip failure detector. A member votes against another only after two of its own probes have failed.
+ * The gossip failure detector. A member gossips a *vote* against another one after two of its own probes have
+ * failed. With enough votes against it, a member counts as *failing*.
  *
- * It probes in three cases:
- * - A neighbour's connection has broken.
+ * A member probes in three cases:
+ * - The connection to one of its gossip neighbours has broken.
  * - A member has some votes, but too few. Random members probe it, because its other neighbours may be dead.
- * - A member has just been marked failing. Every member then probes its successor by address, because a
- *   member may have died together with all its neighbours.
+ * - A member has just been marked failing. Every member then probes the live member with the next higher
+ *   address, because a member may have died together with all its neighbours.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import { type KnownMember, VOTE_WINDOW_MS } from '#cluster/gossip/membership/health.ts'

@@ -1,6 +1,6 @@
 /**
- * Transfers the genesis file in pieces from any member that has it, and verifies it against the hash in a
- * master's record.
+ * Transfers the genesis file in pieces from any gossip member that has it, and verifies it against the hash
+ * that a master has announced.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { toHex, utf8 } from '#base/lib/bytes.ts'

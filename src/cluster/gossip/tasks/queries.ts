@@ -1,9 +1,9 @@
 /**
  * Cluster-wide queries: collects a current health report from every member.
  *
- * The query is broadcast, and members respond directly. Halfway to the timeout the caller contacts the
- * missing members individually, so a tree under repair hides no member. Late responses are counted in a
- * metric.
+ * The query is broadcast through gossip, and each member responds directly to the *caller*, the member that
+ * sent it. Halfway to the timeout the caller contacts the missing members individually, because a broadcast
+ * may miss some while a failure is being repaired. Late responses are counted in a metric.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Timer } from '#base/io/clock.ts'
@@ -16,7 +16,8 @@ import type { TaskDeps } from './deps.ts'
 /** Maximum number of concurrent queries that a member sends. It serves as many from other members. */
 const QUERIES_MAX = 8
 /**
- * The window over which responses are spread, per member, so that they do not overload the caller's listener.
+ * Each member delays its response by a random time, of up to this long multiplied by the number of members,
+ * so that the responses do not overload the caller's listener.
  */
 const SPREAD_MS_PER_MEMBER = 1
 /** Maximum number of missing members that the caller contacts individually. */

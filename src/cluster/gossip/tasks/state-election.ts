@@ -1,11 +1,13 @@
 /**
- * Decides whether a replica with `--state sync` downloads the state from a node, or follows a replica that
- * has it or is downloading it. All replicas can therefore have the same options, the node serves its state
- * once, and the download resumes elsewhere if its replica is lost.
+ * Decides whether a replica with `--state sync` downloads the state from a node, or *follows* a replica that
+ * has it or is downloading it, which means to copy the state from that replica. All replicas can therefore
+ * have the same options, the node serves its state once, and the download resumes elsewhere if its replica is
+ * lost.
  *
  * A replica always follows one that has the full state. Otherwise, a replica that can read reth's database
- * takes precedence over one that cannot, and the copy with more progress takes precedence over the others.
- * Such a copy is shared only when it is complete, so switching to another replica would lose its progress.
+ * takes precedence over one that cannot. Among those that can, the one that has copied the most of it takes
+ * precedence. Such a copy is shared only when it is complete, so switching to another replica would lose its
+ * progress.
  *
  * Among equals, a replica that is downloading keeps doing so, unless another one is also downloading and has
  * a lower address. Two downloads at once only cost the node some work, so the replicas need not agree.
@@ -67,7 +69,8 @@ export class StateElection {
       ...leaders.map(({ record }) => record.rethPermille ?? NO_ACCESS),
     )
 
-    // Stop following for a while if neither this replica nor the best of those has made progress for too long.
+    // Stop following for a while if neither this replica nor the most advanced one that it could follow has
+    // made progress for too long.
     const hasMoved = progress !== this.#progress || leaderPermille !== this.#leaderPermille
     if (progress === undefined || hasMoved || !this.#isFollowing) this.#movedMs = nowMs
     this.#progress = progress

@@ -1,9 +1,10 @@
 /**
- * Chooses the replica from which this one syncs the full state, and holds one of that server's slots during
- * the sync.
+ * Chooses the *server*, the replica from which this one syncs the full state. A server admits only a few
+ * syncing replicas at once, by leasing each of them a *slot*. This replica renews its slot throughout the
+ * sync.
  *
- * The slots keep twenty new replicas from overloading one server. They queue instead, and each replica that
- * finishes can serve the next.
+ * The slots keep a burst of new replicas from overloading one server. The replicas queue instead, and each
+ * one that finishes can serve the next.
  */
 import { linksOf, stateServers } from '#cluster/gossip/membership/discovery.ts'
 import { waitForTick } from '#base/io/ticks.ts'
@@ -17,7 +18,7 @@ const STALL_MS = 60_000
 export interface StateSyncClient {
   /** Returns the synced fraction of the state, or undefined while this replica needs none. */
   progress(): number | undefined
-  /** Sets the link address of the server to sync from. An empty list means that there is none. */
+  /** Sets the address at which the chosen server serves the state. An empty list means that there is none. */
   setServers(links: readonly string[]): void
 }
 

@@ -1,6 +1,6 @@
 /**
- * Fuzzes one gossip member with frames from authenticated peers: well-formed random frames, the same with a
- * corrupted byte, and random bytes.
+ * Fuzzes one gossip member with *frames*, the messages of the gossip protocol, from authenticated peers:
+ * well-formed random frames, the same with a corrupted byte, and random bytes.
  */
 import assert from 'node:assert/strict'
 import { faultCode } from '#base/lib/fault.ts'
@@ -34,7 +34,7 @@ const CAPS = {
   payloads: TREE_OPTIONS.payloadsMax,
   missing: TREE_OPTIONS.missingMax,
   members: gossipLimits.membersMax.value,
-  // Allow some extra bytes, because the member's own facts are exempt from the limit.
+  // Allow some extra bytes, because the data that the member gossips about itself is exempt from the limit.
   factBytes: FACTS_BYTES_MAX + 8_192,
   connections: CONNECTIONS_MAX,
 }

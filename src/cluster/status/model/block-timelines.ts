@@ -1,8 +1,10 @@
 /**
- * Block timelines: when each block reached the node, the feed, each replica and the served head.
+ * Block timelines for the dashboard: when each block reached the node, the feed, each replica and the served
+ * head.
  *
- * The module does no I/O; its caller passes in the events of the members' reports. Blocks are keyed by hash, so a
- * reorg yields two blocks with the same number. An event of an unknown block is ignored, because the next report repeats it.
+ * The module does no I/O. Its caller passes in these events from the reports that the members send
+ * periodically. Blocks are keyed by hash, so a reorg yields two blocks with the same number. An event of an
+ * unknown block is ignored, because the next report repeats it.
  */
 import type { BlockTimeline } from '#cluster/status/contract.ts'
 import { medianMs } from '#ethereum/chain/header/timestamps.ts'
@@ -40,8 +42,8 @@ export interface BlockTimelines {
   /**
    * Records that a replica has applied the block and its ancestors.
    *
-   * @param oldest the hash of the oldest block in the report. Earlier blocks are left unchanged, because the
-   * report does not show when they were applied.
+   * @param oldest the hash of the oldest block in the gateway's report that this event comes from. Earlier
+   *   blocks are left unchanged, because that report does not show when they were applied.
    */
   applied(hash: string, replica: string, atMs: number, oldest?: string): void
   /** Records that the served head has reached the block and its ancestors. `oldest` is as in `applied`. */

@@ -1,13 +1,14 @@
 /**
- * Clock offset estimation: converts the timestamps of other machines to the dashboard's clock.
+ * Clock offset estimation: converts the timestamps in the members' reports to the dashboard's clock.
  *
- * The offset of a writer is the smallest difference between arrival time and write time among its recent
- * reports. Clock skew therefore distorts a delay by at most the latency of the fastest report.
+ * The offset of a *writer*, the member that made a report, is the smallest difference between arrival time
+ * and write time among its recent reports. Clock skew therefore distorts a delay by at most the latency of
+ * the fastest report.
  */
 import { LRUCache } from 'lru-cache'
 
 const REPORTS_KEPT = 32
-/** Above this, the writer that has been silent longest is forgotten. */
+/** Maximum number of writers. Above it, the one that has been silent longest is forgotten. */
 const WRITERS_MAX = 64
 
 export interface ClockOffsets {

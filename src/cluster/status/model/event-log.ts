@@ -19,7 +19,7 @@ interface MemberHistory {
   /** The member's role and id, as `nameOf` returns them. */
   readonly name: string
   now: StateEntry
-  /** The last state that was considered for an event. */
+  /** The last state that lasted long enough for an event, whether or not it needed one. */
   logged: StateEntry
   /** When the member was last at the head. An outage may pass through several states. */
   leftHeadAt: number
@@ -52,8 +52,8 @@ export interface EventLog {
     at: number,
   ): { readonly since: number; readonly outages: readonly Outage[] }
   /**
-   * Ends a collection of reports that covered the whole cluster. Logs that a member has left, and drops its
-   * history, if it has not been observed for more than a second.
+   * Ends one round of observations, which must have covered the whole cluster. Logs that a member has left,
+   * and drops its history, if it has not been observed for more than a second.
    */
   endCollection(at: number): void
   addEvent(level: Level, text: string, at: number): void

@@ -1,4 +1,10 @@
-/** Combines the statuses of all gateways: what callers get at each, and one report of the replicas and masters. */
+/**
+ * Combines the `/status` responses of all gateways for the cluster's status: what callers get at each
+ * gateway, and one merged report of the replicas and masters.
+ *
+ * A gateway's status has an *entry* for each replica and master. A `Peer` is a process of the cluster, with
+ * the *report* that it has sent about itself, if one has arrived.
+ */
 import type { Gateway } from '#cluster/status/contract.ts'
 import type { GatewayReport, MasterReport, ReplicaReport } from '#cluster/status/gateway-report.ts'
 import { compare, hostOfPeer, type Peer, type Reachability } from './reachability.ts'
@@ -95,9 +101,10 @@ function fails({ recent }: GatewayReport, { count, share }: typeof FAILURES_MIN)
 /**
  * Returns the block number to show as a gateway's head.
  *
- * The gateways of a group switch heads together, but report at different moments. A ready gateway is therefore shown at
- * the newest head that its group has reported. It keeps its own head only if it really lags, which is the case if
- * another gateway already served a later head before the collection of reports began.
+ * The gateways of a group switch heads together, but report at different moments. A ready gateway is
+ * therefore shown at the newest head that its group has reported. It keeps its own head only if it really
+ * lags. That is the case if another gateway has served a later head for longer than `COLLECT_TIMEOUT_MS`, the
+ * most by which their reports can differ in age.
  */
 function currentHead(
   { head, group, notReadyReason }: GatewayReport,

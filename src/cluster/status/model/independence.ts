@@ -35,7 +35,7 @@ export function independenceOf({
   const withLogs = attached.filter(({ holds }) => holds !== 'state')
   const chainFrom = Math.min(...withLogs.map((replica) => replica.chainFrom ?? Infinity))
 
-  // Group the masters by the source with which they prove blocks.
+  // Group the masters by the change source with which they prove blocks.
   const mastersUsing = (...sources: string[]): string =>
     masters
       .filter(({ profile }) => sources.includes(profile?.source ?? ''))

@@ -1,4 +1,10 @@
-/** Combines the load that the members report: what reaches each node and who causes it, and how busy each replica is. */
+/**
+ * Combines the load that the members report: what reaches each node and who causes it, and how busy each
+ * replica is.
+ *
+ * A *consumer* is a contract, function or API key whose calls needed a node. A member's *saturation* is the
+ * share of the time for which its busiest kind of thread was busy.
+ */
 import { lacksState } from '#cluster/link/partial-state.ts'
 import type { Load, NodeLoad, ReplicaLoad } from '#cluster/status/contract.ts'
 import { type GatewayReport, isComplete, type ReplicaReport } from '#cluster/status/gateway-report.ts'
@@ -9,7 +15,7 @@ import { compare } from './reachability.ts'
 import { describeSaturation, SATURATED_MIN } from './saturation.ts'
 import { sum } from './traffic.ts'
 
-/** The number of consumers of each kind that are listed. */
+/** The number of contracts, of functions and of API keys that are listed as consumers. */
 const CONSUMERS_SHOWN = 3
 /**
  * Two figures are alike if they differ by at most this share of the larger one, or by at most their `NOISE`.
@@ -119,7 +125,10 @@ function collapse(replicas: readonly ReplicaLoad[]): ReplicaLoad[] {
   return rows.sort((a, b) => Number(isSaturated(b)) - Number(isSaturated(a)) || compare(a.kind, b.kind))
 }
 
-/** Returns true if two replicas have the same kind and similar rates of calls and misses, CPU usage and queues. */
+/**
+ * Returns true if two replicas have the same kind, are both saturated or both not, and are similar in their
+ * rate of calls, their rate of calls that lacked state, their CPU usage and their queues.
+ */
 function areAlike(a: ReplicaLoad, b: ReplicaLoad): boolean {
   const isClose = (read: (row: ReplicaLoad) => number, noise: number): boolean =>
     Math.abs(read(a) - read(b)) <= Math.max(noise, ALIKE_SHARE * Math.max(read(a), read(b)))

@@ -1,4 +1,7 @@
-/** Derives the displayed state of each member from one collection of reports. */
+/**
+ * Derives the state that the dashboard and `drover status` show for each member, from one *collection*: a
+ * round in which every member is asked for a report on itself.
+ */
 import type { BlockTimeline, Member, MemberState } from '#cluster/status/contract.ts'
 import {
   type GatewayReport,
@@ -42,7 +45,9 @@ export interface MemberInputs {
   readonly blockTimeMs: number | null
 }
 
-/** A member's status as of one collection of reports, before its history is added. */
+/**
+ * A member's status as of one collection, before its outages and rates from earlier collections are added.
+ */
 export type MemberRow = MemberObservation &
   Partial<
     Pick<Member, 'active' | 'head' | 'behind' | 'version' | 'conditions' | 'notReadyReason' | 'isOnDemand'>
@@ -117,7 +122,11 @@ function describeMaster(entry: MasterReport, facts: MemberInputs): MemberRow {
   }
 }
 
-/** Returns true if a block has been waiting at this master for too long, and no master has published anything since. */
+/**
+ * Returns true if a master is overdue with publishing. Both of two times must exceed `UNPUBLISHED_BLOCKS`
+ * block times (at least `UNPUBLISHED_MS_MIN`): the time since it saw its first block above `feedHead`, and
+ * the time since any master last published.
+ */
 function isOverdue({ report }: Peer, feedHead: number, { at, blocks, blockTimeMs }: MemberInputs): boolean {
   const next = report?.blocks?.find(({ number }) => number > feedHead)
   const waitedMs = next === undefined ? 0 : (report?.wallMs ?? 0) - next.seenAt

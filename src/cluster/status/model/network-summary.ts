@@ -1,6 +1,7 @@
 /**
- * Summarizes, in a bounded number of sentences, what is unreachable from where. A lost host takes one
- * sentence, however many processes it ran.
+ * Summarizes, in a bounded number of sentences, what is unreachable from where. A *path* is a connection that
+ * one process needs to another, and it is *cut* if it fails although both are up. A *lost* host is one on
+ * which none of several processes is reachable. It takes one sentence, however many processes it ran.
  */
 import { isDnsOutage } from '#base/lib/network-error.ts'
 import type { Role, UnreachablePath } from '#cluster/status/contract.ts'

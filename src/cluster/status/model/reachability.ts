@@ -1,5 +1,6 @@
 /**
- * Derives from the members' reports which processes are up, and which network paths between them have failed.
+ * Derives which processes are up, and which network paths between them have failed, from a *collection*: a
+ * round in which every member is asked for a *report* on itself and its connections.
  *
  * A member is up if its report has arrived, or if another member is connected to it, so a member that is
  * unreachable from only one place does not count as down. Only the connections that members keep open count
@@ -20,8 +21,8 @@ import {
 /** A path to a member that is up is listed only after this long, because lost packets cause shorter gaps. */
 const CUT_MS_MIN = 2_000
 /**
- * The maximum number of paths or round trips in the status document. The `Verdict` is still computed from all
- * paths.
+ * The maximum number of paths or round trips that the cluster's status lists. Its health summary is still
+ * computed from all paths.
  */
 export const PATHS_MAX = 1_000
 
@@ -195,10 +196,12 @@ function listPeers({ reports, expected, remembered }: Observations): Directory {
 }
 
 /**
- * Drops the removed members from those that gossip knows: the ones that the cluster file does not list or,
- * without a file, that have left. This is needed because a member can remember another long after it has
- * left, if it missed its last message or still has it as a voter. A dropped member is listed anyway if it
- * responds or is still dialled.
+ * Filters the members that gossip knows, to drop those that were removed from the cluster. With a cluster
+ * file, these are the members that it does not list. Without one, they are the members that any report marks
+ * as having left.
+ *
+ * A member can remember another long after it has left, if it missed the farewell message or still counts it
+ * as a voter. A dropped member is listed anyway if it responds or is still dialled.
  */
 function withoutRemoved(
   known: MemberReport['members'],
@@ -217,8 +220,9 @@ function pathsFrom(from: Peer, directory: Directory, { at }: Observations): Path
   const { peers = [], conditions = [], clientError = null } = from.report ?? {}
 
   for (const { service, role, address, name, isConnected, forMs, error = null } of peers) {
-    // Incoming and occasional connections only show that their peer is up. The same goes for a gateway's links here,
-    // because their paths are taken from its status, which is more recent.
+    // Derive no path from an incoming connection, or from a short-lived one such as gossip's. These only show
+    // that their peer is up. Skip a gateway's links too, because their paths are taken from its status, which
+    // is more recent.
     const isLink = service === 'link' && from.gateway !== undefined
     if (address === undefined || isLink || OCCASIONAL_SERVICES.includes(service)) {
       const peer = directory.find(role, address, name)
@@ -287,7 +291,8 @@ function updateTarget({ to, isConnected, since }: Path): void {
 
 /**
  * Returns one failed path for each pair of peers, preferring one whose time of failure is known. A failure is
- * ignored if the same service works between the pair under another address.
+ * ignored if the same service works between the pair under another address, or if its target is up and it has
+ * lasted less than `CUT_MS_MIN`.
  */
 function cutsIn(paths: readonly Path[], at: number): Path[] {
   const pairOf = ({ from, to }: Path): string =>
@@ -363,8 +368,13 @@ export function hostOfPeer(peer: Peer | undefined): string | null {
 }
 
 /**
- * Finds the lost, idle and isolated hosts. A host counts as down only if it has several processes and all are
- * down, because a single process may have failed by itself.
+ * Classifies the hosts. A host is *down* if it has several processes and none is up, because a single process
+ * may have failed by itself. A host *responds* if it is this machine, runs a process that is up, or has
+ * refused a connection.
+ *
+ * - A lost host is down and does not respond, while some other host does.
+ * - An idle host is down, but responds.
+ * - An isolated host is the only one of three or more that responds.
  */
 function assessHosts(
   peers: readonly Peer[],

@@ -39,7 +39,10 @@ export function readsOf({
   }
 }
 
-/** Describes portable calls in a few sentences. Returns null while the rules are trusted. */
+/**
+ * Describes in a few sentences how many portable calls the replicas have served, and how the sample of them
+ * that was repeated at the node has compared. Returns null while the chain's rules are trusted.
+ */
 export function describePortable({
   portable,
   readsInLastMinute,

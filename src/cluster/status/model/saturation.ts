@@ -1,7 +1,8 @@
 /**
- * Describes in one sentence what is saturated, and what to add.
+ * Describes in one sentence what is saturated, and what to add. A member's *saturation ratio* is the share of
+ * the last 10 s for which its busiest kind of thread was busy.
  *
- * A pool is the set of members of one kind, such as all gateways, which share the same traffic. Adding a
+ * A *pool* is the set of members of one kind, such as all gateways, which share the same traffic. Adding a
  * member is advised only if its pool is saturated on average.
  */
 import type { Load, ReplicaLoad } from '#cluster/status/contract.ts'
@@ -31,7 +32,10 @@ const POOLS = {
   master: { noun: 'master', remedy: 'reduce the calls that need the node, or give the master faster cores' },
 } satisfies Record<Gauge['pool'], { readonly noun: string; readonly remedy: string }>
 
-/** Describes the most saturated pool, or else the busiest member. Returns null if no member has a gauge. */
+/**
+ * Describes the most saturated pool if its mean ratio reaches `SATURATED_MIN`, or else the busiest member.
+ * Returns null if no member reports a ratio.
+ */
 export function describeSaturation(gauges: readonly Gauge[]): Load['saturation'] {
   const members = gauges
     .flatMap(({ ratio, ...member }) => (ratio == null ? [] : { ...member, ratio }))

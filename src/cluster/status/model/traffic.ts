@@ -90,11 +90,12 @@ const ERROR_MAX = 0.24
 /**
  * Estimates a quantile of a latency histogram, in milliseconds, or returns null if there are no samples.
  *
- * Interpolates linearly within a bucket, as Prometheus does. The true value may be anywhere in that bucket, so the
- * estimate is then moved inwards until it is within `ERROR_MAX` of both edges.
+ * Interpolates linearly within a bucket, as Prometheus does. The true value may be anywhere in that bucket,
+ * so the estimate is then moved inwards until it is within `ERROR_MAX` of both edges.
  *
  * @param bounds the upper bounds of the buckets, in seconds
  * @param counts the samples in each bucket, and finally those above the last bound
+ * @param share the quantile, such as 0.99
  */
 export function quantileMs(
   bounds: readonly number[],

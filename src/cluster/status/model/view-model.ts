@@ -1,9 +1,9 @@
 /**
- * Builds the status document from the members' reports, which are its only source.
+ * Builds the status document, which the dashboard and `drover status` display. Its only source are
+ * *collections*: rounds in which every member is asked for a *report* on itself.
  *
- * A single collection of reports determines every member's state and the overall health, so `drover status`
- * and the dashboard agree. Successive collections add history: rates, events and older blocks. The model does
- * no I/O.
+ * A single collection determines every member's state and the overall health, so `drover status` and the
+ * dashboard agree. Successive collections add history: rates, events and older blocks. The model does no I/O.
  */
 import { LRUCache } from 'lru-cache'
 import { isPlausibleBlockTime, medianGapMs } from '#ethereum/chain/header/timestamps.ts'
@@ -178,8 +178,8 @@ export class ViewModel {
     const rate = this.#rates.memo(historyKey(row))
     if (head !== null) rate.add(role === 'master' ? head - (behind ?? 0) : head, at)
 
-    // Count a replica as active if it was routable in the previous report, because the slowest replica is unroutable
-    // for a few milliseconds after each block.
+    // Count a replica as active if a gateway could route to it in the previous report. After each block, the
+    // slowest replica is unroutable for a few milliseconds, until it has applied that block.
     const wasRoutable = before?.replicas.some((line) => line.address === address && line.routable) === true
     return {
       ...member,
@@ -190,7 +190,10 @@ export class ViewModel {
     }
   }
 
-  /** Adds the reported counters to each process's window, and drops the windows of processes that did not report. */
+  /**
+   * Adds the reported counters to each process's samples of the last minute, and drops the samples of
+   * processes that did not report.
+   */
   #noteCounters(reports: readonly MemberReport[], at: number): void {
     const before = this.#counters
     this.#counters = new Map()
@@ -198,7 +201,8 @@ export class ViewModel {
       if (counters) this.#counters.set(key, addSample(before.get(key) ?? [], counters, at - ageMs))
     }
 
-    // Visit the reports in a fixed order, so that the counters of the same master's node are kept each time.
+    // Only one node's counters are kept. Visit the reports in a fixed order, so that it is the same node each
+    // time.
     const sorted = reports.toSorted((a, b) => compare(b.name, a.name))
     for (const { address, counters, clientCounters, ageMs } of sorted) {
       add(address, counters, ageMs)
@@ -274,7 +278,8 @@ export class ViewModel {
     const seenMs = medianGapMs(current.map(({ firstSeenAt }) => firstSeenAt))
     if (seenMs) return seenMs
 
-    // Fall back to the served heads. The gap above is 0 if a master has just started and has seen many blocks at once.
+    // Fall back to the served heads. `seenMs` is 0 if a master has just started and has seen many blocks at
+    // once.
     return this.#last === undefined ? null : meanBlockTimeMs(this.#last)
   }
 }

@@ -1,5 +1,6 @@
 /**
- * Collects the reports of all members, starting from any address.
+ * Collects from every member the report on itself from which the cluster's status is built, starting from any
+ * address.
  *
  * Each report names further members, whose reports are then requested too. If a member does not respond
  * quickly, the request is also relayed through a few members that did, like the indirect probes of SWIM, so
@@ -55,7 +56,9 @@ export async function collectReports(
   const reports = new Map<string, MemberReport & { readonly arrivedMs: number }>()
   /** The reports that arrived directly, by the address that was dialled. */
   const direct = new Map<string, MemberReport>()
-  /** For each address without a report, the error of each attempt by its origin. */
+  /**
+   * For each address without a report, the error of each attempt, by the address of the member that made it.
+   */
   const pending = new Map<string, Map<string | null, string>>()
   const asked = new Set<string>(own && [own.address])
   const refused = new Set<string>()

@@ -1,6 +1,7 @@
 /**
- * What a member reports of itself for the cluster's status, and the reports of a whole cluster. Durations are
- * measured by the reporter, so clocks need not agree.
+ * What a member reports of itself for the cluster's status, and the reports of a whole cluster. A *collector*
+ * (a command, a dashboard or a gateway) requests them from all members in one round, a *collection*.
+ * Durations are measured by the reporter, so clocks need not agree.
  */
 import * as v from 'valibot'
 import { Fault } from '#base/lib/fault.ts'
@@ -78,10 +79,7 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   readonly load?: LoadReport | undefined
   /** Identifies a master's node, which other masters may share. */
   readonly clientId?: string | undefined
-  /**
-   * The contracts, functions and keys for which a gateway needed the node most. See
-   * cluster/link/node-consumers.ts.
-   */
+  /** The contracts, functions and API keys for which a gateway needed the node most. */
   readonly consumers?: readonly NodeConsumer[] | undefined
   /** When it made the report, by its own wall clock. */
   readonly wallMs?: number | undefined
@@ -199,7 +197,10 @@ const counters = v.object({
 })
 export type Counters = v.InferOutput<typeof counters>
 
-/** Rates over the last minute, and the present queue and saturation. See recent-load.ts. */
+/**
+ * Rates over the last minute, and the present queue and saturation. `hitRatio` is the share of a replica's
+ * calls for which it lacked no state. `saturation` is the busy share of the member's busiest kind of thread.
+ */
 const loadReport = v.object({
   cores: v.number(),
   callsPerSecond: v.number(),
@@ -272,7 +273,10 @@ export function parseClusterReports(json: string): ClusterReports {
   return parseJson(clusterReports, json)
 }
 
-/** Removes the consumers from the JSON of a cluster's reports, for a gateway's public port. */
+/**
+ * Removes `consumers` from the JSON of a cluster's reports. That field reveals what callers do, so a
+ * gateway's public port omits it.
+ */
 export function withoutConsumers(json: string): string {
   const collected = JSON.parse(json) as ClusterReports
   const reports = collected.reports.map((report) => ({ ...report, consumers: undefined }))

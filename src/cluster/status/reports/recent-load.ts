@@ -1,6 +1,7 @@
 /**
- * Computes a member's load over the last minute from its own metrics. The member keeps the earlier samples, so that a
- * single collection of reports has rates, and `drover status` shows the same figures as the dashboard and Prometheus.
+ * Computes a member's load over the last minute from its own metrics, for its report to the cluster's status.
+ * The member keeps the earlier samples itself, so that a single report has rates. `drover status`, which asks
+ * only once, therefore shows the same figures as the dashboard and Prometheus.
  */
 import type { MetricsSnapshot } from '#base/telemetry/metrics/meter-registry.ts'
 import type { LoadReport } from './member-report.ts'

@@ -1,7 +1,7 @@
 /**
- * The `status` service, on the internal port of every member. An empty request returns the member's report as JSON.
- * A request that contains an address is relayed: it returns the report of the member there, for a collector
- * that cannot reach that member itself.
+ * The `status` service, on the internal port of every member. An empty request returns the member's report on
+ * its own health, as JSON. A request that contains an address is relayed: it returns the report of the member
+ * there, for a caller that cannot reach that member itself.
  */
 import { anySignal } from '#base/lib/abort.ts'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -19,8 +19,8 @@ const RELAYED_MAX = 256
 const ADDRESS_BYTES_MAX = 512
 
 /**
- * What a request for a report depends on. It omits the table of peers on purpose, so that these short
- * connections do not appear in the process's own report.
+ * What a request for a report depends on. It omits the table in which the process lists its connections on
+ * purpose, so that these short connections do not appear in the process's own report.
  */
 export type ReportDeps = Pick<DialDeps, 'transport' | 'clock' | 'random'> & {
   readonly secret: string | undefined

@@ -1,6 +1,7 @@
 /**
- * A cluster on three hosts whose paths can be cut. It derives each member's report from what that member reaches, and
- * collects the reports with the real collector, in virtual time.
+ * A simulated cluster for tests of `drover status`, by default on three hosts, in which the network path
+ * between any two processes can be cut. It derives each member's report from what that member reaches, and
+ * collects the reports with the production code, in virtual time.
  */
 import { aborted } from '#base/lib/abort.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -164,9 +165,10 @@ export function observe(cluster: CutCluster) {
 }
 
 /**
- * Runs `drover status` where the member `side` runs.
+ * Runs `drover status` on the machine of the member named `side`.
  *
- * @param entry `file` starts from all addresses, and `member` only from that of `side`
+ * @param entry `file` starts from all addresses, as with a cluster file, and `member` only from that of
+ *   `side`
  */
 export async function statusFrom(cluster: CutCluster, side: string, entry: 'file' | 'member' = 'member') {
   const { names, expected, reaches, reportOf } = observe(cluster)

@@ -1,4 +1,7 @@
-/** `EtcdGateway` over HTTP or HTTPS. Responses are newline-delimited JSON. */
+/**
+ * Transport to etcd's v3 JSON API, which etcd calls its gateway, over HTTP or HTTPS. Responses are
+ * newline-delimited JSON.
+ */
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
 import { Fault } from '#base/lib/fault.ts'

@@ -1,6 +1,6 @@
 /**
- * Request handler of the control store: dispatches a validated request from the `control` service or from
- * HTTP.
+ * Request handler of a control store member: dispatches a validated request, which has arrived over Drover's
+ * own protocol or over HTTP.
  */
 import { controlLimits, LONG_POLL_MS } from '#cluster/control/client/limits.ts'
 import {
@@ -16,8 +16,8 @@ import { transferLeadership, changeMembers, topologyOf } from './membership.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 
 /**
- * The consistency of a watch's polls. A member that has been partitioned for longer than `staleMs` rejects
- * them, so that its watchers move to another member.
+ * The consistency of the long polls with which a client watches for changes. A member that has been
+ * partitioned for longer than `staleMs` rejects them, so that its watchers move to another member.
  */
 const WATCH_READ = { read: { staleMs: LONG_POLL_MS / 2 } }
 
@@ -50,8 +50,8 @@ export function handleRequest(driver: Driver, request: ControlRequest, respond: 
       return writes.submit(request, respond)
     case 'members':
       return respond(topologyOf(member))
-    // Confirm leadership with a linearizable read before these two, because a deposed leader must not report
-    // a change as complete.
+    // Confirm leadership with a linearizable read before a membership change or a leadership transfer,
+    // because a deposed leader must not report either as complete.
     case 'changeMembers':
       return reads.whenReadable({}, () => respond(changeMembers(member, request.assignments)), respond)
     case 'transfer':
@@ -63,7 +63,7 @@ export function handleRequest(driver: Driver, request: ControlRequest, respond: 
   }
 }
 
-/** Writes a snapshot, and responds with its index and files. */
+/** Writes a Raft snapshot of the store, and responds with its index and files. */
 async function takeSnapshot({ member, persistence }: Driver, respond: Responder): Promise<void> {
   const snapshotting = persistence.snapshot()
   if (snapshotting === undefined)

@@ -1,7 +1,8 @@
 /**
- * HTTP API of the control store: `POST /NAME` with a JSON object (docs/internals/control-store.md). Any member serves
- * requests. A follower forwards a write to the leader without retrying, because a write without a session
- * could take effect twice.
+ * HTTP API of the control store: `POST /NAME` with a JSON object (docs/internals/control-store.md). Any
+ * member serves requests. A follower forwards a write to the leader, and never retries it. The store
+ * recognizes a repeated write only by its session and sequence number, so a write without them could take
+ * effect twice.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { controlLimits } from '#cluster/control/client/limits.ts'
@@ -101,7 +102,7 @@ export function createControlHttp(driver: Driver, deps: HttpDeps): { gate: HttpG
 
   /**
    * Counts a large response against the memory budget until the caller has read it, or replaces it with
-   * `busy` if the budget is far exceeded. Responses to writes are never that large.
+   * `busy` if more than twice the budget is in use. Responses to writes are never that large.
    */
   const chargeToBudget = (response: HttpResponse<string>): HttpResponse => {
     const { length } = response.body

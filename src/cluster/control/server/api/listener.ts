@@ -19,7 +19,9 @@ import { handleRequest } from './handler.ts'
  * backlog is disconnected.
  */
 const UNREAD_BYTES_MAX = 8 * 1024 * 1024
-/** Connection slots reserved for members, so that clients cannot lock them out. */
+/**
+ * Number of connections above the limit that are accepted from members, so that clients cannot lock them out.
+ */
 const RESERVED_PEER_SLOTS = 4 * controlLimits.controlMembersMax.value
 /** A caller's backlog up to this size is normal, and does not trigger a check against `UNREAD_BYTES_MAX`. */
 const SMALL_BACKLOG_BYTES = 8 * 1024
@@ -53,7 +55,7 @@ export function startListener(driver: Driver, transport: Transport): Promise<Lis
     connection.onMessage((bytes) => onMessage(bytes, connection, peer), 'borrowed', bytesMax)
   }
 
-  /** Handles one frame. `peer` is the sender's member id, or undefined if the sender is a client. */
+  /** Handles one message. `peer` is the sender's member id, or undefined if the sender is a client. */
   const onMessage = (bytes: Uint8Array, connection: Connection, peer: number | undefined): void => {
     const frame = decodeControlFrame(bytes)
     const { id, content } = frame
@@ -91,9 +93,12 @@ function dropSlowest(callers: Set<Connection>): void {
 }
 
 /**
- * Returns the id of a connecting member, whose handshake name consists of its id and its journal's identity.
- * Rejects a member whose journal differs from the recorded one. An inbound connection does not prove
- * ownership of the id, so a journal is recorded only when this member dials (`member/peers.ts`).
+ * Returns the id of a connecting member. Its name in the handshake consists of its id and the identity of its
+ * *journal*, Raft's write-ahead log. If that identity differs from the recorded one, the member has lost its
+ * votes and entries, and is rejected.
+ *
+ * This function never records an identity, because an inbound connection does not prove ownership of the id.
+ * That happens only when this member dials the other one (`member/peers.ts`).
  *
  * @throws Fault control/data-lost, handshake/protocol
  */

@@ -1,7 +1,8 @@
 /**
- * Handles an operator's membership changes and leadership transfers. Each request states a target. The leader
- * takes one step towards it and returns `control/busy` until it is reached, so a request is safe to repeat,
- * even on the next leader.
+ * Handles an operator's changes to the control store's Raft membership, and leadership transfers. Each
+ * request states a target. The leader takes one step towards it and returns `control/busy` until it is
+ * reached, so a request is safe to repeat, even on the next leader. It then returns the *topology*: the
+ * members and their leader.
  */
 import { controlLimits } from '#cluster/control/client/limits.ts'
 import {
@@ -51,7 +52,8 @@ export function topologyOf(member: Member): Topology {
 }
 
 /**
- * Returns the leader's view of member `id`, or undefined if this member is not the leader or `id` is unknown.
+ * Returns the index up to which member `id` has stored the log, and whether it has acknowledged a recent
+ * heartbeat. Returns undefined if this member is not the leader or `id` is unknown.
  */
 function healthOf(
   { raft, clock, settings }: Member,

@@ -1,7 +1,12 @@
 /**
- * Opens or creates a member's data directory. The file `member` records which member owns the directory, and
- * the journal with which each member was first seen. A member that returns with a different journal has lost
- * its votes and entries.
+ * Opens or creates the data directory of a control store member. It contains:
+ *
+ * - the *journal*, Raft's write-ahead log, which gets a random identity when it is created;
+ * - the files of a Raft snapshot, and the *manifest* that lists them;
+ * - the file `member`, which records the directory's owner, and the journal with which each member was first
+ *   seen.
+ *
+ * A member that returns with a different journal has lost its votes and entries.
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -19,7 +24,10 @@ const MEMBER = 'member'
 /** The content of the file `member`. */
 export interface Identity {
   readonly id: number
-  /** The `--control-id` of a member that has taken a new id, because its files were damaged. */
+  /**
+   * The operator's `--control-id`, if the member has replaced that id with a new one because its files were
+   * damaged.
+   */
   readonly replaces?: number | undefined
   /**
    * Identity of the store, derived from the initial members. A joining member adopts it from the first member

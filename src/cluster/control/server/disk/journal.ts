@@ -1,7 +1,7 @@
 /**
  * Raft's write-ahead log, stored in a segmented log. It is append-only: a later entry replaces the one at its
- * index and all after it. Every record, and thus every segment, begins with the hard state, so old segments
- * can be deleted.
+ * index and all after it. Every record, and thus every segment, begins with the *hard state* (the term, the
+ * vote and the commit index), so old segments can be deleted.
  */
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -104,8 +104,9 @@ export class Journal {
     if (hardState.commit > snapshot.index + entries.length)
       throw damaged('the journal is missing committed entries')
 
-    // Recover from a crash between writing the manifest of a leader's snapshot and the next journal record.
-    // The journal may then have an older term than the snapshot, or entries that the snapshot has replaced.
+    // Recover from a crash that came after a leader's snapshot was installed, but before the next journal
+    // record. The journal may then have an older term than the snapshot, or entries that the snapshot has
+    // replaced.
     if (hardState.term < snapshot.term) hardState = { ...hardState, term: snapshot.term, vote: NO_MEMBER }
     if (!isOtherBranch) return { hardState, entries }
     await this.write({ hardState, isRestart: true, entries: [] })

@@ -1,6 +1,6 @@
 /**
- * Small JSON metadata files that are replaced atomically. The first line holds the data directory's format
- * version and a CRC-32C of the content.
+ * Small JSON metadata files in the data directory of a control store member, which are replaced atomically.
+ * The first line holds the data directory's format version and a CRC-32C of the content.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'

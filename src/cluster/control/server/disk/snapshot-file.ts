@@ -1,6 +1,7 @@
 /**
- * File format of the control store's snapshots: a sequence of chunks. A chunk is the unit of writing, reading
- * and transfer, and only one is held in memory at a time. All integers are little-endian.
+ * File format of the control store's Raft snapshots: a sequence of chunks. A chunk is a run of rows from the
+ * store's tables (keys, leases and sessions). It is the unit of writing, reading and transfer, and only one
+ * is held in memory at a time. All integers are little-endian.
  *   chunk: u32 length | u32 CRC-32C of the rows, seeded with the chunk's offset | rows
  *   row:   u8 table | u32 length, key | u32 length, value | u64 revision (0: deleted) | u64 lease
  */
@@ -11,7 +12,7 @@ import { LinkReader, LinkWriter } from '#cluster/link/codec/bytes.ts'
 import { isUnreadable } from '#base/io/storage/unreadable.ts'
 
 export const CHUNK_HEAD_BYTES = 8
-/** Upper bound on a chunk: more than a full chunk plus the longest row. */
+/** Upper bound on a chunk's size. It exceeds `chunkBytes` (64 KiB by default) plus the longest row. */
 const CHUNK_BYTES_MAX = 1024 * 1024
 
 /**

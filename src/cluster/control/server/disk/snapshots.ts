@@ -1,6 +1,7 @@
 /**
- * Creates, restores and transfers a member's snapshot, which consists of a full file, increments and a
- * manifest that lists them.
+ * Creates, restores and transfers the Raft snapshot of a control store member. A snapshot consists of a
+ * *full* file with all rows, *increments* with the rows that changed since the file before, and a *manifest*
+ * that lists these files. Files are read, written and transferred in checksummed *chunks*.
  *
  * New files are synced first, then the manifest is replaced, then old files are deleted. A crash at any point
  * therefore leaves either the old snapshot or the new one. The caller must not run `create`, `fetch` and
@@ -22,11 +23,14 @@ const SNAPSHOT_GRACE_MS = 10_000
 const SNAPSHOT_FILES_MAX = 64
 export const MANIFEST = 'manifest'
 /**
- * Number of chunks written between syncs. Syncing a large file all at once would delay the journal's syncs on
- * the same disk.
+ * Number of chunks written between syncs. Syncing a large file all at once would delay the syncs of Raft's
+ * log on the same disk.
  */
 const SYNC_EVERY_CHUNKS = 64
-/** Maximum size of a snapshot's files, which a restore must read, as a multiple of the live data. */
+/**
+ * Maximum size of a snapshot's files, which a restore must read, as a multiple of the live data (the current
+ * rows).
+ */
 const RESTORE_SHARE_MAX = 1.5
 
 /**
@@ -156,8 +160,9 @@ export class Snapshots {
   }
 
   /**
-   * Checks whether the files are much larger than the live data, as happens after deletions, which free a lot
-   * of space but write little log. An excess of one chunk is not worth a snapshot.
+   * Checks whether the files are much larger than the live data. That happens after deletions, which free a
+   * lot of space but add too little to Raft's log to trigger a snapshot. An excess of one chunk is not worth
+   * a snapshot.
    */
   isBloated({ tables }: Store): boolean {
     return totalBytes(this.manifest.files) > RESTORE_SHARE_MAX * totalBytes(tables) + this.#chunkBytes
@@ -173,9 +178,9 @@ export class Snapshots {
   }
 
   /**
-   * Reads one chunk for a member that is fetching a snapshot.
+   * Reads one chunk for a member that is fetching a snapshot, and renews that snapshot's `pin`.
    *
-   * @returns undefined if the file is not pinned or the offset is invalid.
+   * @returns undefined if the file belongs to no pinned snapshot, or the offset is invalid.
    * @throws Fault control/damaged, disk/*
    */
   async chunk(name: string, offset: number): Promise<Uint8Array | undefined> {

@@ -1,6 +1,7 @@
 /**
- * Raft driver: feeds ticks and messages into the state machine, and executes each batch of effects in the
- * order of its fields.
+ * Raft driver of a control store member. It feeds ticks and messages into the Raft state machine, which does
+ * no I/O, and executes the machine's *effects*: it sends messages, stores and applies entries, and serves
+ * confirmed reads, in that order.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Timer } from '#base/io/clock.ts'
@@ -21,13 +22,16 @@ import { Writes } from './writes.ts'
 /** Cap of the election timeout after failed elections, as a share of the configured one. */
 const ELECTION_BACKOFF_MAX_PERCENT = 3_200
 /**
- * Minimum election timeout, in round trips to the farthest voter. A vote takes one round trip, and the others
- * make it likely that one candidate starts clearly first.
+ * Minimum election timeout, in round trips to the farthest voter. A vote takes one round trip, and the
+ * remaining three make it likely that one candidate starts clearly first.
  */
 const ELECTION_ROUND_TRIPS = 4
 /** Interval between probes of the other members, in election timeouts. */
 const PROBE_ELECTIONS = 10
-/** Interval at which a leader repeats a snapshot offer, in election timeouts. */
+/**
+ * Interval at which a leader offers its snapshot again to a member that lags behind its log, in election
+ * timeouts.
+ */
 const OFFER_ELECTIONS = 2
 /** How long a leader waits for its own disk before it transfers leadership, in election timeouts. */
 const STUCK_ELECTIONS_MAX = 4
@@ -37,8 +41,8 @@ const STUCK_ELECTIONS_MAX = 4
  */
 const PROMPT_TERMS = 2
 /**
- * Tick interval of an idle store, which has one member and no leases. It sends no heartbeats, and needs ticks
- * only to end long polls.
+ * Tick interval of an idle store, which has one member and no leases on keys. It sends no heartbeats, and
+ * needs ticks only to end the long polls of watching clients.
  */
 const IDLE_TICK_MS = 500
 
@@ -198,8 +202,9 @@ export class Driver {
   }
 
   /**
-   * Schedules the next tick. Leases rely on a minimum time between ticks, so missed ticks are skipped and a
-   * timer that fires early is set again. Ticks are longer than that minimum if a voter is far away.
+   * Schedules the next tick. The leader's lease, under which it serves reads alone, relies on a minimum time
+   * between ticks. So missed ticks are skipped, and a timer that fires early is set again. Ticks are longer
+   * than that minimum if a voter is far away.
    */
   #tickAt(dueMs: number): void {
     const { clock, settings } = this.member
@@ -242,9 +247,9 @@ export class Driver {
   }
 
   /**
-   * Returns the factor by which ticks are slowed down. A vote needs a sync, which may take longer than the
-   * election timeout, so Raft gets fewer ticks after each failed election. Voters back off too, or they would
-   * depose the candidate that they are voting for.
+   * Returns the factor by which Raft's ticks are slowed down. It doubles with each leaderless term beyond
+   * `PROMPT_TERMS`, because a vote needs a disk sync, which may take longer than the election timeout. Voters
+   * back off too, or they would depose the candidate that they are voting for.
    */
   #backOff(): number {
     const doublings = Math.max(0, this.#leaderlessTerms - PROMPT_TERMS)
@@ -271,7 +276,9 @@ export class Driver {
     if (member !== undefined) step({ kind: 'transfer', member })
   }
 
-  /** Runs `work` unless the member has stopped. An exception fails the scope, and nothing runs after that. */
+  /**
+   * Runs `work` unless the member has stopped. An exception stops the member, and nothing runs after that.
+   */
   #guarded(work: () => void): void {
     const { scope } = this.member
     try {

@@ -1,6 +1,6 @@
 /**
- * State and helpers shared by the components of a running control store member. The driver (`driver.ts`) owns
- * the state.
+ * State and helpers shared by the components of a running control store member. The state belongs to the
+ * *driver* (`driver.ts`), the loop that does the I/O for the Raft state machine.
  */
 import { type ErrorReply, errorReply, type Reply } from '#cluster/control/client/requests.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -28,7 +28,8 @@ export interface Member {
   readonly scope: Scope
 
   /**
-   * Runs `work` after the event loop has polled all sockets, so that their requests share messages and syncs.
+   * Runs `work` after the event loop has polled all sockets, so that the requests that arrived together share
+   * Raft messages and disk syncs.
    */
   afterPoll(work: () => void): void
   isShortOfMemory(): boolean

@@ -1,6 +1,9 @@
 /**
  * Outbound connections from a control store member to its peers. Every member dials every other one, and
  * sends only on the connections that it has dialled.
+ *
+ * A member also records the random identity of each peer's *journal*, Raft's write-ahead log. A peer that
+ * later presents another identity has lost its votes and entries.
  */
 import { ConnectionPool } from '#cluster/control/client/connections.ts'
 import type { ServerInfo } from '#cluster/net/handshake-machine.ts'
@@ -15,8 +18,8 @@ import type { Member } from './member.ts'
 import { withoutSuperseded } from './superseded.ts'
 
 /**
- * Limit on the distinct members whose journal this member records, and which it will therefore ever send
- * messages.
+ * Limit on the peers whose journal identity this member records in its lifetime. It sends no messages to any
+ * further peer.
  */
 const KNOWN_MEMBERS_MAX = 1_024
 
@@ -32,8 +35,8 @@ export class Peers {
   /** The addresses whose last probe failed. */
   readonly #down = new Set<string>()
   /**
-   * Handshake results by the address of each open connection. A connection may predate its member, because a
-   * new member can take over an old one's address.
+   * What each open connection's server reported in the handshake, by address. A connection may be older than
+   * the member's entry in the store, so the result is kept until the member's id is known.
    */
   readonly #hosts = new Map<string, ServerInfo>()
 
@@ -120,7 +123,8 @@ export class Peers {
   }
 
   /**
-   * Adds the sender's address to a message. A snapshot offer also gets the newest snapshot, which is pinned.
+   * Adds the sender's address to a message. If the message offers a snapshot, adds the list of the newest
+   * snapshot's files, and protects them from deletion for a while so that the receiver can fetch them.
    */
   #toPeerMessage(message: Message): PeerMessage {
     const { store, dataDir } = this.#member

@@ -1,7 +1,11 @@
 /**
- * Persists a member's Raft state: journal writes with group commit, and snapshots. Effects that arrive during
- * a sync are batched into the next journal record. At most one snapshot job runs alongside. Any disk failure
- * stops the member.
+ * Persists the Raft state of a control store member: its *journal* (the write-ahead log) and its snapshots.
+ * Any disk failure stops the member.
+ *
+ * The Raft state machine hands over *effects*: entries and the *hard state* (term, vote and commit index) to
+ * store, and messages to send once they are durable. Effects that arrive during a sync are batched into the
+ * next journal record (group commit). At most one job runs alongside, which writes a snapshot or fetches the
+ * leader's.
  */
 import { assert } from '#base/lib/assert.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -14,7 +18,10 @@ import type { Manifest } from '#cluster/control/codec/raft-messages.ts'
 import type { Member } from './member.ts'
 import type { Peers } from './peers.ts'
 
-/** Log size, as a share of the snapshot threshold, at which appends wait for the next snapshot. */
+/**
+ * Size of the applied entries that no snapshot covers, as a share of `snapshotAfterBytes`, at which the
+ * member accepts no entries until the next snapshot is written.
+ */
 const LOG_BACKLOG_PERCENT = 300
 /**
  * Limit on the batches of effects that wait for the journal. At this limit, the member accepts no entries.
@@ -107,8 +114,8 @@ export class Persistence {
   }
 
   /**
-   * Starts to rewrite damaged files from memory. The journal continues in a new segment, and a full snapshot replaces the
-   * older ones once their entries are applied. Call it again until the files are intact.
+   * Starts to rewrite damaged files from memory. The journal continues in a new segment, and a full snapshot
+   * replaces the older segments once their entries are applied. Call it again until the files are intact.
    */
   repair(): void {
     const { dataDir, scope } = this.#member
@@ -140,8 +147,8 @@ export class Persistence {
   }
 
   /**
-   * Handles a snapshot offer from the leader. Raft receives the message only after all files have been
-   * fetched. An offer may be ignored, because the leader repeats it.
+   * Handles the leader's offer of a snapshot, whose files `manifest` lists. Raft receives the message only
+   * after all files have been fetched. An offer may be ignored, because the leader repeats it.
    */
   onSnapshotOffer(message: Message, manifest: Manifest): void {
     const { raft, dataDir, scope, settings, log, step } = this.#member
@@ -207,7 +214,7 @@ export class Persistence {
       }
       this.#stalledMs = undefined
 
-      // Send the messages and receipts that were waiting for this write.
+      // Send the messages that were waiting for this write, and tell Raft which entries are now durable.
       for (const { afterSync, receipt } of group) {
         this.#peers.send(afterSync)
         if (receipt !== undefined) step(receipt)

@@ -1,6 +1,10 @@
 /**
- * Decides when a member's local state is fresh enough to serve a read. All waiting reads share one ReadIndex
- * request to the leader. A read that arrives after that request was sent waits for the next one.
+ * Decides when the local state of a control store member is fresh enough to serve a read. If it may be stale,
+ * the member sends a *ReadIndex* request: the leader confirms its commit index, and the read is served once
+ * that index is applied here.
+ *
+ * All waiting reads share one such request. A read that arrives after the request was sent waits for the next
+ * one.
  */
 import { type ReadOptions, errorReply } from '#cluster/control/client/requests.ts'
 import { NO_MEMBER } from '#cluster/control/raft/membership.ts'
@@ -75,7 +79,14 @@ export class Reads {
     })
   }
 
-  /** Checks whether a read may be served at once, without a ReadIndex request. */
+  /**
+   * Checks whether a read may be served at once, without a ReadIndex request. The store must have reached the
+   * revision `atLeast`, and the read must have one of these consistency levels:
+   *
+   * - `lease`, while this member leads and a quorum has promised to elect no other leader;
+   * - `staleMs`, if the last confirmed ReadIndex request was sent less than that time ago;
+   * - `any`.
+   */
   #canServeLocally({ read, atLeast = 0 }: ReadOptions): boolean {
     const { raft, store, clock } = this.#member
     // Never serve locally before the first entry is applied, because a member that has not joined yet would

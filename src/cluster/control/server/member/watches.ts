@@ -1,6 +1,7 @@
 /**
- * Serves watches by long polling. Each request waits here until a key under its prefix changes, so a slow
- * watcher holds no resources.
+ * Serves the clients that watch the control store for changes, by long polling. Each request waits here until
+ * a key under its prefix changes, or until it times out. The client then polls again, so nothing is buffered
+ * for a slow one.
  */
 import { LONG_POLL_MS } from '#cluster/control/client/limits.ts'
 import { errorReply } from '#cluster/control/client/requests.ts'
@@ -36,7 +37,10 @@ export class Watches {
     this.#polls = this.#polls.filter((poll) => this.#keepWaiting(poll, nowMs))
   }
 
-  /** Responds to a poll and returns false, unless it has no changes yet and has not timed out. */
+  /**
+   * Returns true if a poll must keep waiting. Otherwise responds to it: with its changes, with none if it has
+   * timed out, or with an error if the store no longer remembers its revision.
+   */
   #keepWaiting(poll: Poll, nowMs: number): boolean {
     const { history, revision } = this.#member.store
     const changes = revision <= poll.after ? [] : history.since(poll.after, poll.prefix)

@@ -1,6 +1,7 @@
 /**
- * Write batching on the leader, and lease expiry. Requests that arrive while entries are in flight are
- * combined into one entry. They share the cost of messages and syncs, and a single write is not delayed.
+ * Write batching on the control store's Raft leader, and expiry of the leases to which clients attach keys.
+ * Requests that arrive while entries are in flight are combined into one entry. They share the cost of
+ * messages and syncs, and a single write is not delayed.
  */
 import type { Entry } from '#cluster/control/raft/messages.ts'
 import { propose } from '#cluster/control/raft/proposals.ts'
@@ -19,7 +20,10 @@ const PENDING_WRITES_MAX = 1_024
  * sent.
  */
 const ENTRIES_IN_FLIGHT_MAX = 2
-/** Range of the random base of lease and session ids, which keeps an id within 15 digits. */
+/**
+ * Range of the random number from which new leases and client sessions get their ids. 2^48 is about 2.8e14,
+ * which keeps an id within the 15 digits that requests allow.
+ */
 const ID_RANGE = 2 ** 48
 
 /** Returns the limits that the leader writes into a new entry, with a newly drawn base for ids. */
@@ -116,8 +120,8 @@ export class Writes {
   }
 
   /**
-   * Fails all pending writes with a redirect. Their outcome is unknown, because another leader may commit the
-   * proposed entries or overwrite them.
+   * Fails all pending writes with `control/no-leader`, which names the new leader if it is known. Their
+   * outcome is unknown, because another leader may commit the proposed entries or overwrite them.
    */
   abandon(): void {
     const all = [...this.#proposed.splice(0).flatMap(({ writes }) => writes), ...this.#waiting.splice(0)]

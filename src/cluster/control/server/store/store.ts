@@ -1,7 +1,10 @@
 /**
- * The replicated state machine of the control store: keys, leases and sessions. Its state is a function of
- * the Raft log alone and never depends on a clock or a local option: the leader writes lease expiries and its
- * own limits into the log.
+ * The replicated state machine of the control store: keys, leases and sessions. A *lease* deletes the keys
+ * that are attached to it when it ends. A *session* remembers the number and outcomes of a client's last
+ * request, so that a retry does not run twice. Every command increments the store's *revision*.
+ *
+ * The state is a function of the Raft log alone, and never depends on a clock or a local option: the leader
+ * writes lease expiries and its own limits into the log.
  */
 import {
   type Command,
@@ -34,7 +37,8 @@ export interface Quota {
   readonly leasesMax: number
   readonly sessionsMax: number
   /**
-   * Random base for new ids, so that a client of an earlier store cannot hold a session or lease of this one.
+   * Random base for the ids of new leases and sessions. If the store is recreated, an id that a client still
+   * holds from the earlier store is then unlikely to exist in the new one.
    */
   readonly firstId: number
 }
@@ -73,7 +77,7 @@ export class Store {
     this.addresses = new Map(addresses.map(({ id, address }) => [id, address]))
   }
 
-  /** The size that counts against the quota. */
+  /** The size that counts against `Quota.bytesMax`. */
   get bytes(): number {
     return this.keys.bytes + KEY_MEMORY_BYTES * this.keys.rows.size
   }

@@ -13,7 +13,10 @@ export interface Row {
   readonly lease: number
 }
 
-/** Size of a row's table index, two lengths, revision and lease (snapshot-file.ts). */
+/**
+ * Size of a row in a snapshot without its key and value: table index (1), two lengths (2 × 4), revision (8)
+ * and lease (8).
+ */
 const ROW_HEAD_BYTES = 25
 
 /** Returns the row that marks a key as deleted. */
