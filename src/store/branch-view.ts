@@ -34,7 +34,8 @@ const ADDRESS_BYTES = 20
  *
  * @param frames at least one frame, each the parent of the next; the first one's parent must be canonical in
  *   `storeView`
- * @param pace called before each branch block that is applied to a state or trie
+ * @param pace called before each branch block that is applied to a state or trie; it may throw to cancel the
+ * work
  */
 export function branchView(storeView: StoreView, frames: readonly Frame[], pace: Pace = unpaced): StoreView {
   const [first] = frames
@@ -265,13 +266,21 @@ function keysOf({ accounts, slots, cleared, preimages }: Delta): ChangedKeys {
   return { keys, cleared: cellsOf(cleared, 32), ...(preimages && { preimages }) }
 }
 
-/** Lists a delta's slots as `account hash ‖ slot`. The list is empty if the delta has no preimages. */
+/**
+ * Lists a delta's slots as `account hash ‖ unhashed slot key`. The list is empty if the delta has only hashed
+ * keys.
+ */
 function plainSlotsIn({ slots, preimages }: Delta): Uint8Array[] {
   if (preimages === undefined) return []
   return cellsOf(preimages.slotKeys, 32).map((key, i) => concatBytes(row(slots.accountHashes, i, 32), key))
 }
 
-/** Returns the stored value that a delta gives to a tagged key, or undefined if it leaves the key alone. */
+/**
+ * Returns the value that a delta gives to a key, in its stored encoding, or undefined if it leaves the key
+ * alone.
+ *
+ * @param tagged a byte for the key's kind (account or slot), followed by the hashed key
+ */
 function valueIn({ accounts, slots, cleared }: Delta, tagged: Uint8Array): Uint8Array | undefined {
   const account = accountIn(tagged)
   if (tagged[0] === Tag.account) {
@@ -370,7 +379,11 @@ function rawOf({ transactions, ...block }: Frame['block']): RawBlock {
   return { ...raw, hashes: transactions.map(({ hash }) => hash), size: blockSize(raw) }
 }
 
-/** Returns a frame's raw block, with the annexes of its transactions if the block has an annex. */
+/**
+ * Returns a frame's block with encoded transactions. If the block is without trusted rules or has parts of
+ * unknown layout, each transaction also gets its *annex*, the extra data from which the node's JSON is
+ * reproduced.
+ */
 function annexedRawOf(frame: Frame): RawBlock {
   const raw = rawOf(frame.block)
   return blockAnnexOf(frame) ? { ...raw, annexes: encodeTransactionAnnexes(frame) } : raw

@@ -1,13 +1,15 @@
 /**
- * Cleared storage in a partial-state store. When a block deletes an account that has storage, the store sets the
- * slots that it has rows for to zero, like any other change. It cannot list the slots in the base state, so it hides
- * them with a marker: a row of `cleared` with the number of the first block that cleared the account.
+ * Cleared storage in a store that started without a state, and so has rows only for the keys that blocks have
+ * changed. When a block deletes an account that has storage, the store sets the slots that it has rows for to
+ * zero, like any other change. It cannot list the slots in the base state, so it hides them with a *marker*:
+ * a row of `cleared` with the number of the first block that cleared the account.
  *
  * A slot without a row is zero from the marker's block on. At earlier blocks it has the value of the base
  * state. If the base state was itself read at the marker's block or later, the slot must instead be fetched
  * at an earlier block.
  *
- * Only undo removes a marker. If the account is created again, all its slots therefore keep their rows.
+ * Only undoing its block in a reorg removes a marker. If the account is created again, its slots therefore
+ * cannot be read from the base state, and each non-zero one must keep its row.
  */
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from './codec/bytes.ts'
@@ -21,7 +23,11 @@ import { Tag } from './rows/rows.ts'
  */
 export const NO_ROW: Uint8Array = Uint8Array.of(0)
 
-/** Returns true if the previous value of a tagged key is the {@link NO_ROW} placeholder. */
+/**
+ * Returns true if `before`, the previous value of a key, is the {@link NO_ROW} placeholder.
+ *
+ * @param tagged a byte for the key's kind (account or slot), followed by the hashed key
+ */
 export function isNoRow(tagged: Uint8Array, before: Uint8Array): boolean {
   return before.length === 1 && before[0] === 0 && tagged[0] === Tag.slot
 }

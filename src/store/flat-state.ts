@@ -1,14 +1,17 @@
 /**
  * The flat state: reads accounts, slots and code as of one block B, without a trie.
  *
- * The state tables hold the latest merged value of each key, and history holds the previous value for each
- * change. A read therefore checks, in this order:
+ * The changes of the newest blocks are in *diff layers*, one list for each block, until they are merged into
+ * the state tables. The tables hold the latest merged value of each key, and history holds the previous value
+ * for each merged change. A read therefore checks, in this order:
  * 1. the diff layers up to B, newest first;
  * 2. the first history entry above B;
  * 3. the state tables;
- * 4. in a partial-state store, the base state.
+ * 4. the base state, if the store is a *partial-state* store: one that started without a state.
  *
- * All of these have hashed keys, so a read hashes its key once.
+ * All of these have hashed keys, so a read hashes its key once. A *tagged* key is a hashed key after a byte
+ * for its kind (account or slot). A slot's *plain* key is its unhashed key, which the store does not always
+ * know.
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -55,16 +58,19 @@ export interface StatePosition extends Pick<Status, 'lastClearedAt'> {
   readonly number: number
   /** The newest block of which the tables contain any change. */
   readonly head: number
+  /**
+   * How far old history has been compacted into wider block ranges, which determines where a read searches.
+   */
   readonly widening: Widening
   readonly diffLayers: DiffLayers
-  /** If true, a key without a row is missing, unless the base layers have it. */
+  /** If true, the value of a key without a row is unknown, unless the base state has it. */
   readonly hasPartialState: boolean
 }
 
 /**
  * Returns the state at a position. Only the view of a full state can list an account's slots.
  *
- * @param below opens the base layers, which are read only for keys without a row
+ * @param below opens the base state, which is read only for keys without a row
  */
 export function flatState(tx: Reads, position: StatePosition, below: () => BaseLayers): StateView {
   return new FlatState(tx, position, below)
@@ -104,7 +110,10 @@ export function readValue(
   return (readLocal(tx, position, probe) ?? readBase(tx, position, probe, below))?.slice()
 }
 
-/** Implements `StoreView.hasHashOnlySlots`. */
+/**
+ * Reports whether the account with this hash has a non-zero slot whose plain key may be unknown. After
+ * `HASH_ONLY_SLOTS_MAX` such slots that are zero, it stops looking and returns true.
+ */
 export function hasHashOnlySlots(tx: Reads, position: StatePosition, account: Hash32): boolean {
   let seen = 0
   for (const hash of hashOnlySlots(tx, position, account)) {
@@ -232,8 +241,9 @@ function probeOf(tagged: Uint8Array): Probe {
 }
 
 /**
- * A reusable buffer for a history key, `segment 4 ‖ tag 1 ‖ key ‖ block 4`. `history` is the whole buffer,
- * and `tagged` and `key` are views of it. `key` is the key of the latest value in `table`.
+ * A reusable buffer for the key under which history is searched: `segment 4 ‖ tag 1 ‖ key ‖ block 4`, with
+ * sizes in bytes, where a segment is a range of blocks. `history` is the whole buffer, and `tagged` and `key`
+ * are views of it. `key` is the key of the latest value in `table`.
  */
 interface Probe {
   readonly table: 'accounts' | 'storage'

@@ -22,7 +22,10 @@ export interface StoreIdentity {
    * config comes from the genesis file.
    */
   readonly chainConfig?: string
-  /** The only part of the chain that the store holds. Undefined if it holds both parts. */
+  /**
+   * The only part of the chain that the store holds: the `state`, or the `index`, which means transactions,
+   * receipts and logs. Undefined if it holds both.
+   */
   readonly holds?: 'state' | 'index'
 }
 
@@ -41,7 +44,7 @@ export interface StoreStartBlock {
   readonly joined?: FeedCursor
 }
 
-/** A hard fork that a master has reported. */
+/** A hard fork that a master has announced on the feed. */
 export interface StoredFork extends ScheduledFork {
   /** The reporting master's id. Empty for a fork that is already active. */
   readonly by: string

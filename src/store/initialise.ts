@@ -1,7 +1,11 @@
 /**
- * Initialises a store from a genesis state or a start block. The state may be too large for one transaction,
- * so a marker is written first and the identity last. A store that still has the marker is cleared and
- * initialised again, and a store without an identity is never read.
+ * Initialises a store from a genesis state, or at a start block. In the second case it is a *partial-state*
+ * store, which does not receive that block's state. This file also *restarts* such a store: it discards the
+ * store's state and begins again at a newer block, after which *backfill* fetches the older blocks.
+ *
+ * A genesis state may be too large for one transaction. A marker is therefore written first, and the store's
+ * *identity*, the row that names its cluster, chain and feed, last. A store that still has the marker is
+ * cleared and initialised again, and a store without an identity is never read.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type Block, refOf } from '#ethereum/chain/block/frame.ts'
@@ -99,7 +103,8 @@ function putFirstBlock(tx: WriteTx, { header, hashesBelow, joined }: StoreStartB
   const count = hashesBelow.length / HASH_BYTES
   assert(count <= header.number, 'the start block must not have more ancestor hashes than ancestors')
 
-  // Do not overwrite the row of a retained block, which also has its transaction hashes.
+  // Do not overwrite the row of a block that was kept across a restart, because it also has the transaction
+  // hashes.
   const retained = readRetained(tx)
   for (let i = 0; i < count; i++) {
     const number = header.number - count + i
@@ -120,7 +125,7 @@ function statusAtStartBlock({ header }: StoreStartBlock): Status {
  * store at `start`. {@link finishRestart} completes the restart.
  *
  * @param blockHistory how many blocks backfill will store, from `start` down. If that reaches the blocks that
- * the store has now, they are retained.
+ * the store has now, they are kept, so that backfill need not fetch them again.
  */
 export function restartAt(
   tx: WriteTx,
@@ -135,7 +140,7 @@ export function restartAt(
   putRestart(tx, start)
 }
 
-/** Implements `StoreWriter.dropState`. */
+/** Deletes the state and its history but keeps the blocks, and makes the head the store's start block. */
 export function dropState(tx: WriteTx, status: Status): void {
   const { heads, position, indexed, hasPrunedBlocks, healingTo } = status
 
@@ -148,7 +153,7 @@ export function dropState(tx: WriteTx, status: Status): void {
   for (const table of STATE_TABLES) tx.clear(table)
 }
 
-/** Implements `StoreWriter.replaceWith`. */
+/** Replaces everything but the store's identity with a join point of the same feed. */
 export function replaceWith(tx: WriteTx, status: Status, start: StoreStartBlock): void {
   const identity = readIdentity(tx)
   assert(identity !== undefined, 'only an initialised store is replaced')
@@ -159,8 +164,9 @@ export function replaceWith(tx: WriteTx, status: Status, start: StoreStartBlock)
 }
 
 /**
- * Removes the diff layers and the markers that describe the state tables, and changes `status` to `next`. It
- * increments `undone`, which invalidates the caches of readers.
+ * Removes what depends on the state tables: the recent blocks' unmerged changes (diff layers), and the rows
+ * that name the base snapshot and record repairs. It then changes `status` to `next`, and increments the
+ * count of undone blocks, which invalidates the caches of readers.
  */
 function forgetState(tx: WriteTx, status: Status, next: Status): void {
   for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
@@ -198,7 +204,8 @@ export function finishRestart(kv: KeyValue, compress: Compressor): void {
  * interrupted attempt is repeated at the next start.
  *
  * @param deps.finish runs in the last transaction
- * @returns false, without a change, if the store has the full state, has another feed or part, or is not behind `point`
+ * @returns false, without a change, if the store has the full state, follows another feed, keeps another part
+ * of the chain (`holds`), or is not behind `point`
  */
 export function rejoinAt(
   kv: KeyValue,

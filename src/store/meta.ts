@@ -1,6 +1,10 @@
 /**
- * Store metadata: the identity, stored as readable JSON, and the status. The status is one small row that
- * every commit rewrites, so opening a view takes a single read.
+ * Store metadata. The *identity* names the store's cluster, chain and feed, and is stored as readable JSON.
+ * The *status* has its heads, its feed position and the progress of its background work. It is one small row
+ * that every commit rewrites, so opening a view takes a single read.
+ *
+ * A store *restarts* when it discards its state and begins again at a newer block. *Backfill* fetches the
+ * blocks from before its start block.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
@@ -57,14 +61,18 @@ export interface Status {
    * be served during that time.
    */
   catchingUpTo: number | undefined
-  /** The progress of compacting history into wider segments. */
+  /**
+   * The progress of compacting old history from short ranges of blocks into wider ones, which take fewer
+   * seeks.
+   */
   widening: Widening
   heads: Heads
   diffLayers: DiffLayerStatus
 
   /**
-   * True if the trie's own status (trie/trie-status.ts) is valid. A restart clears this, and so does any commit by a
-   * release that would not have updated the trie.
+   * True if the state trie has been kept up to date, so that its own status row (trie/trie-status.ts) is
+   * valid. A restart at a newer block clears this, and so does any commit by an older release that does not
+   * update the trie.
    */
   tracksTrie: boolean
   /**
@@ -74,13 +82,11 @@ export interface Status {
    */
   repairedAt: number
   /**
-   * An upper bound on the blocks of all markers of cleared storage (cleared-storage.ts), or 0 if there has
-   * been no marker.
+   * An upper bound on the blocks that have cleared an account's storage and so hide its slots in the base
+   * state (cleared-storage.ts), or 0 if no block has.
    */
   lastClearedAt: number
-  /**
-   * An upper bound on the blocks whose frames have the level `healing`, or 0 if there has been no such block.
-   */
+  /** An upper bound on the blocks that lie in a gap, or 0 if there has been no such block. */
   healingTo: number
 }
 
@@ -93,7 +99,10 @@ export interface DiffLayerStatus {
   readonly blocks: number
   /** The number of changes in all layers together. */
   readonly changes: number
-  /** The merge in progress: the tables include the blocks up to `to` for all tagged keys below `next`. */
+  /**
+   * The merge in progress, which goes in key order: for keys below `next`, the tables include the blocks up
+   * to `to`.
+   */
   readonly merge: { readonly to: number; readonly next: Uint8Array } | undefined
   /** Counts undone blocks. While it stays the same, a block's number identifies its changes. */
   readonly undone: number
@@ -166,8 +175,8 @@ export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
 }
 
 /**
- * Replaces the identity with the initialisation marker. The marker keeps the schema version, because the
- * default block history depends on it.
+ * Replaces the identity with a row that marks the store as being initialised. That row keeps the schema
+ * version, because a store that predates block pruning has another default for `--block-history`.
  */
 export function markInitialising(tx: WriteTx): void {
   tx.put('meta', INITIALISING_KEY, Uint8Array.of(schemaOf(tx)))
@@ -319,8 +328,9 @@ export function putMachine(tx: WriteTx, state: Uint8Array): void {
 }
 
 /**
- * Reports whether the store has partial state because it started without one. A key without a row is then
- * missing, and an absent key has an empty row. This is fixed when the store is created.
+ * Reports whether the store has partial state because it started without one. The value of a key without a
+ * row is then unknown, and a key that is known not to exist has an empty row. This is fixed when the store is
+ * created.
  */
 export function readHasPartialState(tx: Pick<ReadTx, 'get'>): boolean {
   return tx.get('meta', PARTIAL_STATE_KEY) !== undefined

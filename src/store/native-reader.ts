@@ -1,10 +1,14 @@
 /**
- * Keeps this thread's native reader of state (crates/evm/src/state) in step with the views of a store.
+ * Keeps this thread's native reader in step with the views of a store. The *reader* is the Rust code through
+ * which the EVM reads accounts and slots (crates/evm/src/state), and a *view* is a read transaction on one
+ * commit.
  *
- * The reader has a copy of the diff layers, and a cache of values that it updates as layers are added. Both
- * belong to one *chain*: a sequence of commits of one store between which blocks are only added and merged.
- * Anything else that can change a value, such as a reorg or a repair, resets the reader and starts a new
- * chain. An older view of the current chain can still use the reader, but a view of an earlier chain cannot.
+ * The reader has a copy of the *diff layers*, the newest blocks' lists of changes that are not yet merged
+ * into the state tables. It also has a cache of values, which it updates as layers are added. Both belong to
+ * one *chain*: a sequence of commits of one store between which blocks are only added and merged. Anything
+ * else that can change a value, such as a reorg or the replacement of a wrong base state, resets the reader
+ * and starts a new chain. An older view of the current chain can still use the reader, but a view of an
+ * earlier chain cannot.
  *
  * The reader reads one *selected* state at a time, through the transactions of that state's view. A view must
  * therefore be deselected before its transactions end.
@@ -50,10 +54,10 @@ export interface ReaderView {
   readonly hasPartialState: boolean
   /**
    * The newest block that has cleared an account's storage in the base state. Its diff layer does not list
-   * the slots that it hides (cleared-storage.ts).
+   * the base state's slots of that account, although they become zero (cleared-storage.ts).
    */
   readonly lastClearedAt: number
-  /** The addresses of five tables, in the order of crates/native/src/state.rs. */
+  /** The native handles of five tables, in the order that crates/native/src/state.rs expects. */
   readonly tables: Float64Array
   hashAt(number: number): BlockHash | undefined
 }
@@ -92,8 +96,9 @@ class NativeReader {
     const chain = this.#follow(view)
     if (chain === undefined) return NOT_SELECTED
 
-    // Let the reader use the view's tables only if they are merged exactly as far as its own layers assume, and are
-    // not newer than the block. The tables of an older view lack the layers that the reader has dropped since.
+    // Let the reader use the view's tables only if they end exactly where its own layers begin, and are not
+    // newer than the block. The tables of an older view fail this test: they lack the layers that have been
+    // merged since, which the reader has dropped.
     const hasTables = mergedToOf(view) === chain.mergedTo && number >= chain.mergedTo
     const id = (this.#lastId % ID_MAX) + 1
     this.#lastId = id
@@ -109,7 +114,7 @@ class NativeReader {
 
   /**
    * Reads an account, or one of its slots, into `value`. Returns false if the reader cannot, in which case
-   * the caller must read the key from the flat state.
+   * the caller must read the key in JavaScript (flat-state.ts).
    */
   read(id: number, address: Uint8Array, slot?: Uint8Array): boolean {
     if (id === NOT_SELECTED) return false
@@ -121,7 +126,7 @@ class NativeReader {
 
   /**
    * Caches `value` for the key of the last `read`, which has returned false. The value must have been read
-   * from the store, and not guessed (store-state.ts).
+   * from the store, and not guessed in a trial.
    */
   remember(id: number, kind: 'account' | 'slot'): void {
     if (id !== NOT_SELECTED) this.#chain?.addon.stateRemember(id, kind === 'slot', this.#buffer)

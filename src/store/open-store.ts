@@ -1,6 +1,10 @@
 /**
  * Implements `Store` on top of any `KeyValue`. Each commit is one transaction that also increments a stored
  * sequence number, so every view identifies the commit that it shows.
+ *
+ * A *partial-state* store started at a recent block without that block's state, and reads the keys that it
+ * lacks from its base state. *Diff layers* hold the newest blocks' changes until they are merged into the
+ * state tables. *Backfill* fetches the blocks from before the start block.
  */
 import type { Part } from '#ethereum/chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#ethereum/chain/block/block-ref.ts'
@@ -86,10 +90,14 @@ export interface StoreOptions extends BaseSources {
   /** Keep a state trie, and build one if there is none. A store that has one keeps it without this option. */
   readonly trie?: boolean
   /**
-   * The part of the chain that a new store will hold, and that an existing store must hold. Readers omit it.
+   * The part of the chain (the state, the transactions and receipts, or all) that a new store will hold, and
+   * that an existing store must hold. Readers omit it.
    */
   readonly holds?: Part
-  /** The number of blocks that backfill stores, which decides whether a reset retains the old ones. Default: 0. */
+  /**
+   * The number of blocks that backfill stores. If the store starts over at a newer block, it keeps its old
+   * blocks only if backfill will reach them. Default: 0.
+   */
   readonly blockHistory?: number
   readonly policy?: MergePolicy
   /** The number of slots in this thread's state cache (native-reader.ts). */
@@ -299,8 +307,8 @@ function bindView(
   }
 
   let blocks: DiffLayers | undefined
-  // Open the diff layers and the base layers with blocking reads, outside any trial (page-cache.ts). Their
-  // pages are new or read by every view, so they are rarely cold.
+  // Open the diff layers and the base state with reads that wait for the disk, even during a trial. Their
+  // pages are new or read by every view, so they are nearly always in memory.
   const diffLayers = (): DiffLayers => (blocks ??= pageCache.run(undefined, () => cache.at(tx, status)))
 
   let below: BaseLayers | undefined
@@ -323,8 +331,9 @@ function bindView(
     return hasTrie ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace) : undefined
   }
 
-  // Describe the view to the native reader with blocking reads too, because the reader selects a state between two
-  // steps of the EVM, where it cannot report a cold page.
+  // Describe the view to the native reader, the Rust code through which the EVM reads state. These reads wait
+  // for the disk too, because they happen between two steps of the EVM, where a trial cannot handle a cold
+  // page.
   let forReader: { readonly view: ReaderView | undefined } | undefined
   const openForReader = (): ReaderView | undefined =>
     toReaderView(tx, status, {
@@ -455,7 +464,7 @@ function bindView(
     compress,
     side: (key) => getParts(tx, 'side', sidePrefix(key)),
     release() {
-      // Detach the view from the native reader for good, because that reads through `tx`.
+      // Detach the view from the native reader permanently, because the reader reads through `tx`.
       if (forReader?.view !== undefined) nativeReader.release(forReader.view)
       forReader = { view: undefined }
 

@@ -27,7 +27,10 @@ export function putParts(
   }
 }
 
-/** Like {@link putParts}, for a value that is determined by its prefix and may already exist. */
+/**
+ * Writes a value like {@link putParts}, unless it exists. The prefix must determine the value, as a code hash
+ * does.
+ */
 export function insertParts(
   tx: { insert(table: Table, key: Uint8Array, value: Uint8Array): unknown },
   table: Table,
@@ -38,7 +41,10 @@ export function insertParts(
   putParts({ put }, table, prefix, bytes)
 }
 
-/** Like {@link putParts}, for a table with block numbers as keys. New rows usually come after all others. */
+/**
+ * Writes a value like {@link putParts}, but faster if its rows sort after all others, as a new block's
+ * usually do.
+ */
 export function appendParts(
   tx: Pick<WriteTx, 'append'>,
   table: Table,
@@ -118,7 +124,7 @@ function removePartsFrom(tx: WriteTx, table: Table, prefix: Uint8Array, first: n
 /** Returns the key of one part: `prefix ‖ part 2`. */
 export function partKey(prefix: Uint8Array, part: number): Uint8Array {
   // If the part number exceeds two bytes, append it to the highest two-byte key, which keeps the order. Only
-  // the change list of a block that clears millions of slots has so many rows.
+  // the list of changed keys of a block that clears millions of slots has so many rows.
   if (part >= PARTS_MAX) return concatBytes(partKey(prefix, PARTS_MAX - 1), u32(part))
 
   const key = new Uint8Array(prefix.length + 2)

@@ -1,12 +1,15 @@
 /**
- * The preimages of slot hashes, from which a store with the full state lists an account's slots in key order.
+ * The preimages of slot hashes, which are the slots' *plain* (unhashed) keys. A store with the full state
+ * uses them to list an account's slots in key order. The table's keys are:
  *
  *     0 ‖ account hash ‖ slot          a slot whose plain key a frame has supplied
  *     1 ‖ account hash ‖ slot hash     a slot that is known only by its hash
  *     2                                the key at which pruning resumes
  *
  * A row is written when a slot is created in the `storage` table, and stays until the slot has left the state
- * history. Together with the diff layers, the table therefore has every slot that is non-zero at any retained block.
+ * history. The newest blocks' changes are not in that table yet, but in *diff layers*, one list for each
+ * block. Together, this table and the layers have every slot that is non-zero at any block of the state
+ * history.
  */
 import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -61,8 +64,11 @@ export class PreimageWriter {
   }
 
   /**
-   * Records that a slot is set to a non-zero value. If the slot was known only by its hash and `preimage` is given,
-   * its row is replaced by one with the plain key.
+   * Records that a slot is set to a non-zero value. A new slot (`isCreated`) gets a row under its plain key,
+   * or under its hash if `preimage` is undefined. For an existing slot, the only change is that a row under
+   * its hash is replaced once `preimage` is given.
+   *
+   * @param key `account hash ‖ slot hash`
    */
   record(key: Uint8Array, preimage: Hash32 | undefined, isCreated: boolean): void {
     const mayResolveUnknown = this.#hasUnknown && preimage !== undefined
@@ -112,7 +118,7 @@ export function prunePreimages(tx: WriteTx, history: Parameters<typeof valueBefo
   }
 }
 
-/** Implements `StoreView.plainSlots`. */
+/** Lists the slots in a range whose plain keys are known, as `account hash ‖ slot`, in ascending order. */
 export function plainSlots(tx: Reads, layers: DiffLayers, range: SlotRange): Uint8Array[] {
   const keys: Uint8Array[] = []
   const end = withTag(KNOWN, range.to)
@@ -120,7 +126,8 @@ export function plainSlots(tx: Reads, layers: DiffLayers, range: SlotRange): Uin
   for (; row && keys.length < range.count && compareBytes(row.key, end) < 0; row = tx.next('preimages'))
     keys.push(row.key.slice(1))
 
-  // Add the slots from the diff layers. If the table has filled the range, later accounts need not be read.
+  // Add the slots from the diff layers. If the table has already supplied `count` keys, skip the accounts
+  // after the last one.
   const last = keys[range.count - 1] ?? range.to
   for (const { tagged, preimage } of slotsInLayers(layers, range.from, last))
     if (preimage !== undefined) keys.push(concatBytes(accountIn(tagged), preimage))

@@ -1,4 +1,8 @@
-/** Describes a store view to the native reader (native-reader.ts). */
+/**
+ * Describes a store view, which is a read transaction on one commit, to the *native reader*: the Rust code
+ * through which the EVM reads accounts and slots (native-reader.ts). The description has the tables that the
+ * reader may read directly, and a *revision* that changes whenever the reader must discard its cached values.
+ */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { ReadTx, TableAddress } from '#base/io/storage/key-value.ts'
 import type { BaseLayers } from './base-state/base-layers.ts'
@@ -56,8 +60,8 @@ export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts)
 }
 
 /**
- * Returns a text that changes with each reorg, restart and repair, and whenever another copy or snapshot
- * becomes the base state.
+ * Returns a text that changes whenever anything but a new block may have changed a value: a reorg, a restart
+ * of the store at a newer block, a state that is found to be wrong or is repaired, or a new base state.
  */
 function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | undefined): string {
   const { verdict, attempts, copyNumberMin } = readRepairMarker(tx)
@@ -66,8 +70,8 @@ function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | und
 }
 
 /**
- * Returns a text that identifies the synced copy of the state. It leaves out the progress of an unfinished
- * copy, because that only adds keys and changes no value.
+ * Returns a text that identifies the copy of the state that state sync is downloading or has completed. It
+ * leaves out the progress of an unfinished copy, because that only adds keys and changes no value.
  */
 function identifyCopy(marker: StateSyncMarker | undefined): string {
   if (marker === undefined) return ''

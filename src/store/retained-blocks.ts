@@ -1,8 +1,11 @@
 /**
- * Keeps the blocks of a store across a reset, so that backfill has to fetch only the blocks between them and
- * the new start block. The rows of these *retained* blocks stay in place, below `chainFrom`, where readers
- * ignore them. When backfill stores the child of the newest one, they all become part of the chain again. A
- * retained block that turns out not to be on the chain is replaced.
+ * Keeps the blocks of a store across a *reset*, in which the store discards its state and starts over at a
+ * newer block. *Backfill*, which fetches older blocks from the start block downwards, then has to fetch only
+ * those in between.
+ *
+ * The rows of these *retained* blocks stay in place, below the store's first block (`chainFrom`), where
+ * readers ignore them. When backfill stores the child of the newest one, they all become part of the chain
+ * again. A retained block that turns out not to be on the chain is replaced.
  */
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { assert, assertStored } from '#base/lib/assert.ts'
@@ -63,8 +66,9 @@ export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted
 }
 
 /**
- * Removes the retained blocks that the new start block shows to be reorged out, because BLOCKHASH reads their rows,
- * and indexes the others. Each block takes one transaction, so an interrupted call is resumed by the next.
+ * Removes the retained blocks that the new start block shows to be reorged out, because BLOCKHASH reads their
+ * rows. It then adds the logs of the remaining ones to the log index. Each block takes one transaction, so an
+ * interrupted call is resumed by the next.
  */
 export function settleRetained(kv: KeyValue, start: StoreStartBlock, compress: Compressor): void {
   const isStale = (tx: ReadTx, number: number): boolean =>
@@ -129,7 +133,7 @@ export function forgetRetained(tx: WriteTx): void {
   removeParts(tx, 'meta', RETAINED_KEY)
 }
 
-/** Removes the newest retained block with its rows and postings. */
+/** Removes the newest retained block with its rows and its entries in the log index. */
 function removeNewest(tx: WriteTx, compress: Compressor): void {
   const [top, ...older] = readRetained(tx)
   assert(top !== undefined, 'a block must be retained')

@@ -5,7 +5,10 @@
 import { presetNameOf } from '#ethereum/chain/fork/presets.ts'
 import { TRIE_BYTES_PER_LEAF } from './trie/limits.ts'
 
-/** Disk space of synced state and code for each account or slot (docs/reference/benchmarks.md#scale). */
+/**
+ * Disk space of a downloaded state with its code, for each account or slot
+ * (docs/reference/benchmarks.md#scale).
+ */
 const STATE_BYTES_PER_LEAF = 66
 /** Disk space for each account or slot, including its share of the trie. */
 export const STORE_BYTES_PER_LEAF = STATE_BYTES_PER_LEAF + TRIE_BYTES_PER_LEAF

@@ -1,10 +1,11 @@
 /**
- * The state that a store view offers. It reads accounts and slots through the thread's native reader and its
- * cache (native-reader.ts), and falls back to the flat state for keys that the reader cannot read. The EVM
- * uses the reader directly, and calls these methods only for such keys.
+ * The state that a store view offers. It reads accounts and slots through the thread's *native reader*, which
+ * is Rust code with a cache (native-reader.ts). For keys that the reader cannot read, it falls back to the
+ * *flat state*, which reads the store from JavaScript. The EVM uses the reader directly, and calls these
+ * methods only for such keys.
  *
- * In a *trial*, an attempt that does not wait for the disk (base/io/storage/page-cache.ts), it guesses the
- * accounts and slots whose pages are not in memory. Neither a guess nor a missing key is cached.
+ * In a trial, which does not wait for the disk, it guesses the accounts and slots whose pages are *cold*: not
+ * in memory. Neither a guess nor a key that the store lacks is cached.
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
@@ -52,7 +53,10 @@ export class StoreState implements StateView {
     if (flat.slotKeys) this.slotKeys = flat.slotKeys.bind(flat)
   }
 
-  /** Selects this state in the native reader. Returns its id, or `NOT_SELECTED` if the reader cannot read it. */
+  /**
+   * Makes this the state that the native reader reads. Returns its id, or `NOT_SELECTED` if the reader cannot
+   * read it.
+   */
   select(): number {
     const view = this.#source.readerView()
     return view === undefined ? NOT_SELECTED : nativeReader.select(view, this.#source.number)
@@ -64,8 +68,9 @@ export class StoreState implements StateView {
       if (found !== Lookup.found) return found
       out.set(accountValue)
 
-      // Once a trial has missed code, start loading each contract's code along with its account. Otherwise every
-      // contract with cold code would end another trial.
+      // Code cannot be guessed, so a trial ends at the first contract whose code is cold. Once that has
+      // happened, start loading each contract's code along with its account, or every such contract would
+      // cost another trial.
       if (this.#source.pageCache.trials?.hasMissedCode) {
         const codeHash = accountValue.slice(CODE_HASH_AT)
         if (!equalBytes(codeHash, EMPTY_CODE)) this.#flat.code(codeHash)

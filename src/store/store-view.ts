@@ -1,6 +1,11 @@
 /**
  * The read interface of the store. A `StoreView` is a consistent view of one commit: the canonical chain, and
  * the state of each block within the state history window.
+ *
+ * A *partial-state* store started at a recent block without that block's state, and reads the keys that it
+ * lacks from its base state. *Backfill* fetches the blocks from before that start block. State keys are
+ * hashed. A *tagged* key is a hashed key after a byte for its kind (account or slot), and a *plain* key is an
+ * unhashed one. A `pace` argument is called regularly during a long read, and may throw to cancel it.
  */
 import type { Part } from '#ethereum/chain/part.ts'
 import type { Address, BlockHash, BlockRef, Hash32 } from '#ethereum/chain/block/block-ref.ts'
@@ -30,8 +35,8 @@ import type { TrieStatus } from './trie/trie-status.ts'
 import type { BaseMarker } from './chunks/base-marker.ts'
 
 /**
- * Background work of an idle writer: pruning state history, merging diff layers, joining runs of the log index, and
- * widening (compacting history into wider segments).
+ * Background work of an idle writer: pruning state history, merging recent blocks' changes into the state
+ * tables, compacting the log index (`joinPostings`), and compacting state history (`widen`).
  */
 export type MaintenanceTask = 'prune' | 'merge' | 'joinPostings' | 'widen'
 
@@ -70,7 +75,10 @@ export interface StoreView {
    * value.
    */
   readonly hasPartialState: boolean
-  /** The part of the chain that the store holds. Reads outside it find nothing and must not be made. */
+  /**
+   * The part of the chain that the store holds: the `state`, the `index` (transactions, receipts and logs),
+   * or `all`. Reads outside it find nothing and must not be made.
+   */
   readonly holds: Part
   /** Returns the store's start block. The store has every state change since that block. */
   first(): BlockRef
@@ -81,8 +89,8 @@ export interface StoreView {
   baseMarker(): BaseMarker | undefined
 
   /**
-   * Returns the progress of state sync, or undefined if there is no synced state that is valid for this
-   * chain.
+   * Returns the progress of state sync, which downloads a copy of the full state. It is undefined if there is
+   * no copy that is valid for this chain.
    */
   stateSyncMarker(): StateSyncMarker | undefined
   /** Reports whether the base state has been found to be wrong, and whether it has been repaired. */
@@ -93,8 +101,8 @@ export interface StoreView {
    */
   localRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): LocalRows
   /**
-   * Returns what another store needs to start at this head, or undefined if the side-chain frames are too
-   * large.
+   * Returns what another store needs to start at this head. It is undefined if the head is in a gap, the
+   * store holds only one part of the chain, or the side-chain frames are too large.
    */
   joinPoint(): JoinPoint | undefined
   /**
@@ -103,8 +111,9 @@ export interface StoreView {
    */
   readonly headersFrom: number
   /**
-   * Returns the newest block that was kept across a reset (retained-blocks.ts), or undefined if none was.
-   * Backfill need not fetch that block, nor the retained ones below it.
+   * Returns the newest of the blocks that the store kept when it started over at a newer block
+   * (retained-blocks.ts), or undefined if it kept none. Backfill need not fetch that block, nor the kept ones
+   * below it.
    */
   retainedTo(): number | undefined
   /**
@@ -124,7 +133,7 @@ export interface StoreView {
    * elsewhere.
    */
   isInGap(number: number): boolean
-  /** Describes the frame from which a stored block was applied. */
+  /** Describes how the frame of a stored block was derived and verified. */
   provenance(number: number): Provenance | undefined
   /** Estimates how many history seeks it may take to read one key at block `number`. */
   seeksAt(number: number): number
@@ -184,8 +193,8 @@ export interface StoreView {
    */
   isWithoutRules(number: number): boolean
   /**
-   * Returns the annex (extra data, see codec/annex.ts) of a block that is without rules or has parts of
-   * unknown layout. Other blocks have none.
+   * Returns a block's *annex*: the extra data needed to serve it as the node does. Only a block that is
+   * without trusted rules or has parts of unknown layout has one.
    */
   annex(number: number): BlockAnnex | undefined
   /**
@@ -232,9 +241,9 @@ export interface StoreView {
   /** The last block whose logs are in the index. */
   readonly indexed: number
   /**
-   * Visits, in order, the candidates of a search in blocks `from` to `to`, until `visit` returns false. The
-   * caller must check whether a log matches. The range must be within chainFrom..indexed, and within one
-   * epoch (128 aligned blocks) of the index. `visit` must not read other logs.
+   * Visits, in order, the logs in blocks `from` to `to` that the log index finds for a search, until `visit`
+   * returns false. The caller must check whether a log really matches. The range must be within
+   * chainFrom..indexed, and must not cross a multiple of 128. `visit` must not read other logs.
    */
   indexedLogs(
     search: LogSearch,

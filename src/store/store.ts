@@ -2,6 +2,11 @@
  * The interface of the store, a replica's versioned database on top of `KeyValue`. It contains the latest
  * state, recent state history, the canonical chain, side-chain frames and the fork-choice state. A single
  * writer applies each block in one transaction, and readers use views.
+ *
+ * A *partial-state* store started at a recent block without that block's state. It has its own (*local*) rows
+ * only for the keys that blocks have changed, and reads the others from its base state. *Diff layers* hold
+ * the newest blocks' changes until they are merged into the state tables. The store's *identity* names its
+ * cluster, chain and feed.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
@@ -46,10 +51,11 @@ export interface Store {
   /** Returns the status of the state trie. If the store was opened with `trie`, it is never `none`. */
   trieStatus(): TrieStatus
   /**
-   * Runs one step of the trie's build (trie/README.md), which takes about as long as appending `leavesMax` leaves.
-   * After a mismatch, it compares the root again. Call it between commits; it does not advance their sequence.
+   * Runs one step of the trie's build (trie/README.md), which takes about as long as appending `leavesMax`
+   * leaves. If the finished trie did not match the head's state root, it compares the two again. Call it
+   * between commits; it does not advance their sequence number.
    *
-   * @throws Fault state-sync/malformed if the synced state cannot be decoded
+   * @throws Fault state-sync/malformed if the downloaded copy of the state cannot be decoded
    */
   buildTrie(leavesMax: number): TrieStep
   /**
@@ -60,7 +66,7 @@ export interface Store {
   /** Removes the trie, if there is one. The store must have been opened without `trie`. */
   dropTrie(): void
   /**
-   * Appends rows of the base snapshot's trie (trie/row-stream.ts), which saves most of the build. The first call
+   * Appends rows of the trie that came with the base snapshot, which saves most of the build. The first call
    * empties the trie. If `buildTrie` runs before `finishTrieImport`, the import is abandoned.
    */
   importTrie(rows: readonly Row[]): void
@@ -68,7 +74,7 @@ export interface Store {
 
   /**
    * Reports whether the store started without a state. If so, every applied frame must include the previous
-   * values.
+   * values of the keys that it changes.
    */
   hasPartialState(): boolean
   /**
@@ -159,8 +165,8 @@ export interface StoreWriter {
   /**
    * Backfills one block: stores and indexes the proven parent of the oldest block, without its state changes.
    *
-   * @returns the number of the store's oldest block. It is below the new block if blocks from before a reset
-   * have rejoined the chain (retained-blocks.ts).
+   * @returns the number of the store's oldest block. It is below the new block if that block connects the
+   * chain to the blocks that the store kept at a `restartAt`.
    */
   prepend(older: BlockFrame): number
   /** Like `prepend`, for a block that another thread has encoded. */
@@ -168,7 +174,7 @@ export interface StoreWriter {
   setForks(forks: readonly StoredFork[]): void
 
   /**
-   * Makes a snapshot the base layer of a partial-state store. Its block must be finalized and canonical
+   * Makes a snapshot the base state of a partial-state store. Its block must be finalized and canonical
    * (chunks/sweep.ts).
    */
   setBaseSnapshot(snapshot: { readonly id: string; readonly block: BlockRef }): void
@@ -176,7 +182,10 @@ export interface StoreWriter {
    * Deletes local rows whose values the base snapshot also has, for as long as `shouldContinue` returns true.
    */
   sweep(chunks: (id: string) => ReadKey, shouldContinue: () => boolean): void
-  /** Records a finding about the base state, or a repair of it (base-state/repair-marker.ts). */
+  /**
+   * Records that the state does not match its root, or the progress of repairing it
+   * (base-state/repair-marker.ts).
+   */
   repair(change: Partial<RepairMarker>): void
 
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
@@ -213,11 +222,14 @@ export interface StoreWriter {
   /** Returns the last block whose logs are in the index. */
   indexed(): number
   /**
-   * Adds the logs of further blocks to the index, oldest first, until about `rowsMax` postings are written.
-   * Returns true when the head is indexed.
+   * Adds the logs of further blocks to the index, oldest first, until about `rowsMax` *postings* (one for
+   * each address and topic of a log) are written. Returns true when the head is indexed.
    */
   index(rowsMax: number): boolean
-  /** Moves about `postingsMax` postings into a wider run of the index, if one is due. */
+  /**
+   * Compacts the log index if that is due, by moving about `postingsMax` postings into a list that covers
+   * more blocks.
+   */
   joinPostings(postingsMax: number): void
 
   /** Merges a few changes from the diff layers into the state tables, if a merge is due. */
@@ -232,8 +244,8 @@ export interface StoreWriter {
   /** Returns true if `widenHistory` has work to do. */
   shouldWiden(): boolean
   /**
-   * Moves about `rowsMax` rows of old history into wider segments, which readers search with fewer seeks.
-   * Returns true when nothing is left to move.
+   * Compacts old history: moves about `rowsMax` rows into segments that cover more blocks, which readers
+   * search with fewer seeks. Returns true when nothing is left to move.
    */
   widenHistory(rowsMax: number): boolean
 }

@@ -1,5 +1,7 @@
 /**
- * Reassembles blocks, receipts and frames from the stored chain rows.
+ * Reassembles blocks, receipts and frames from the stored chain rows. A block that is without trusted rules,
+ * or has parts of unknown layout, is stored with *annexes*: extra data for the block and for each
+ * transaction, which records how the node's JSON differs from Drover's.
  */
 
 import type { Block, BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
@@ -25,10 +27,7 @@ import type { BlockSummary, RawBlock, StoredBlock, StoredLog, StoredReceipt } fr
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
-/**
- * Reads and decodes a block, or returns undefined if it is not stored. A genesis or base block has no
- * transactions.
- */
+/** Reads and decodes a block, or returns undefined if its body is not stored. */
 export function readStoredBlock(tx: Reads, number: number, compress: Compressor): StoredBlock | undefined {
   const found = readBlock(tx, number, compress)
   if (found === undefined) return undefined
@@ -36,7 +35,7 @@ export function readStoredBlock(tx: Reads, number: number, compress: Compressor)
   return { ...found.block, size: blockSize({ ...found.block, transactions }) }
 }
 
-/** Implements `StoreView.rawBlock`. */
+/** Reads a block without decoding its transactions, or returns undefined if its body is not stored. */
 export function readRawBlock(
   tx: Reads,
   number: number,
@@ -47,16 +46,21 @@ export function readRawBlock(
   const hashes = stored && readTransactionHashes(tx, number)
   if (header === undefined || stored === undefined || hashes === undefined) return undefined
 
-  // The row of hashes may also list transactions that are not in the body (see `putBlock`), so cut it to length.
+  // The row of hashes may also list transactions that the node reports although they are not in the body, so
+  // cut it to length.
   const block = { header, ...stored.body, ommers: stored.body.ommers.map((rlp) => headerFromRlp(rlp)) }
   return { ...block, hashes: hashes.slice(0, block.transactions.length), size: blockSize(block) }
 }
 
-/** Implements `StoreView.blockSummary`. */
+/**
+ * Reads a block's size, transaction count, ommers and withdrawals, without reading a large block's
+ * transactions.
+ */
 export function readBlockSummary(tx: Reads, number: number, compress: Compressor): BlockSummary | undefined {
   const summary = readBodySummary(tx, number, compress)
   if (summary === undefined) {
-    // The body has no index, because it is small or was written by an earlier release. Read all of it.
+    // The body is stored without these totals, because it is small or was written by an earlier release. Read
+    // all of it.
     const block = readRawBlock(tx, number, compress)
     return block && summaryOf(block)
   }

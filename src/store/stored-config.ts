@@ -1,7 +1,8 @@
 /**
- * Provides a replica's chain config. It starts from the genesis file, this release's preset for a public
- * chain, or the config in the feed's first record, and adds the forks that masters have reported since. The
- * config is loaded lazily, because an RPC thread starts before its store exists.
+ * Provides a replica's chain config. It starts from the genesis file, from this release's built-in config
+ * (*preset*) for a public chain, or from the config in the feed's first record. It then adds the forks that
+ * masters have reported since. The config is loaded lazily, because an RPC thread starts before its store
+ * exists.
  */
 import {
   isEthereumConfig,
@@ -41,8 +42,10 @@ export function storedConfig(
   }
   const config = (): ChainConfig => current().config
 
-  // Build the config under which masters have executed blocks by treating distrusted forks as trusted. A master that
-  // reports `isTrusted` at all, true or false, has the same rules for that fork as this release.
+  // Build the config for `executedRulesAt`, which returns the rules under which a master has executed a
+  // block. It uses the nearest rules after a fork even while some master does not trust them. These are the
+  // master's rules too, because a master sets `isTrusted`, to true or false, only for a fork that is unknown
+  // to it or untested.
   const asTrusted = (fork: ScheduledFork): ScheduledFork =>
     fork.isTrusted === false ? { ...fork, isTrusted: true } : fork
   const executed = (): ChainConfig =>

@@ -1,8 +1,8 @@
 /**
  * Implements `StoreWriter`, which modifies the store within one transaction. Applying a block writes its
- * changes as a diff layer, which is merged into the state tables later (store/diff-layers/README.md). Undoing
- * a block also rebuilds its frame from the stored rows. After an undo, reads return the same results as
- * before the apply, except that code is never removed.
+ * changes as one list, a *diff layer*, which is merged into the state tables later
+ * (store/diff-layers/README.md). Undoing a block also rebuilds its frame from the stored rows. After an undo,
+ * reads return the same results as before the apply, except that code is never removed.
  */
 import type { Part } from '#ethereum/chain/part.ts'
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
@@ -54,8 +54,8 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       'backfilled blocks must be stored without gaps',
     )
 
-    // Remove what is left of an earlier block with this number: a retained block, or the postings that a wide run of
-    // the log index has kept since the block was pruned.
+    // Remove what is left of an earlier block with this number. The store may have kept that block when it
+    // started over at a newer one. Or it has pruned the block, whose entries can outlast it in the log index.
     replaceRetained(tx, block.number, compress)
     unindexBlock(tx, block.number)
 
@@ -102,7 +102,8 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       status.heads = { ...status.heads, head: refOf(parent) }
       status.repairedAt = Math.min(status.repairedAt, parent.number)
 
-      // Revert the trie from the block's change set, or from its changed keys if it has none.
+      // Revert the trie from the trie nodes that the block saved or, if it saved none, from the restored
+      // values of its keys.
       if (trieKeys === undefined) undoInTrie(tx, head.number)
       else undoByKeys(tx, status, trieKeys, context)
       return frame
@@ -162,7 +163,8 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     widenHistory(rowsMax) {
       const widening = wideningOf(status)
 
-      // Before a segment's rows can be moved, its trie history must be converted to one row per key.
+      // Trie history is written block by block. Before it can be compacted with the state history, it must be
+      // converted to one row for each changed trie node.
       if (widening.keyed < keyedTo(widening))
         status.widening = { ...widening, keyed: keyChangeSets(tx, widening, rowsMax) }
       else if (widening.moving > 0) status.widening = widen(tx, widening, rowsMax)
@@ -173,13 +175,19 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
   }
 }
 
-/** Encodes a side-chain key as `length 1 ‖ key`, so that no key is a prefix of another key's parts. */
+/**
+ * Encodes a side-chain key after a length byte. A long value takes several rows with numbers after this
+ * prefix, and the length keeps those from colliding with another key's rows.
+ */
 export function sidePrefix(key: Uint8Array): Uint8Array {
   assert(key.length > 0 && key.length <= SIDE_KEY_BYTES_MAX, 'a side-chain key must have 1 to 64 bytes')
   return concatBytes(Uint8Array.of(key.length), key)
 }
 
-/** Returns the widening of history that is in progress, or the next one that is due. */
+/**
+ * Returns the step of *widening* that is in progress, or the next one that is due. Widening compacts old
+ * history into segments that cover more blocks.
+ */
 export function wideningOf(status: Status): Widening {
   const { widening, heads, historyFrom } = status
   return nextWidening(widening, { finalized: heads.finalized.number, historyFrom, merged: mergedTo(status) })

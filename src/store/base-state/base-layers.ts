@@ -1,10 +1,13 @@
 /**
- * Reads the base state of a partial-state store: the keys that have no row in the store itself.
+ * Reads the base state of a *partial-state* store, one that started at a recent block without that block's
+ * state. Such a store has no rows for the keys that no block has changed since. Their values come from:
  *
- * A key is looked up in the synced state first or, if the store is based on a snapshot, in that snapshot's
- * chunks. If that source does not cover the key yet, the key is looked up in the base store, which caches
- * state fetched on demand. The synced state and the snapshot are skipped while the repair marker records that
- * the state is wrong.
+ * 1. the *synced state*, a copy of the full state that state sync downloads, or else the chunks of the
+ * snapshot on which the store is based;
+ * 2. the *base store*, a cache of the keys fetched on demand, if the first source does not cover the key yet.
+ *
+ * The synced state and the snapshot are skipped while the store's *repair marker*, a row of its metadata,
+ * records that the state does not match its root.
  */
 import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -21,7 +24,7 @@ import { readRepairMarker, type RepairMarker } from './repair-marker.ts'
 import { decodeRange, readPacks, readSyncedValue } from './synced-state.ts'
 import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './sync-marker.ts'
 
-/** The approximate number of entries in a pack of the synced state, or in a page of a chunk. */
+/** The approximate number of entries in one row of the synced state (a *pack*), or in one page of a chunk. */
 const PAGE_ENTRIES = 32
 /** The maximum number of hashes of verified code to remember. They take about 2 MB. */
 const VERIFIED_CODES_MAX = 16_384
@@ -39,7 +42,10 @@ export interface BaseSources {
 
 /** Reads the base state from all of its sources, for one view of the store. The caller must release it. */
 export class BaseLayers implements BaseReader {
-  /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
+  /**
+   * The record of the synced state's progress, or undefined if there is no synced state that is valid for
+   * this chain.
+   */
   readonly syncMarker: StateSyncMarker | undefined
 
   readonly #copy: ReadTx | undefined
@@ -89,8 +95,9 @@ export class BaseLayers implements BaseReader {
   }
 
   /**
-   * Reads code by hash. Code is content-addressed, so it is valid on every chain and needs no marker check. Damaged
-   * code counts as missing, because the EVM would cache it under its hash even after a repair.
+   * Reads code by hash. Code is content-addressed, so it may come even from a synced state that is not valid
+   * for this chain. Damaged code counts as missing, because the EVM would cache it under its hash even after
+   * a repair.
    */
   code(codeHash: Hash32): Uint8Array | undefined {
     const code = this.#copy

@@ -1,11 +1,11 @@
 /**
- * The base store: a persistent cache of state that a partial-state store fetched on demand. It holds the
- * accounts, slots and code that calls have needed from before the store's start block. Keys are hashed with
- * keccak-256, as in Ethereum's tries and in the synced state (synced-state.ts).
+ * The base store: a persistent cache of the accounts, slots and code that a replica has fetched on demand. A
+ * replica needs it if its main store started at a recent block without that block's state. Keys are hashed
+ * with keccak-256, as in Ethereum's tries.
  *
  * Every row was proven against a header of the chain and never changes. One row serves all blocks, because a
- * key that no block has changed has the same value in each of them. Any other key has a row in the main
- * store, or is hidden there by a marker of cleared storage.
+ * key that no block has changed has the same value in each of them. A key that has changed is never read from
+ * here: the main store has its value, or has recorded that its account's storage was cleared.
  *
  * Callers decide what is fetched, so the store has a size limit. It evicts in key order, which is random eviction
  * because keys are hashes, frees whole pages, and needs no write for a read.

@@ -1,6 +1,7 @@
 /**
- * Verifies a partial-state store whose state sync is complete. It recomputes the head's state root from the
- * local rows and the synced state below them, in one pass over the synced state.
+ * Verifies a store that started without a state, once state sync has downloaded a full copy (the *synced
+ * state*). The store's own (*local*) rows have every key that blocks have changed since its start block. The
+ * check overlays the synced state with these rows, and recomputes the head's state root in one pass.
  */
 import { equalBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'

@@ -31,15 +31,15 @@ import { getParts } from '#store/parts.ts'
 import { HASH_BYTES } from './entries.ts'
 
 /**
- * The maximum number of side-chain rows in a join point. They take 32 MB, half of the largest message.
- * Side-chain frames are dropped once their height is finalized, so a store that has too many can provide a
- * join point later.
+ * The maximum number of side-chain rows in a join point. At up to 2 KB each they take 32 MB, half of the
+ * largest message. Side-chain frames are dropped once their height is finalized, so a store that has too many
+ * can provide a join point later.
  */
 const SIDE_ROWS_MAX = 16_384
 /**
- * The bounds on the number of block hashes below the head in a join point. They cover what fork choice
- * tracks: 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized block
- * (cluster/feed/fork-choice/tree.ts).
+ * The bounds on the number of block hashes below the head in a join point. The new store must know every
+ * block that fork choice tracks (cluster/feed/fork-choice/tree.ts). Those are at least the 1,024 below its
+ * highest block, and while finality lags, up to 65,536 (2 MB of hashes) above the finalized block.
  */
 export const HASHES_BELOW_MIN = 2_048
 const HASHES_BELOW_MAX = 65_536
@@ -67,7 +67,8 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   const machine = readMachine(tx)
   if (!identity || !header || !machine) return undefined
 
-  // A store that holds only the state or only the index has incomplete side-chain frames.
+  // A store that keeps only the state, or only transactions and receipts, has stripped the rest from its
+  // side-chain frames, so another store cannot start from them.
   if (identity.holds !== undefined) return undefined
 
   const side = readSideRows(tx)

@@ -1,7 +1,11 @@
 /**
- * Advances ranges of the base state to a later block by overlaying a store's local layer, which has every key that
- * has changed since. Its rows are first copied to an overlay, because they may come from another replica, and
- * because the store may prune the block before the last range is read.
+ * Advances ranges of the base state to a later block by applying a store's *local layer*: its own rows, which
+ * have every key that has changed since the base state was read. Besides accounts and slots, the layer has
+ * *markers of cleared storage*, each of which hides all of one account's slots in the base state. Its keys
+ * are *tagged*: a byte for one of these three kinds precedes the hashed key.
+ *
+ * The rows are first copied to temporary tables, the *overlay*, because they may come from another replica,
+ * and because the store may prune the block before the last range is read.
  */
 import { compareBytes, equalBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -36,7 +40,11 @@ export interface LocalRows {
   readonly next: Uint8Array | undefined
 }
 
-/** Reads one page of the keys in a store's tables and diff layers, from a tagged key on, with their values. */
+/**
+ * Reads one page of a store's local layer, from the tagged key `from` on, with the values at `position`. It
+ * covers the state tables and the diff layers, which hold the newest blocks' changes until they are merged
+ * into the tables.
+ */
 export function readLocalRows(
   tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
   position: StatePosition,

@@ -1,9 +1,12 @@
 /**
- * The index of the synced state: finds the pack that holds a key without reading any pack.
+ * The index of the synced state, the copy of the full state that state sync downloads. That copy is stored in
+ * *packs*, numbered rows of consecutive accounts and slots. The index finds a key's pack without reading any
+ * pack.
  *
- * An index row covers up to 32 consecutive packs and is stored under the last key of the last one. A
- * separator is the shortest prefix of a pack's first key that sorts after the previous pack (Bayer and
- * Unterauer 1977). It omits the bytes that it shares with the previous separator.
+ * An index row covers up to 32 consecutive packs and is stored under the last key of the last one. It has a
+ * *separator* between each two packs: the shortest prefix of a pack's first key that sorts after the previous
+ * pack (Bayer and Unterauer 1977). A separator omits the bytes that it shares with the previous one. With
+ * sizes in bytes:
  *
  *   row = number of its first pack u32 ‖ for each further pack: shared 1 ‖ length 1 ‖ rest of the separator
  */

@@ -1,6 +1,7 @@
 /**
- * Encodes packs: rows of the synced state that hold many consecutive entries. An account's hash is stored
- * once before its slots, so a slot takes 33 bytes plus its value, compared with 100 in a row of its own.
+ * Encodes *packs*, the rows in which a downloaded copy of the full state is stored. A pack holds many
+ * consecutive entries (accounts and slots). An account's hash is stored once before its slots, so a slot
+ * takes 33 bytes plus its value, compared with 100 in a row of its own. With sizes in bytes:
  *
  *   item = tag 1 ‖ hash 32 ‖ value        tag = length of the value, plus 128 for an account
  *

@@ -20,7 +20,10 @@ export interface RepairMarker {
   readonly verdict: (typeof VERDICTS)[number]
   /** The attempts at a repair since the state last matched its root. */
   readonly attempts: number
-  /** Synced state with a lower `copyNumber` has been discarded. */
+  /**
+   * Each download of the full state gets a `copyNumber`. Copies with a number below this one have been
+   * discarded.
+   */
   readonly copyNumberMin: number
 }
 
@@ -41,7 +44,10 @@ export function readRepairMarker(tx: Pick<ReadTx, 'get'>): RepairMarker {
   return { verdict: VERDICTS[from.u8()] ?? 'wrongBase', attempts: from.u32(), copyNumberMin: from.u32() }
 }
 
-/** Changes fields of the repair marker. If that affects trust in the state, sets `status.repairedAt` to the head. */
+/**
+ * Changes fields of the repair marker. If that changes the diagnosis, or whether the state may be served, it
+ * sets `status.repairedAt` to the head, which keeps readers from using the state of older blocks.
+ */
 export function updateRepairMarker(tx: WriteTx, status: Status, change: Partial<RepairMarker>): void {
   const before = readRepairMarker(tx)
   const after = { ...before, ...change }

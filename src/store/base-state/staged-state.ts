@@ -1,7 +1,8 @@
 /**
- * The staged state: a copy of the full state whose ranges came without proofs. It is stored in the database
- * of the synced state, but in tables that no release reads state from, so it is never served, exported or
- * sent to a peer.
+ * The staged state: a copy of the full state whose ranges came without proofs. Once verified, it becomes the
+ * *synced state*, the copy that a replica serves. Both share a database, but the staged state is in tables
+ * that no release reads state from, so it is never served, exported or sent to a peer. Its entries (accounts
+ * and slots) are stored in *packs*, rows of many consecutive entries.
  *
  * It is built in short transactions, and resumes after any of them:
  * 1. Ranges are appended, each with the block at which it was read. A reorg removes those of the dropped blocks.
@@ -10,8 +11,8 @@
  * 3. Ranges and overlay are hashed together, and the result is compared with that block's state root.
  * 4. The state syncer moves the verified entries to the synced state, which reuses their disk pages.
  *
- * Invariant: the staged state is discarded with the sync marker, so no range is older than that marker's
- * `since`.
+ * Invariant: the staged state is discarded whenever state sync starts over, so no range was read before the
+ * block at which the current sync began (`StateSyncMarker.since`).
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { compareBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
@@ -30,15 +31,15 @@ import { applyOverlay, FIRST_ROW, type LocalRows, putOverlay } from './local-lay
 import { pack, unpack } from './packs.ts'
 
 /**
- * The table of the packs, each under the key of its last entry. All table names here are borrowed from the
- * main store.
+ * The table of the packs, each under the key of its last entry. Every database has the same fixed set of
+ * tables, so the staged state reuses the names of unrelated ones, here and below.
  */
 const PACKS = 'bodies'
 /** The table with a `StagedRange` as JSON for each range, under the key at which the range starts. */
 const RANGES = 'headers'
 /**
- * The tables that replace the overlay's usual ones, which may hold the rows of another replica at the same
- * time.
+ * The tables of the staged state's overlay. It cannot use the tables that local-layer.ts names, because state
+ * sync may be keeping another replica's rows in those at the same time.
  */
 const OVERLAY_TABLES = { changes: 'history', cleared: 'receipts' } as const
 /** The table with the `StagedCheck` as JSON, split into parts (parts.ts). */
@@ -181,7 +182,8 @@ export function readStagedRange(kv: KeyValue, from: Uint8Array, packsMax = PACKS
 }
 
 /**
- * Removes packs whose entries are all below `key`. One call removes at most as many packs as 16 reads return.
+ * Removes packs whose entries are all below `key`, once they have been moved to the synced state. One call
+ * removes at most 16 times `PACKS_MAX`.
  */
 export function releaseStagedBelow(kv: KeyValue, key: Uint8Array): void {
   kv.write((tx) => removePacks(tx, { from: FIRST_KEY, to: key, countMax: 16 * PACKS_MAX }), 'reserve')

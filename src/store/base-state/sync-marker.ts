@@ -1,6 +1,7 @@
 /**
- * The state sync marker: a single row that records which keys the synced state covers and for which chain it
- * is valid.
+ * The state sync marker: a single row that describes the *synced state*, the copy of the full state that
+ * state sync downloads in key order. It records which keys the copy covers, and at which blocks its entries
+ * (accounts and slots) were read, which determines the chains for which it is valid.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
@@ -22,13 +23,13 @@ export interface StateSyncMarker {
   readonly readAt: BlockRef
   /** All entries below this key are synced, with their code. */
   readonly next: Uint8Array
-  /** The number of packs that are stored. */
+  /** The number of packs (rows of consecutive entries) that are stored. */
   readonly packs: number
   /** The state syncer's estimate of the remaining time, or 0 if it has none. */
   readonly secondsLeft: number
   /** The feed position of the join point that this replica offers, or 0 if it has none. */
   readonly joinFrom: number
-  /** Distinguishes this copy from earlier ones that a repair has discarded (repair-marker.ts). */
+  /** Counts the downloads of the state, so that a copy which was discarded as wrong is not used again. */
   readonly copyNumber: number
 }
 
@@ -41,11 +42,12 @@ export interface StoreChain {
 }
 
 /**
- * Reports whether a store on `chain` may read from the synced state that the marker describes.
+ * Reports whether a store on `chain` may read from the synced state that the marker describes. It may if it
+ * has applied every block from `since` to `readAt`.
  *
  * Ranges are downloaded at different blocks, so together they are not the state of any one block. However, a
- * key that changed between these blocks has a local row in every store that has applied them all. Such a
- * store reads only unchanged keys from the synced state.
+ * store that has applied all these blocks has its own row for each key that they changed. It therefore reads
+ * only unchanged keys from the synced state.
  */
 export function isValidFor({ since, readAt }: StateSyncMarker, chain: StoreChain): boolean {
   return chain.first().number <= since.number && hasApplied(chain, readAt)
@@ -54,8 +56,9 @@ export function isValidFor({ since, readAt }: StateSyncMarker, chain: StoreChain
 /**
  * Reports whether a block at which state was read is on the chain, and not in a gap.
  *
- * A block whose hash has been pruned counts as applied. Pruning keeps the hash of the block in the store's
- * own marker, so such a block comes from a peer, which has checked it against the same finalized chain.
+ * A block whose hash the store has pruned counts as applied. The store never prunes the hash of the block
+ * that its own marker names, so a pruned block can only come from a peer's marker. That peer has checked the
+ * block against the same finalized chain.
  */
 export function hasApplied(chain: StoreChain, { number, hash }: BlockRef): boolean {
   const stored = chain.hashAt(number)

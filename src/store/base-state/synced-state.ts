@@ -1,7 +1,8 @@
 /**
- * The synced state: the full state that state sync downloads for a partial-state store. It grows in key
- * order, so packs (packs.ts) are only appended, each range in one transaction with the sync marker. Within
- * the covered keys, a key without an entry is absent.
+ * The synced state: the copy of the full state that state sync downloads for a store that started without
+ * one. Its entries (accounts and slots) are stored in *packs*, rows of many consecutive entries (packs.ts).
+ * The copy grows in key order, so packs are only appended. Each range is written in one transaction with the
+ * *sync marker*, the row that records which keys are covered. A covered key without an entry does not exist.
  *
  * Packs are stored by number, behind an index (pack-index.ts) of about 1/250 of their size. If the index is
  * in memory, a read costs one disk page. Searching the packs themselves would often load a neighbouring page

@@ -80,19 +80,22 @@ export class BulkRun implements BulkApply {
    */
   readonly #cleared = new Map<string, number>()
 
-  /** The packed rows of the blocks that are not written yet. */
+  /** The rows of the blocks that are not written yet, encoded as one array for each block. */
   #pending: Uint8Array[] = []
   #pendingRows = 0
   #deletedSlots = 0
 
-  /** The last added block of level `healing` (a block in a gap), or 0 if there is none. */
+  /** The last added block that lies in a gap, or 0 if there is none. */
   #healingTo = 0
   #last: BlockRef
   /** The state root of the last block. It is undefined if that block is in a gap, where no root is known. */
   #lastRoot: Uint8Array | undefined
-  /** True if the root can be checked only after the state has been written. */
+  /**
+   * True if the root can be checked only after the state has been written, because some of it already is, or
+   * because the new trie rows would not fit in memory.
+   */
   #checksLate: boolean
-  /** The values and trie rows to write at the end, after their root was computed. */
+  /** The values and trie rows that `verifyRoot` has computed in memory, and that `finish` will write. */
   #proven: { readonly latest: StateValues; readonly trie: StagedBatches } | undefined
 
   constructor({ kv, ...context }: BulkDeps, options: BulkOptions) {
@@ -215,7 +218,9 @@ export class BulkRun implements BulkApply {
       status.healingTo = Math.max(status.healingTo, this.#healingTo)
       status.sequence += 1
 
-      // Record all wipes at the run's last block. The exact block does not matter, because no earlier state is read.
+      // A store that started without a state cannot delete the slots in its base state, so it hides them with
+      // a marker for each wiped account. Date all markers to the run's last block. The exact block does not
+      // matter, because no earlier state is read.
       if (this.#context.hasPartialState)
         for (const account of this.#cleared.keys())
           markCleared(tx, status, fromHex(account), this.#last.number)
@@ -225,8 +230,8 @@ export class BulkRun implements BulkApply {
   }
 
   /**
-   * Writes the marker and the values, and resets the collected changes. Updates the trie unless its rows are
-   * staged.
+   * Writes the run's marker and the values, and resets the collected changes. It updates the trie as well,
+   * unless `verifyRoot` has already computed the trie's new rows.
    */
   #writeState({ accounts, slots }: StateValues): void {
     const updatesTrie = this.#proven === undefined && followsBlocks(this.#trie())
@@ -245,7 +250,9 @@ export class BulkRun implements BulkApply {
     this.#cleared.clear()
   }
 
-  /** Writes the staged trie rows, if there are any, and checks the root of a verified trie. */
+  /**
+   * Writes the trie rows that `verifyRoot` has computed, if any, and checks the root if the trie is verified.
+   */
   #writeTrie(): void {
     for (const batch of this.#proven?.trie.batches ?? []) this.#kv.write((tx) => writeRows(tx, batch))
     if (this.#trie().kind === 'verified' && this.#lastRoot !== undefined)
@@ -343,7 +350,8 @@ function writeValues(
       const { value: row, preimage } =
         table === 'storage' ? splitPreimage(value.value) : { value: value.value }
 
-      // A partial-state store keeps an empty row for a deleted key, to hide the key's value in the base state.
+      // A store that started without a state keeps an empty row for a deleted key, to hide the key's value in
+      // the base state.
       const removesRow = (row.length === 0 && !hasPartialState) || isWiped(value)
       if (removesRow) {
         if (tx.remove(table, key)) deleted++

@@ -1,8 +1,8 @@
 /**
- * Deduplicates state changes for bulk apply: collects changes in order and returns the last value of each
- * key, approximately in key order. It uses flat buffers and one native sort, because a Map with a million
- * short keys would cost more than the writes that it saves. All buffers have the same size, so growing never
- * copies them.
+ * Deduplicates state changes for a store that catches up by applying many blocks at once. It collects changes
+ * in order and returns the last value of each key, approximately in key order. It uses flat buffers and one
+ * native sort, because a Map with a million short keys would cost more than the writes that it saves. All
+ * buffers have the same size, so growing never copies them.
  */
 import { assert } from '#base/lib/assert.ts'
 import { release } from '#base/lib/bytes.ts'
@@ -51,9 +51,10 @@ export class LatestValues {
     return this.#buffers.length * BUFFER_BYTES
   }
 
-  /** Adds changes in the format of `ValuePacker`. */
+  /** Adds changes, given as consecutive rows of `key ‖ length of the value (1 byte) ‖ value`. */
   add(rows: Uint8Array): void {
-    // Rows are copied in runs. This is the start of the rows that have been indexed but not copied yet.
+    // Consecutive rows are copied together. `from` is the start of the rows that are indexed but not copied
+    // yet.
     let from = 0
     for (let at = 0; at < rows.length; ) {
       const end = at + this.#keyBytes + 1 + (rows[at + this.#keyBytes] as number)

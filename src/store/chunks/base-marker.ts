@@ -1,7 +1,10 @@
 /**
- * The base marker: the row that identifies the snapshot on which a store is based. A key without a row in the
- * store has the snapshot's value at every block from `sweptAt` on. A snapshot of any such block can therefore
- * replace the base in a single transaction.
+ * The base marker: the row that identifies the snapshot on which a store is based. The store has its own rows
+ * only for keys that blocks have changed, and reads all other keys from that snapshot. After a rebase, a
+ * background *sweep* deletes the rows whose values the new snapshot also has.
+ *
+ * A key without a row has the snapshot's value at every block from `sweptAt` on. A snapshot of any such block
+ * can therefore replace the base in a single transaction.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
@@ -14,9 +17,15 @@ export interface BaseMarker {
   /** The id of the snapshot's manifest. */
   readonly id: string
   readonly block: BlockRef
-  /** The oldest block whose snapshot may serve as the base, because the sweep has deleted rows of changes up to it. */
+  /**
+   * The oldest block whose snapshot may serve as the base. An older snapshot could lack changes whose rows
+   * the sweep has deleted.
+   */
   readonly sweptAt: number
-  /** The tagged key at which the sweep resumes (sweep.ts). Empty once the sweep is done. */
+  /**
+   * The key at which the sweep resumes, after a byte for its kind (account or slot). Empty once the sweep is
+   * done.
+   */
   readonly next: Uint8Array
 }
 

@@ -5,8 +5,9 @@
  *
  *   pointer = offset 4 ‖ length 4 ‖ CRC-32C 4 ‖ optional Bloom filter of the page's keys
  *
- * The manifest holds the pointer to the root, so a reader can verify one page without reading the whole
- * chunk. Pages of small rows do not cross a multiple of their size, so each lies within one page of the disk.
+ * Sizes are in bytes. The snapshot's manifest, which lists its chunks, holds the pointer to each root, so a
+ * reader can verify one page without reading the whole chunk. A page ends at the next multiple of
+ * `PAGE_BYTES` unless its first row is too long for that, so it usually lies within one page of the disk.
  */
 import { compareBytes, concatBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -17,8 +18,8 @@ import { decodePage, encodePage, sharedBytes } from './page.ts'
 
 const PAGE_BYTES = 2_048
 /**
- * The space that any account or slot fits in. If less is left before a page boundary, it is padded with
- * zeros.
+ * A size in which the row of any account or slot fits. If less is left before the next page boundary, the
+ * rest is padded with zeros.
  */
 const ROOM_BYTES_MIN = 136
 const POINTER_BYTES = 12

@@ -1,6 +1,7 @@
 /**
- * Initialises a store from a snapshot. The identity is written last, so a store whose initialisation was
- * interrupted counts as empty.
+ * Initialises a store from a snapshot, in one of two ways: the store reads the snapshot's files in place as
+ * its base state, or it imports all rows into its own tables. The store's *identity*, the row that names its
+ * cluster, chain and feed, is written last, so a store whose initialisation was interrupted counts as empty.
  */
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -28,7 +29,11 @@ import { setBaseSnapshot } from './sweep.ts'
 import { fromHex } from '#base/lib/bytes.ts'
 import { u32 } from '#store/codec/bytes.ts'
 
-/** Starts an empty local layer on top of the snapshot with this id. A store of the same feed retains its blocks. */
+/**
+ * Makes the snapshot with this id the base state of a store that has no state rows of its own yet. An
+ * existing store is emptied first, except that it keeps its blocks if it has merely fallen behind on the same
+ * feed.
+ */
 export function initialiseOnSnapshot(
   kv: KeyValue,
   { id, compress }: { readonly id: string; readonly compress: Compressor },
@@ -48,7 +53,7 @@ export function initialiseOnSnapshot(
 
 export interface FullSnapshot {
   readonly point: JoinPoint
-  /** The state rows, with plain keys. */
+  /** The state rows. Keys are hashed, and a slot's value starts with its unhashed key if that is known. */
   readonly state: SortedRows
   /** The rows of the state's trie. If they are omitted or cannot be read, the trie is built from the state. */
   readonly trieRows?: SortedRows | undefined
@@ -99,8 +104,8 @@ export async function fillFromSnapshot(
 }
 
 /**
- * Stores the hashes that pruning would have kept (history/block-pruning.ts): the identity's genesis hash, and
- * the join point's hashes of blocks before `below`.
+ * Stores the hashes that a store keeps even for pruned blocks: the genesis hash, and the hashes before block
+ * `below` that the join point lists.
  */
 function putPrunedHashes(tx: WriteTx, { identity, header, hashesBelow }: JoinPoint, below: number): void {
   putParts(tx, 'blockHashes', u32(0), fromHex(identity.genesisHash))

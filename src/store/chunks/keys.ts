@@ -1,6 +1,6 @@
 /**
- * Key encoding of a snapshot's state. Account and slot keys are hashed as in store/base-state/entries.ts, and
- * code keys sort among them.
+ * Key encoding of a snapshot's state. An account's key is the hash of its address, and a slot's key is that
+ * hash followed by the hash of the slot. Code keys sort among them.
  */
 import { concatBytes } from '#base/lib/bytes.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
@@ -19,8 +19,8 @@ export function kindOf({ length }: Uint8Array): 'account' | 'code' | 'slot' {
 }
 
 /**
- * Splits the value of a row, in a snapshot with plain keys, into the preimage and the actual value. Only
- * slots have preimages.
+ * Splits a row's value into the preimage (the unhashed slot key) and the actual value. Use it only for a
+ * snapshot that stores preimages (`Manifest.hasPlainKeys`). Only slots have them.
  */
 export function splitPlainKey({ key, value }: Row): ReturnType<typeof splitPreimage> {
   return kindOf(key) === 'slot' ? splitPreimage(value) : { value }

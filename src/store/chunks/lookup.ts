@@ -1,6 +1,10 @@
 /**
  * Lookups in a snapshot: reads single keys and short ranges directly from its chunk files. Each page is verified
  * against its checksum before use.
+ *
+ * A snapshot's state consists of *layers*: a full state, followed by the changes of later snapshots. Each
+ * layer is a sorted list of chunks, and the newest layer that has a key wins. Within a chunk, a root page
+ * points to index pages, which point to the data pages with the rows.
  */
 import { compareBytes, concatBytes, equalBytes, fromHex, shortLived } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
@@ -12,7 +16,8 @@ import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts
 import { decodePage, findInPage } from './page.ts'
 
 /**
- * The maximum number of index pages (8 MB) that a thread caches. The whole cache is cleared when it is full.
+ * The maximum number of root and index pages that a thread caches (4,096 × 2 KB = 8 MB). The whole cache is
+ * cleared when it is full.
  */
 const CACHED_PAGES_MAX = 4_096
 const ABSENT = new Uint8Array(0)
@@ -188,7 +193,7 @@ interface OpenChunk {
   readonly pages: Map<number, Uint8Array>
 }
 
-/** Creates a binary search that returns the only chunk of `run` that can hold a key. */
+/** Creates a binary search that returns the only chunk of a layer that can hold a key. */
 export function chunkFinder(run: Run): (key: Uint8Array) => Chunk | undefined {
   // The last key of each chunk, decoded on first use.
   const lasts: Uint8Array[] = []

@@ -1,6 +1,10 @@
 /**
  * The snapshot manifest: a JSON document that lists a snapshot's chunks. Its id is the keccak-256 hash of its
  * bytes. See docs/internals/snapshots.md for the format.
+ *
+ * A snapshot can build on an earlier one: it then reuses that snapshot's chunks, and adds a *layer* with only
+ * the keys that have changed since. A *blob* is any file of a snapshot, and is named by the hash of its
+ * content.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
@@ -52,12 +56,13 @@ export interface Manifest {
    */
   readonly checkedAtMs?: number | undefined
   /**
-   * True for a cluster that started from genesis. A slot's value then starts with its plain key, if that is known.
+   * True for a cluster that started from genesis. A slot's value then starts with its unhashed key, if that
+   * is known.
    */
   readonly hasPlainKeys: boolean
   /**
-   * The base layer, followed by the other layers from oldest to newest. Keys are encoded as in keys.ts, and
-   * an empty value deletes its key.
+   * The state: first a layer with all keys, and then the layers of later changes from oldest to newest. Keys
+   * are encoded as in keys.ts, and an empty value deletes its key.
    */
   readonly layers: readonly Run[]
   /** The rows of the state's trie (trie-rows.ts), in layers like the state. Only stores that keep a trie read it. */
@@ -76,14 +81,20 @@ export interface Manifest {
   readonly hot: readonly string[]
   /** The encoded join point (store/base-state/join-point.ts). */
   readonly joinPoint: Blob
-  /** A master's checkpoint of the feed up to `position`. */
+  /**
+   * A master's saved view of the feed up to `position`, from which a master can start without the older
+   * records.
+   */
   readonly checkpoint?: Blob | undefined
 }
 
 /** A snapshot that has not been published yet. */
 export type Draft = Omit<Manifest, 'id'>
 
-/** Reports whether a snapshot has had the full check, which recomputes its state root. */
+/**
+ * Reports whether a snapshot has had the *full check*, which reads all of its state back, recomputes the
+ * state root and compares it with the block's.
+ */
 export const isChecked = ({ checkedAtMs }: Draft): boolean => checkedAtMs === undefined
 
 /** Returns when the last full check began, either of this snapshot or of one that it builds on. */

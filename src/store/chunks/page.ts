@@ -3,6 +3,8 @@
  * prefix-compressed keys, as in LevelDB: each key omits the bytes that it shares with the previous key.
  *
  *   row = shared 1 ‖ length of the rest 1 ‖ rest of the key ‖ length of the value (LEB128) ‖ value
+ *
+ * `shared` is the number of omitted bytes. The numbers in the layout are sizes in bytes.
  */
 import type { Row } from '#base/io/storage/key-value.ts'
 import { ByteWriter } from '#store/codec/bytes.ts'

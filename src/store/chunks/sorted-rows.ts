@@ -31,7 +31,7 @@ export async function* rowsAfter(after: Hex, stream: SortedRows): SortedRows {
   }
 }
 
-/** Computes the layer that turns the state `before` into `after`. Deleted keys get an empty value. */
+/** Computes the changes that turn the state `before` into `after`. Deleted keys get an empty value. */
 export function difference(before: SortedRows, after: SortedRows): SortedRows {
   return zip(before, after, (older, newer) => {
     if (older === undefined) return newer

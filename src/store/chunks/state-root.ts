@@ -30,8 +30,9 @@ export interface SavedProver {
 }
 
 /**
- * Recomputes the state root from sorted rows and compares it with `stateRoot`. Also checks that all
- * referenced code is present and that code and plain keys match their hashes.
+ * Recomputes the state root from sorted rows and compares it with `stateRoot`. It also checks that all
+ * referenced code is present and matches its hash. If the snapshot stores each slot's *plain* (unhashed) key,
+ * it checks those against the hashed keys too.
  */
 export class Prover {
   /** The last key that has been read, or `0x`. */

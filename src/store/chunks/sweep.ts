@@ -1,7 +1,11 @@
 /**
- * Rebases a store's local layer onto a newer snapshot. One transaction switches to the new snapshot. A sweep
- * then deletes, in small steps, every local row whose value the snapshot also has. No step changes the result
- * of a read, so the sweep can stop at any point.
+ * Rebases a store onto a newer snapshot. The store has its own (*local*) rows for the keys that blocks have
+ * changed, and reads all other keys from the snapshot. One transaction switches to the new snapshot, by
+ * rewriting the *base marker*, the row that names it. A *sweep* then deletes, in small steps, every local row
+ * whose value the snapshot also has. No step changes the result of a read, so the sweep can stop at any
+ * point.
+ *
+ * Keys here are *tagged*: a byte for the kind (account or slot) precedes the hashed key.
  */
 import { assert } from '#base/lib/assert.ts'
 import { concatBytes, equalBytes } from '#base/lib/bytes.ts'
@@ -25,7 +29,7 @@ export interface SweepOptions {
 }
 
 /**
- * Makes a snapshot the store's base layer and restarts the sweep at `next`. Its block must be finalized and
+ * Makes a snapshot the store's base state and restarts the sweep at `next`. Its block must be finalized and
  * canonical.
  */
 export function setBaseSnapshot(
@@ -62,14 +66,15 @@ export function sweep(
     hasPartialState: true,
   })
 
-  // Keep the row of a key that changed above the finalized block, because undoing that block needs it. Also keep the
-  // row of a key in a diff layer, because the next merge would write it again.
+  // Keep the row of a key that changed above the finalized block, because undoing that block needs it. Also
+  // keep the row of a key that has a change in a diff layer (a block not yet merged into the tables), because
+  // merging that layer would write the row again.
   const isFinalized = (key: Uint8Array): boolean =>
     valueBeforeLayers(diffLayers, key) === undefined &&
     valueBefore(tx, 'history', historyKey(key, 0), finalized) === undefined
 
-  // Keep the row of a slot whose value in the snapshot is hidden by a marker of cleared storage, because the slot
-  // would read as zero without it.
+  // Keep the row of a non-zero slot if a block has ever cleared its account's storage. The store ignores the
+  // snapshot's slots of such an account, so the slot would read as zero without its row.
   const isHidden = ({ key, value }: Row): boolean =>
     key[0] === Tag.slot && value.length > 0 && clearedAt(tx, status, accountIn(key)) !== undefined
 

@@ -1,8 +1,9 @@
 /**
- * Storage encoding of annexes. An *annex* is the extra data that is stored only for an *opaque* block: a
- * block for which the master had no trusted rules, or which has parts of unknown layout. The block's annex
- * follows the RLP in its header's row, so it takes no space in an ordinary block. The annex of a transaction
- * is compressed with the transaction's group (rows/body-rows.ts).
+ * Storage encoding of annexes. A block is *opaque* if the master had no trusted rules for it, or if it has
+ * parts of unknown layout. Its *annex* is the extra data that replicas need to serve it as the node does,
+ * mainly the fields in which the node's JSON differs from Drover's. The block's annex follows the RLP in its
+ * header's row, so it takes no space in an ordinary block. Each transaction has an annex too, which is stored
+ * in the block's body. With sizes in bytes:
  *
  *     header row  = RLP ‖ without rules 1 ‖ JSON of the BlockAnnex
  *     transaction = JSON for the transaction ‖ newline ‖ JSON for its receipt

@@ -1,7 +1,10 @@
 /**
  * Storage encoding of a block body: senders, transactions in their canonical encoding, ommers and
- * withdrawals. All other fields are derived from these. The body of an opaque block (annex.ts) continues with
- * the annexes of its transactions and its extra elements.
+ * withdrawals. All other fields are derived from these.
+ *
+ * A block is *opaque* if the master had no trusted rules for it, or if it has parts of unknown layout. Its
+ * body continues with an *annex* for each transaction, which has the extra data needed to serve it as the
+ * node does (annex.ts), and with the RLP of any unknown elements after the withdrawals.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'

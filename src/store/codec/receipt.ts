@@ -6,6 +6,9 @@
  *   receipt      = type 1 ‖ outcome ‖ cumulative gas 8 ‖ log count 4 ‖ tail 1 ‖ [created 20] ‖ extra, 8 each
  *   outcome      = status 1, or STATE_ROOT 1 ‖ state root 32
  *   log row      = topic count 1 ‖ transaction index 4 ‖ address 20 ‖ topics ‖ data
+ *
+ * Numbers are sizes in bytes. `created` is the address of a contract that the transaction created, `extra`
+ * are chain-specific integers, and the `tail` byte says which of these follow.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Log, Receipt } from '#ethereum/chain/transaction/receipt.ts'
@@ -173,7 +176,7 @@ function readOutcome(from: ByteReader): Receipt['outcome'] {
   return { status: kind }
 }
 
-/** Encodes a log row. The result is a `shortLived` array, which must not be retained. */
+/** Encodes a log row. The result is part of a shared buffer (`shortLived`), and must not be retained. */
 export function encodeLog(log: Log, transactionIndex: number): Uint8Array {
   const { address, topics, data } = log
   const topicsEnd = LOG_FIXED_BYTES + 32 * topics.length

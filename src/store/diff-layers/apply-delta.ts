@@ -1,6 +1,11 @@
 /**
- * Writes the delta of a new head block as a diff layer. No state is read for this, unless the block clears an
- * account's storage.
+ * Writes the delta of a new head block as a *diff layer*: a sorted list of the block's changes, which is
+ * served at once and merged into the state tables later. No state is read for this, unless the block clears
+ * an account's storage.
+ *
+ * A layer's keys are *tagged*: a byte for the kind (account or slot) precedes the hashed key. A
+ * *partial-state* store started without a state. It has its own (*local*) rows only for keys that blocks have
+ * changed, and reads the others from its base state.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -79,8 +84,8 @@ interface DeltaExtras {
 type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array, preimage?: Uint8Array) => void
 
 /**
- * Writes a block's change list and values, with the sorted state keys first. Returns the number of state
- * keys.
+ * Writes the list of a block's changed keys, with the sorted accounts and slots first, and the list of their
+ * values. Returns the number of accounts and slots.
  */
 function writeChanges(
   tx: WriteTx,
@@ -152,8 +157,10 @@ function addSlots({ slots, preimages }: Delta, { previous, wiped, isHidden }: De
       continue
     }
 
-    // Record `NO_ROW` instead of a previous zero if the account was cleared earlier (cleared-storage.ts). This is
-    // also safe if the slot does have a row, because reads and merges prefer a row to this value.
+    // If an earlier block has cleared the account, record the placeholder `NO_ROW` instead of a previous
+    // zero. A zero would also apply to the blocks before the clearing, where the slot has its value from the
+    // base state. The placeholder is safe even if the slot does have a row, because reads and merges prefer
+    // the row.
     const before = slotRow({ values: previous.slotValues }, i)
     add(tagged, after, before.length === 0 && isHidden(tagged) ? NO_ROW : before)
   }

@@ -2,9 +2,11 @@
  * A diff layer: the state changes of one block that is already served but not yet merged into the state
  * tables.
  *
- * Its sorted keys are in the `changes` table, like those of every block. Its values form one list in the same
- * order, stored in `meta`: `length 1 ‖ value after ‖ length 1 ‖ value before ‖ length 1 ‖ preimage`. Only a
- * partial-state store fills in the values before, and only a store with the full state the preimages of slots.
+ * Its sorted keys are in the `changes` table, like those of every block. They are *tagged*: a byte for the
+ * kind (account or slot) precedes the hashed key. Its values form one list in the same order, stored in
+ * `meta`. With sizes in bytes, each item is `length 1 ‖ value after ‖ length 1 ‖ value before ‖ length 1 ‖
+ * preimage`. Only a *partial-state* store, one that started without a state, fills in the values before. Only
+ * a store with the full state fills in the preimages, which are the unhashed keys of slots.
  */
 import { assertStored } from '#base/lib/assert.ts'
 import { concatBytes, utf8 } from '#base/lib/bytes.ts'
@@ -26,9 +28,9 @@ export interface Sizes {
   readonly count: number
   readonly keyBytes: number
   /**
-   * The value of `DiffLayerStatus.undone` when the list was written, which distinguishes it from other lists
-   * for the same block number. The block hash would not do, because a feed that has lost a block may heal it
-   * with different changes.
+   * The number of blocks that the store had undone when the list was written. It distinguishes the list from
+   * one that replaces it under the same block number. The block hash would not do: if the feed loses a block
+   * and then heals the gap, the same block comes with different changes.
    */
   readonly undone: number
 }
@@ -151,7 +153,7 @@ export class DiffLayer {
     return this.#value(skipValue(this.#values, this.#valueAt[i] as number))
   }
 
-  /** Returns the plain key of a slot that change `i` sets to a non-zero value, if the layer has it. */
+  /** Returns the unhashed key of a slot that change `i` sets to a non-zero value, if the layer has it. */
   preimage(i: number): Uint8Array | undefined {
     const key = this.#value(skipValue(this.#values, skipValue(this.#values, this.#valueAt[i] as number)))
     return key.length > 0 ? key : undefined

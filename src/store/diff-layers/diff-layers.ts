@@ -1,6 +1,7 @@
 /**
- * Reads state from diff layers. As in geth, the newest blocks are served from their own lists of changes, and
- * are merged into the state tables later in batches (README.md).
+ * Reads state from diff layers. A *diff layer* is the sorted list of one block's state changes. As in geth,
+ * the newest blocks are served from these lists, and are merged into the state tables later in batches
+ * (README.md). Keys are *tagged*: a byte for the kind (account or slot) precedes the hashed key.
  */
 import { compareBytes, concatBytes, equalBytes } from '#base/lib/bytes.ts'
 import type { ReadTx } from '#base/io/storage/key-value.ts'
@@ -17,7 +18,10 @@ export type DiffLayers = readonly DiffLayer[]
 /** Caches the diff layers that this thread has loaded. */
 export class DiffLayerCache {
   #blocks: DiffLayers = []
-  /** The value of `DiffLayerStatus.undone` for which `#blocks` is valid. */
+  /**
+   * The store's count of undone blocks when `#blocks` was loaded. While it stays the same, no layer was
+   * replaced.
+   */
   #undone = 0
 
   /**
@@ -65,7 +69,10 @@ export function valueAfterLayers(
   return undefined
 }
 
-/** Returns the value before the key's oldest change in the layers. Only a partial-state store records it. */
+/**
+ * Returns the value before the key's oldest change in the layers, or undefined if no layer changed it. Only a
+ * store that started without a state records previous values.
+ */
 export function valueBeforeLayers(blocks: DiffLayers, tagged: Uint8Array): Uint8Array | undefined {
   const hash = hashOfKey(tagged, 0)
   for (const block of blocks) {
@@ -87,9 +94,12 @@ export function keysInLayers(blocks: DiffLayers, from: Uint8Array, count: number
 }
 
 /**
- * Yields the tagged keys of an account's local non-zero slots after block `number`, in no particular order.
- * The tables must contain no change of a later block. Taking only the first result is cheap, because the keys
- * that are skipped before a result are mostly those that a diff layer changed.
+ * Yields the tagged keys of an account's non-zero slots after block `number`, in no particular order. It
+ * covers the layers and the tables, but not the base state. The tables must contain no change of a later
+ * block.
+ *
+ * Taking only the first result is cheap even for a large account, because nearly every key that is skipped
+ * before it is one of the few that the layers have changed.
  */
 export function* nonZeroSlots(
   tx: Pick<ReadTx, 'seek' | 'next'>,

@@ -1,12 +1,15 @@
-/** The policy that bounds the diff layers and paces their merge into the state tables. */
+/**
+ * The policy that bounds the diff layers and paces their merge into the state tables. A *diff layer* is the
+ * list of one recent block's state changes, from which the store serves the block until it is merged.
+ */
 
 /**
  * The limits of the diff layers. Tests and the simulation use smaller values, so that short chains merge too.
  */
 export interface MergePolicy {
   /**
-   * The number of blocks that are merged together, as one aligned run: 1, 2, 4, 8 or 16. A run is due once as
-   * many newer blocks lie above it.
+   * The number of blocks that are merged together as one *run*: 1, 2, 4, 8 or 16. A run starts at a multiple
+   * of this number, and an idle writer merges it once the same number of newer blocks lie above it.
    */
   readonly runBlocks: number
   /**

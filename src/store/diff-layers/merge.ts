@@ -1,7 +1,8 @@
 /**
- * Merges the oldest diff layers into the state tables, in key order and in small steps. Each step writes the
- * rows of its keys, their history and the next key in one transaction, so no merge progress is kept in
- * memory.
+ * Merges the oldest diff layers into the state tables. A *diff layer* is the sorted list of one recent
+ * block's state changes. Layers are merged in *runs* of `MergePolicy.runBlocks` consecutive blocks, in key
+ * order and in small steps. Each step writes the rows of its keys, their history and the next key in one
+ * transaction, so no merge progress is kept in memory.
  */
 import { equalBytes } from '#base/lib/bytes.ts'
 import type { Prefetcher } from '#base/lib/prefetcher.ts'
@@ -30,8 +31,9 @@ export interface MergeContext {
 }
 
 /**
- * Reports whether an idle writer should run a merge step. Large blocks are merged early, so that applying a
- * new block rarely has to merge.
+ * Reports whether an idle writer should run a merge step. It should if a merge is in progress, or if the
+ * oldest run has a whole run of newer blocks above it. It also should once the layers hold three quarters of
+ * `changesMax`, so that applying a new block rarely has to merge, even if blocks are large.
  */
 export function shouldMerge(status: Readonly<Status>, { runBlocks, changesMax }: MergePolicy): boolean {
   const { merge, changes } = status.diffLayers
@@ -60,7 +62,8 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
   const deletedSlots = applyChanges(tx, changes, history, context)
   addToRun(tx, STATE_HISTORY, newestRun(to), history.all)
 
-  // Prune preimages only once some history has been pruned, because an archive needs all of them.
+  // Prune the preimages (unhashed keys) of deleted slots only once some history has been pruned, because a
+  // store with the whole history needs all of them.
   if (historyFrom > chainFrom)
     prunePreimages(tx, { number: historyFrom, head: to, widening }, VISITS_PER_DELETION * deletedSlots)
 
@@ -167,8 +170,8 @@ export function removeDiffLayer(
 }
 
 /**
- * Writes a key's latest value. In a partial-state store an absent key keeps an empty row, because no row
- * means unknown.
+ * Writes a key's latest value, which is empty if the key is absent. A store that started without a state
+ * keeps an empty row for an absent key, because there a key without a row is unknown.
  */
 export function putLatest(
   tx: WriteTx,

@@ -1,6 +1,9 @@
 /**
- * Reverts the state changes of the head block and rebuilds its original delta. If the block is still a diff
- * layer, the layer is dropped. If it has been merged, the state tables are restored from history.
+ * Reverts the state changes of the head block and rebuilds its original delta. A recent block's changes are
+ * still a separate list, a *diff layer*, which is simply dropped. If the layer has been merged into the state
+ * tables, they are restored from history.
+ *
+ * Keys are *tagged*: a byte for the kind (account or slot) precedes the hashed key.
  */
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
 import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
@@ -46,7 +49,8 @@ export function undoDelta(
     status.diffLayers.blocks > 0 ? dropDiffLayer(tx, status, context) : restore(tx, number, context)
   status.diffLayers = { ...status.diffLayers, undone: (status.diffLayers.undone + 1) >>> 0 }
 
-  // Read the block's change list, and remove it along with the block's markers of cleared storage.
+  // Read the list of the keys that the block changed, and remove it. Also remove the markers with which the
+  // block hid the base state's slots of the accounts that it cleared.
   const entries = readChanges(tx, number)
   const { keys, cleared, preimages } = changedKeys(entries)
   assertStored(keys.length === restored.length, 'every listed change must have a history entry')
@@ -91,8 +95,8 @@ function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: 
   }))
 
   if (hasPartialState) {
-    // Write the previous values to the tables, so that a key that was known once never becomes missing again.
-    // Skip the keys that an older layer has.
+    // A store that started without a state may know a key's previous value only from this layer. Write those
+    // values to the tables, so that they need not be fetched later. Skip the keys that an older layer has.
     const older = cache.at(tx, status).slice(0, -1)
     for (const { tagged, before } of restored)
       if (valueBeforeLayers(older, tagged) === undefined && !isNoRow(tagged, before))
@@ -105,8 +109,8 @@ function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: 
 
 /** Undoes a merged block by restoring the state tables from history, and returns its changes. */
 function restore(tx: WriteTx, number: number, context: MergeContext): Restored[] {
-  // The entries are in the newest run: only the history of finalized blocks is widened, and those are never
-  // undone.
+  // The entries are still in the segment of history to which the merge wrote them. Only the history of
+  // finalized blocks is compacted into other segments, and those blocks are never undone.
   const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
 
   return entries.map((entry) => {

@@ -21,7 +21,10 @@ const BLOCK_ROWS = 8
 export interface BlockPruningContext {
   readonly compress: Compressor
   readonly hasPartialState: boolean
-  /** Returns the block whose hash decides whether the synced state is valid (base-state/sync-marker.ts). */
+  /**
+   * Returns the newest block at which state sync has read a part of its copy of the state, if there is a
+   * copy. That block's hash must be kept, because it shows that the copy belongs to this chain.
+   */
   readonly syncedAt: () => number | undefined
 }
 
@@ -57,8 +60,8 @@ export function pruneBlocks(
   status.indexed = Math.max(status.indexed, below - 1)
   trimRetained(tx, below)
 
-  // Prune old hashes. Keep the newest, which BLOCKHASH and fork choice read, and the hashes of the start block and of
-  // the synced state's block, which identify the base state.
+  // Prune old hashes. Keep the newest, which BLOCKHASH and fork choice read. Also keep those of the store's
+  // start block and of `syncedAt`, against which the base state is validated.
   const startBlock = hasPartialState ? status.chainFrom - 1 : status.chainFrom
   pruneHashes(tx, below - HASHES_BELOW_MIN, [startBlock, syncedAt()])
 }

@@ -1,5 +1,7 @@
 /**
- * Row layouts of state and trie history, which is stored as one sorted run (runs.ts) per segment of blocks.
+ * Row layouts of state and trie history. History is divided into *segments*, which are ranges of blocks. Each
+ * segment is stored as one *run*: sorted entries that are packed into rows under a common key prefix
+ * (runs.ts). A *tagged* key is a hashed key after a byte for its kind (account or slot). With sizes in bytes:
  *
  *     entry   = tagged key ‖ block 4 ‖ length 1 ‖ previous value
  *     row key = segment 4 ‖ last tagged key ‖ its block 4
@@ -66,7 +68,9 @@ function inRows(entries: readonly Uint8Array[]): Uint8Array[][] {
 }
 
 /**
- * The layout of trie history, which has one row per entry: `segment 4 ‖ position ‖ block 4` → node reference.
+ * The layout of trie history, which has one row per entry. The key is `segment 4 ‖ position ‖ block 4`, where
+ * the position identifies one child of a trie branch, or a root. The value is the trie node that was there
+ * before the block, encoded as in ethereum/chain/trie/reference.ts.
  */
 export const TRIE_HISTORY: RunLayout<Row> = {
   table: 'trieHistory',

@@ -2,6 +2,10 @@
  * Per-block change lists. The `changes` table lists the keys that each block changed, and `history` holds
  * their previous values. Undo reads both, and pruning (pruning.ts) deletes both. Every row of `changes` can
  * be decoded on its own.
+ *
+ * A list is a sequence of *entries*, each a one-byte tag followed by a key or hash. A delta has its data in
+ * *columns*, arrays of fixed-width *cells*, and may include *preimages*: the addresses and slot keys behind
+ * its hashes.
  */
 import type { DeltaPreimages } from '#ethereum/chain/delta/delta.ts'
 import { assertStored } from '#base/lib/assert.ts'
@@ -13,8 +17,8 @@ import { columnOf } from '#store/rows/delta-columns.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 
 /**
- * Entry tags of a `changes` row. An entry is a tagged state key, or another part of the delta that undo
- * returns.
+ * The tags of the entries in a `changes` row. Besides the hashes of changed accounts and slots and of cleared
+ * accounts, a list has the delta's code hashes and preimages, so that undo can rebuild the whole delta.
  */
 export const Entry = { ...Tag, code: 3, address: 4, slotAddress: 5, slotKey: 6, clearedAddress: 7 } as const
 

@@ -1,7 +1,8 @@
 /**
- * Prunes state and trie history. Change lists are deleted oldest first and row by row, so a block of any size
- * is pruned in bounded steps. Previous state values are deleted once their whole segment is outside the
- * history window.
+ * Prunes state and trie history. Each block has *change lists*, which name the state keys (`changes`) and the
+ * trie nodes (`trieChanges`) that it changed. They are deleted oldest first and row by row, so a block of any
+ * size is pruned in bounded steps. Previous state values (`history`) are sorted by key within *segments* of
+ * many blocks, so they are deleted only once their whole segment is outside the history window.
  */
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
@@ -30,7 +31,8 @@ export function shouldPrune(tx: Seeks, status: Readonly<Status>): boolean {
 
 /** Lists the tables to prune, each with a function that returns the key of its next prunable row, or undefined. */
 function oldRows(tx: Seeks, status: Readonly<Status>) {
-  // Prune state history only up to the last merged block, because a diff layer still needs its change list.
+  // Prune state history only up to the last block that is merged into the state tables, because the state of
+  // newer blocks is read through their change lists.
   const stateTo = Math.min(status.historyFrom, mergedTo(status))
   return [
     ['changes', () => oldestList(tx, 'changes', stateTo)],
@@ -45,7 +47,10 @@ function oldestList(tx: Seeks, table: 'changes' | 'trieChanges', to: number): Ui
   return key !== undefined && getU32(key, 0) <= to ? key.slice() : undefined
 }
 
-/** Removes the references that a `trieChanges` row has moved to `trieHistory`. Returns their number. */
+/**
+ * Removes the `trieHistory` rows that belong to one `trieChanges` row, and returns their number. There are
+ * some only if compaction has moved that row's previous trie nodes there.
+ */
 function removeKeyed(tx: WriteTx, key: Uint8Array, { widening }: Readonly<Status>): number {
   const positions = keyedPositions(tx.get('trieChanges', key) as Uint8Array)
   for (const position of positions) removeHistory(tx, position, { block: getU32(key, 0), widening })

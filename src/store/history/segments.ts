@@ -5,8 +5,9 @@
  * many.
  *
  * So while the applier is idle, it compacts several old segments into a wider one, and later into wider ones
- * still (widening). A reader then searches a few short segments near the head and a few wide ones further
- * back. A key's older changes move first, so during a move a reader checks the wider segment first.
+ * still (*widening*). There are four *levels* of segments, with 16, 128, 1,024 and 8,192 blocks. A reader
+ * then searches a few short segments near the head and a few wide ones further back. A key's older changes
+ * move first, so during a move a reader checks the wider segment first.
  */
 import { assert } from '#base/lib/assert.ts'
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
@@ -35,8 +36,9 @@ export interface Widening {
   /** The level into which rows are being moved, starting at its block in `from`; 0 for none. */
   readonly moving: number
   /**
-   * The block below which trie history is *keyed*: it has one row of `trieHistory` for each key. From this
-   * block on, it is still in the per-block rows of `trieChanges`.
+   * The block below which trie history is *keyed*: it has a row of `trieHistory` for each changed trie node,
+   * and is thereby sorted by key within segments, like state history. From this block on, it is still in the
+   * per-block rows of `trieChanges`.
    */
   readonly keyed: number
 }
@@ -47,8 +49,10 @@ const SEGMENT_BYTES = 4
 const BLOCK_BYTES = 4
 
 /**
- * Builds the history key of a changed key: `segment 4 ‖ tagged key ‖ block 4`. New rows are written at level
- * 0.
+ * Builds the history key of a changed key: `segment 4 ‖ tagged ‖ block 4`, with sizes in bytes. New rows are
+ * written at level 0.
+ *
+ * @param tagged a hashed state key after a byte for its kind or, in trie history, the position of a trie node
  */
 export function historyKey(tagged: Uint8Array, block: number, level = 0): Uint8Array {
   const key = new Uint8Array(SEGMENT_BYTES + tagged.length + BLOCK_BYTES)
@@ -58,7 +62,7 @@ export function historyKey(tagged: Uint8Array, block: number, level = 0): Uint8A
   return key
 }
 
-/** Returns the prefix of the run that receives a block's history when the block is merged. */
+/** Returns the key prefix of the level 0 segment, to which a block's history is first written. */
 export function newestRun(block: number): Uint8Array {
   return u32(segmentOf(block, 0))
 }
@@ -168,7 +172,9 @@ function firstOf(
   return row.value
 }
 
-/** Removes the trie's history of a key and block at any level. Returns false where there is none. */
+/**
+ * Removes the row of trie history for one trie node and block, at any level. Returns false if there is none.
+ */
 export function removeHistory(
   tx: WriteTx,
   tagged: Uint8Array,
@@ -193,12 +199,21 @@ function otherLevels(level: number): number[] {
   return [level + 1, ...below].filter((each) => each < LEVELS)
 }
 
-/** Returns the block up to which the trie's history must have one row per key before rows can be moved. */
+/**
+ * Returns the block below which trie history must be keyed (see `Widening.keyed`) before rows can be moved.
+ */
 export function keyedTo(widening: Widening): number {
   return widening.moving === 1 ? nextOf(1, widening) + blocksOf(1) : nextOf(1, widening)
 }
 
-/** Plans the next move: skips pruned segments and selects one that is old enough. */
+/**
+ * Plans the next move, unless one is in progress. It selects the lowest level whose next segment meets three
+ * conditions: the history is at least twice as long as the segment, the level below has all of the segment's
+ * blocks, and the segment ends at least a quarter of its length below the finalized block.
+ *
+ * `historyFrom` is the oldest block that is not pruned, and `merged` the newest whose history has been
+ * written.
+ */
 export function nextWidening(
   widening: Widening,
   { finalized, historyFrom, merged }: Readonly<Record<'finalized' | 'historyFrom' | 'merged', number>>,
@@ -212,8 +227,7 @@ export function nextWidening(
     return Math.max(next, Math.floor(historyFrom / blocks) * blocks)
   })
 
-  // Select the lowest level whose next segment is complete at the level below, and well below the finalized
-  // block.
+  // Select the lowest level whose next segment meets the three conditions.
   const ready = passed.findIndex((next, i) => {
     const blocks = blocksOf(i + 1)
     const below = i === 0 ? merged + 1 : (passed[i - 1] as number)

@@ -5,9 +5,11 @@
  * disk, together with a copy of its meta page. No matter which later pages reach the disk, restoring that
  * copy yields an intact store.
  *
- * The copy, called the record, is kept in an unused sector of the file's first page, since disks write a
- * sector atomically. The sector is zero while the whole file is synced. Otherwise it holds: commit ‖ page
- * cache ID 32 ‖ CRC-32C 4.
+ * The copy, called the *record*, is kept in an unused sector of the file's first page, since disks write a
+ * sector atomically. The sector is zero while the whole file is synced. Otherwise it holds, with sizes in
+ * bytes: commit ‖ page cache ID 32 ‖ CRC-32C 4. The ID identifies the kernel's cache of the file. If it
+ * differs when the store is opened, as after a reboot, unsynced writes may be lost, and the store rolls back
+ * to the checkpoint.
  */
 import { hash } from 'node:crypto'
 import { closeSync, fdatasync, fdatasyncSync, fstatSync, openSync, writeSync } from 'node:fs'

@@ -1,6 +1,9 @@
 /**
  * Reads and checks LMDB's data file before it is mapped. lmdb trusts the meta pages and the length of the
  * file, so they are checked here. All other pages are checked as they are read (vendor/lmdb/checksums.h).
+ *
+ * There are two builds of LMDB, and neither reads the other's files: our patched one, which adds a checksum
+ * to each page, and the `lmdb` package's own, which is used where ours does not load.
  */
 import { closeSync, fstatSync, openSync, readSync, rmSync, statSync } from 'node:fs'
 import { open } from 'node:fs/promises'

@@ -1,7 +1,12 @@
 /**
- * Implements `KeyValue` on LMDB: a memory-mapped file with one writer, and readers on stable read transactions in any
- * thread or process. Every page that is read is checked, and a power cut loses at most the commits since the last
- * checkpoint. Within a process, open the writer before any reader, because all threads share its memory map.
+ * Implements `KeyValue` on LMDB: a memory-mapped file with one writer, and readers on stable read
+ * transactions in any thread or process. Within a process, open the writer before any reader, because all
+ * threads share its memory map.
+ *
+ * Drover patches LMDB (*our build*) so that every page that is read is checked against a checksum. Where that
+ * build does not load, the `lmdb` package's own is used. A writer that does not sync each commit regularly
+ * takes a *checkpoint*: it syncs one commit and keeps its pages intact. A power cut loses at most the commits
+ * since then.
  */
 import { accessSync, constants, existsSync, fstatSync, fsyncSync, statfsSync, statSync } from 'node:fs'
 import { constants as osConstants } from 'node:os'
@@ -312,6 +317,7 @@ function createContext(options: LmdbOptions, root: RootDatabase, tables: Tables)
     throw reported(options, findDamage(root, path) ?? cause)
   }
 
+  // Handles rows that violate an invariant: throws `store/damaged`, except in the two cases below.
   const reportMismatch = (invariant: string): void => {
     const fault = damaged(path, `assertion failed: ${invariant}`)
 
@@ -320,7 +326,8 @@ function createContext(options: LmdbOptions, root: RootDatabase, tables: Tables)
     const isRepeated = (['refilling', 'repaired'] as const).some(
       (stage) => repairReason(path, stage) === fault.message,
     )
-    // Nor report it in a trial that has missed a page (page-cache.ts), because that trial runs on guessed values.
+    // Nor report it in a trial that has guessed the values on a cold page, because the guess may be the
+    // cause.
     if (!isRepeated && !pageCache.hasMissed) fail(fault)
   }
 
@@ -347,7 +354,8 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
     return writtenPages * PAGE_BYTES
   }
 
-  // A writer that does not sync its commits needs checkpoints, and a reserve of disk space.
+  // A writer that does not sync its commits needs checkpoints. It also writes through the memory map, where a
+  // full disk would raise SIGBUS, so it allocates some disk space beyond the last used page (the reserve).
   const isUnsynced = isWriter && !durable
   const checkpoints = isUnsynced
     ? new Checkpoints(path, { read: options.isDisposable ? undefined : read, writtenBytes })
@@ -466,7 +474,10 @@ function bindReader(root: RootDatabase, context: Context): ReadTx {
   }
 }
 
-/** Converts an error like `toFault`, and reports it if it is damage to this store. */
+/**
+ * Converts an error like `toFault`, and passes the result to `onDamage` if it shows that this store is
+ * damaged.
+ */
 function reported({ path, onDamage }: LmdbOptions, cause: unknown): unknown {
   const fault = toFault(path, cause)
   if (fault instanceof Fault && fault.code === 'store/damaged' && fault.detail['path'] === path)

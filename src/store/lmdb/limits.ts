@@ -1,4 +1,8 @@
-/** Limits of an LMDB store. */
+/**
+ * Limits of an LMDB store. A *non-durable* store does not sync each commit. It regularly takes a *checkpoint*
+ * instead: it syncs one commit, to which it rolls back after a power cut. The *floor* is the disk space that
+ * a writer must leave free.
+ */
 import type { LimitTable } from '#base/lib/limit.ts'
 
 export const storeLimits = {

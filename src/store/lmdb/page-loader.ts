@@ -1,7 +1,9 @@
 /**
  * Binds this thread's `PageCache` to the page loader in our build of lmdb's native module
- * (vendor/lmdb/page-loader.c). With another build, all reads block. See base/io/storage/page-cache.ts for the
- * terms trial, miss and cold.
+ * (vendor/lmdb/page-loader.c). With another build, all reads block.
+ *
+ * A page is *cold* if it is not in the kernel's page cache. During a trial, a read of a cold page does not
+ * wait for the disk. It is a *miss*: it starts loading the page in the background and throws `WOULD_BLOCK`.
  */
 import { closeSync, existsSync, openSync, readSync } from 'node:fs'
 import { PageCache, type PageLoader } from '#base/io/storage/page-cache.ts'
@@ -27,8 +29,9 @@ const OFFSETS = 3
 
 const CLOSE_RETRY_MS = 100
 /**
- * The time during which a path causes at most one miss. Some file systems cache no lookups, or no failed
- * ones, so that their paths would otherwise miss in every trial.
+ * The time during which opening one path causes at most one miss. Opening a file is a miss if the kernel has
+ * not cached the lookup of its path. Some file systems cache no lookups, or no failed ones, so their paths
+ * would otherwise miss in every trial.
  */
 const LOOKUP_TTL_MS = 60_000
 /** The paths that have been loaded, and the time at which this set is cleared. */
@@ -49,7 +52,10 @@ export const pageCache = new PageCache({
 })
 native?.openLoader(coldRead, () => pageCache.collect())
 
-/** Keeps the next LMDB read of a trial from blocking. If it misses a leaf, `readAhead` further ones are loaded too. */
+/**
+ * Keeps the next LMDB read of a trial from blocking. If it misses a leaf page of the B-tree, the next
+ * `readAhead` leaves are loaded too.
+ */
 export function beginRead(readAhead: number): void {
   if (pageCache.trials !== undefined) coldRead[PAGES_MAX] = 1 + readAhead
 }
@@ -76,8 +82,8 @@ export function openForReading(path: string): number | undefined {
       pageCache.miss([{ file: path, offset: 0, length: 0 }])
   }
 
-  // Check that the file exists first, because an exception costs ten times as much, and most chunks are
-  // absent during a restore.
+  // Check that the file exists first, because an exception costs ten times as much, and most of a snapshot's
+  // chunks are absent while it is being downloaded.
   return existsSync(path) ? ifPossible(() => openSync(path, 'r')) : undefined
 }
 

@@ -84,9 +84,10 @@ export function openReserve(path: string, freeBytes = () => freeDiskBytes(path))
 }
 
 /**
- * Creates the check that precedes each transaction. While free disk space is below the floor, it admits only
- * transactions that are marked `reserve`, until they have grown the store by `pruningReserveBytes`. They need
- * that allowance because LMDB copies each page that it changes, so that even a deletion takes space.
+ * Creates the check that precedes each transaction. While less than `floorBytes` (the *floor*) is free on the
+ * disk, it admits only pruning and similar upkeep, whose transactions pass `space = 'reserve'`. It rejects
+ * these too once they have grown the store by `pruningReserveBytes`. They need that allowance because LMDB
+ * copies each page that it changes, so that even a deletion takes space.
  *
  * The check returns whether the disk is below the floor, or throws Fault store/disk-low.
  */

@@ -54,8 +54,8 @@ export function markDamaged(path: string, reason: string): void {
 }
 
 /**
- * Marks a store as damaged if its file lacks the meta pages. Readers would assume that it is just being
- * created.
+ * Marks a store as damaged if its file is too short for LMDB's two meta pages. Without the mark, readers
+ * would assume that the store is just being created.
  */
 export function markIfTruncated(path: string): void {
   const { size = Number.POSITIVE_INFINITY } = statSync(dataFile(path), { throwIfNoEntry: false }) ?? {}

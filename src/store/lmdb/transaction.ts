@@ -41,8 +41,9 @@ export interface Context {
   /** Converts an error of lmdb into a fault, and throws it. */
   fail(cause: unknown): never
   /**
-   * Throws `store/damaged` for a failed `assertStored`. It returns if the failure is due to a bug or a
-   * guessed value.
+   * Handles rows that violate an invariant (a failed `assertStored`) by throwing `store/damaged`. It returns
+   * instead if the store was already rebuilt for the same violation, which indicates a bug, or if a trial has
+   * guessed a value.
    */
   reportMismatch(invariant: string): void
 }
@@ -208,9 +209,9 @@ export class Transaction implements WriteTx {
 }
 
 /**
- * Prepares a non-blocking read (page-loader.ts) of any table but `meta`. Reads of `meta` always block,
- * because it is read while a read transaction is being opened, which must not fail half-way. These frequent
- * reads also keep it in memory.
+ * Prepares a read that, during a trial, throws instead of waiting for the disk (page-loader.ts). Reads of the
+ * table `meta` always wait, because it is read while a read transaction is being opened, which must not fail
+ * half-way. These frequent reads also keep it in memory.
  */
 function beginReadOf(table: Table, readAhead = READ_AHEAD.get(table) ?? 0): void {
   if (table !== 'meta') beginRead(readAhead)

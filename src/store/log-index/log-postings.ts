@@ -1,7 +1,10 @@
 /**
- * Builds the log index (posting-runs.ts) from stored logs while the applier is idle. The index covers blocks
- * up to `Status.indexed`. Each block first gets a run of its own. Runs are later joined into wider ones, so
- * that a query needs one search per 128 blocks.
+ * Builds the log index from stored logs while the applier is idle. The index covers blocks up to
+ * `Status.indexed`. A *term* is a log's address, or one of its topics with its position, and a *posting*
+ * records that a log has a term. A *run* holds the sorted postings of a range of blocks (posting-runs.ts).
+ *
+ * Each block first gets a run of its own. Runs are later joined into *wider* ones, of 16 and then 128 blocks,
+ * so that a query needs one search per 128 blocks.
  */
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import type { ReadTx, Row, WriteTx } from '#base/io/storage/key-value.ts'
@@ -20,7 +23,10 @@ import {
   runOf,
 } from './posting-runs.ts'
 
-/** A wider run is formed only once the index reaches this multiple of its width past its first block. */
+/**
+ * A wider run is formed only once the index has passed its first block by this multiple of its width. For
+ * example, blocks 0 to 127 are joined once block 1.25 × 128 = 160 is indexed.
+ */
 const JOIN_DEPTH_RATIO = 1.25
 
 type Seeks = Pick<ReadTx, 'seek' | 'next'>
@@ -103,7 +109,7 @@ function visitTerms(tx: Seeks, block: number, visit: (term: number, logIndex: nu
   for (let row = tx.seek('logs', u32(block)); row !== undefined; row = tx.next('logs')) {
     if (getU32(row.key, 0) !== block) break
 
-    // Read only the first part of each log, which has the address and the topics.
+    // A long log spans several rows. Read only its first, which has the address and the topics.
     const isFirstPart = row.key[8] === 0 && row.key[9] === 0
     if (!isFirstPart) continue
 

@@ -1,7 +1,7 @@
 /**
- * Reads stored logs, which are keyed by `block 4 ‖ log index 4 ‖ part 2`. A query examines many logs and
- * returns few, so every log is read into the same buffer and its fields are exposed as offsets instead of
- * being decoded.
+ * Reads stored logs, which are keyed by `block 4 ‖ log index 4 ‖ part 2`, with sizes in bytes. A long log is
+ * split over several rows, its *parts*. A query examines many logs and returns few, so every log is read into
+ * the same buffer and its fields are exposed as offsets instead of being decoded.
  */
 import type { Log } from '#ethereum/chain/transaction/receipt.ts'
 import { assertStored } from '#base/lib/assert.ts'

@@ -1,7 +1,10 @@
 /**
- * Searches the log index for the candidate logs of a filter, one epoch (128 blocks) at a time. The position
- * (address or topic) that has been most selective so far is read first, and the others only for the remaining
- * blocks. The cost of a query therefore depends on its matches, not on its most common term.
+ * Searches the log index for the candidate logs of a filter, one *epoch* (128 aligned blocks) at a time. A
+ * filter accepts some values at each *position*, which is the address or one of the topics. A value at a
+ * position is a *term*, and the index has a *posting* for each log with that term.
+ *
+ * The position that has been most selective so far is read first, and the other positions only for the blocks
+ * that remain. The cost of a query therefore depends on its matches, not on its most common term.
  */
 import { type Pace, unpaced } from '#base/lib/pace.ts'
 import type { ReadTx } from '#base/io/storage/key-value.ts'
@@ -54,7 +57,7 @@ export class LogSearch {
   readonly #positions: Position[]
   readonly #pace: Pace
 
-  /** @param pace called at each seek and block, while the transaction stays open */
+  /** @param pace called at each seek and block; it may throw to cancel the search */
   constructor({ addresses, topics }: LogTerms, pace: Pace = unpaced) {
     this.#pace = pace
 

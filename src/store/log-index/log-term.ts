@@ -1,7 +1,7 @@
 /**
- * Hashes the terms of the log index. A term is a position in a log (the address or a topic) together with the
- * bytes at that position. The index identifies a term by a 48-bit hash, of which postings keep 30 bits. A
- * collision costs an extra row read, but never causes a wrong result.
+ * Hashes the terms of the log index. A *term* is a position in a log (the address or a topic) together with
+ * the bytes at that position. A term's hash has 48 bits, of which the index stores 30. A collision costs the
+ * read of a log that does not match, but never causes a wrong result.
  */
 
 /** The position of a log's address. Topics have positions 1 to 4. */

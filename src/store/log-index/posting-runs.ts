@@ -1,7 +1,8 @@
 /**
- * Row layout of the log index, an inverted index from terms to logs. A posting records that a log contains a
- * term. A run holds the sorted postings of 1, 16 or 128 blocks as big-endian doubles, whose bytes sort like
- * their values.
+ * Row layout of the log index, an inverted index from terms to logs. A *term* is a log's address, or one of
+ * its topics with its position. A *posting* records that a log contains a term. A *run* holds the sorted
+ * postings of 1, 16 or 128 blocks (*levels* 0 to 2) as big-endian doubles, whose bytes sort like their
+ * values. An *epoch* is the aligned range of 128 blocks that a run of level 2 covers.
  *
  *     posting (53 bits) = term 30 ‖ block within the epoch 7 ‖ log index 16
  *     row key (bytes)   = 0xf0 + level ‖ first block 4 ‖ last posting 8
@@ -12,7 +13,7 @@ import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 import { fillingOrder, rowIn, type RunLayout } from '#store/history/runs.ts'
 
-/** The number of blocks in an *epoch*: the aligned range that the widest run covers. */
+/** The number of blocks in an epoch. */
 export const EPOCH_BLOCKS = 128
 /** Blocks per run, for each level. */
 export const RUN_BLOCKS: readonly number[] = [1, 16, EPOCH_BLOCKS]
@@ -97,8 +98,8 @@ export function firstRunFrom(tx: Seeks, level: number, block: number): number {
 }
 
 /**
- * Lists the stored runs that may hold postings of these blocks. During a join, a block's postings span
- * several runs.
+ * Lists the stored runs that may hold postings of these blocks. While runs are being joined into one of the
+ * next level, a block's postings can be in both.
  */
 export function runsOf(tx: Seeks, { from, to }: BlockRange): Uint8Array[] {
   const runs: Uint8Array[] = []

@@ -19,8 +19,9 @@ export interface CommitPlan {
   /** Undone blocks whose frames need not be kept as side-chain frames. */
   readonly dropped: readonly BlockHash[]
   /**
-   * The first block number whose undone frames are invalid, because the feed has replaced them. If it is set,
-   * `apply` may list the same blocks as `undo`, so `undo` is emptied once its steps are done.
+   * The number from which the frames in `undo` are invalid, because the feed has lost them and has published
+   * other frames for those blocks. If it is set, `apply` may list the same blocks as `undo`. `undo` is
+   * therefore emptied once its steps are done, or a block that was applied again would be undone again.
    */
   readonly voidFrom?: number | undefined
   /** The heads that were served when the plan started. `decidedAt` is the feed position that decided them. */
@@ -31,7 +32,7 @@ export interface CommitPlan {
 /** The next block to undo or to apply. */
 export type CommitStep = { readonly kind: 'undo' | 'apply'; readonly block: BlockRef }
 
-/** The plan's key in the side-chain table. It is shorter than any other key there. */
+/** The plan's key in the table of side-chain frames. */
 const PLAN_KEY = utf8('commit-plan')
 
 interface PlanReader {

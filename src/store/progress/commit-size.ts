@@ -24,8 +24,8 @@ export function estimateRows(frame: Frame | undefined): number {
   if (frame === undefined) return AVERAGE_BLOCK_ROWS
 
   const { delta, receipts } = frame
-  // Each changed key writes its new value and its previous one. The change list adds little, because its keys
-  // share rows.
+  // Each changed key writes its new value and its previous one. The block's list of changed keys adds little,
+  // because many keys share a row.
   const state = 2 * (delta.accounts.count + delta.slots.count)
   // Each log writes one row. The log index adds little, because it packs hundreds of entries into a row.
   const logs = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)

@@ -89,10 +89,11 @@ export function pruneRemoved(writer: Writer, nowSeconds: number): void {
 }
 
 /**
- * Reports whether a row of the side-chain table belongs to this module. Such rows depend on what the store
- * has served, not only on its feed.
+ * Reports whether a row of the side-chain table belongs to this module. Two stores of the same feed can
+ * differ in these rows, because only a store that applied a block before its reorg has a copy.
  *
- * @param rowKey length ‖ key ‖ part
+ * @param rowKey the row's full key: a length byte, the key given to `putSide`, and two bytes that number the
+ * row
  */
 export function isRemovedBlockRow(rowKey: Uint8Array): boolean {
   const key = rowKey.subarray(1, -2)

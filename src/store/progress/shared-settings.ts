@@ -1,6 +1,7 @@
 /**
- * The part of a replica's shared status that describes the nodes: their settings, and the priority fee
- * that they suggested at each recent block. The applier writes it, and RPC and compute threads read it.
+ * The nodes' settings, such as their gas cap, and the priority fee that they suggested at each recent block.
+ * A replica keeps these in memory that its threads share, as an array of 64-bit *cells*. The applier writes
+ * them, and RPC and compute threads read them.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { CLIENT_SETTINGS, type ClientSettings } from '#ethereum/chain/client-settings.ts'
@@ -22,9 +23,10 @@ const TRACE_FORMAT = REVISION + 1
 const SUGGESTIONS = TRACE_FORMAT + 1
 
 /**
- * Offsets within an entry of the ring, whose first cell is the block number. The first block with that number keeps
- * its own fee, because gateways still serve a head for a moment after a reorg has replaced it. All later blocks with
- * that number (its siblings) share a second fee.
+ * Offsets within an entry of the ring, whose first cell is the block number. An entry has two fees. One
+ * belongs to the first block seen with that number, and the other to all later ones (its *siblings*, from
+ * reorgs). The first block keeps its own fee because gateways still serve a head for a moment after a reorg
+ * has replaced it.
  */
 const FIRST_HASH = 1
 const FIRST_TIP = 2

@@ -105,8 +105,8 @@ export interface SharedStatus {
   headAtMs(): number
   setHeadAtMs(wallMs: number): void
   /**
-   * The latest rollbacks of the head and the safe block. They are set before the commit that lowers either
-   * block.
+   * The feed positions at which fork choice last lowered the head and the safe block, and the highest numbers
+   * from which it has lowered them. They are set before the commit that lowers either block.
    */
   rollbacks(): Rollbacks
   setRollbacks(rollbacks: Rollbacks): void
@@ -132,9 +132,12 @@ export interface SharedStatus {
    * enough to read on every request.
    */
   hasSuspectState(): boolean
-  /** The replica's active conditions, as reported by its applier, state syncer, trie builder, backfill and repair. */
+  /** The replica's active conditions, as reported by its applier and by each of its background tasks. */
   conditions(): readonly ConditionCode[]
-  /** The condition that is shown to callers. Cheap enough to read on every request. */
+  /**
+   * The active condition that responses report to callers in a header, if any. Cheap enough to read on every
+   * request.
+   */
   shownCondition(): ConditionCode | undefined
 
   /** A counter that is incremented after each commit that changes the store's forks. */
@@ -157,10 +160,16 @@ export interface SharedStatus {
   feedRetention(): FeedRetention | undefined
   setFeedRetention(retention: FeedRetention): void
 
-  /** The progress of block backfill, or undefined if there is no backfill. */
+  /**
+   * The progress of backfill, which fetches the blocks from before the store's start block, or undefined if
+   * there is none.
+   */
   backfillProgress(): DownloadProgress | undefined
   setBackfillProgress(progress: DownloadProgress): void
-  /** How much of the base snapshot is available locally, or undefined if there is none. */
+  /**
+   * How much of the snapshot that is the store's base state has been downloaded, or undefined if there is
+   * none.
+   */
   baseProgress(): DownloadProgress | undefined
   setBaseProgress(progress: DownloadProgress | undefined): void
   /** The progress of a copy from reth's database, or undefined unless the replica needs one and can read that file. */
@@ -170,7 +179,10 @@ export interface SharedStatus {
   /** True if the replica lacks the full state, but has a source from which to get it. */
   awaitsState(): boolean
   setAwaitsState(awaits: boolean): void
-  /** True once the state sync thread has opened the synced state, so that other threads may open it too. */
+  /**
+   * True once the state sync thread has opened the database into which it downloads the full state, so that
+   * other threads may open it too.
+   */
   isSyncedStateOpen(): boolean
   setSyncedStateOpen(): void
   /** True if this replica lacks state, and a complete replica can supply its keys. */
@@ -182,8 +194,8 @@ export interface SharedStatus {
   setTrieSecondsLeft(seconds: number): void
 
   /**
-   * The oldest block whose state must stay readable for a snapshot or for the staged state, or Infinity if
-   * there is none.
+   * The oldest block whose state must not be pruned, because a snapshot is being taken of it or the staged
+   * state is being checked against it. Infinity if there is none.
    */
   pinnedFrom(): number
   setPinnedFrom(number: number | undefined): void
@@ -302,7 +314,7 @@ function decodeRetention(retention: number): number | undefined {
   return retention - RETENTION_SECONDS
 }
 
-/** The highest estimate of a remaining time, because the link encodes it in four bytes. */
+/** The highest estimate of a remaining time, because the link to a gateway encodes it in four bytes. */
 const SECONDS_LEFT_MAX = 0xffff_ffff
 
 /**

@@ -1,7 +1,8 @@
 /**
- * Precomputes the store rows of a finalized block for bulk apply. This needs no access to the store, so
- * another thread can prepare the rows and the single writer only has to write them. All fields are plain data
- * that can be transferred between threads.
+ * Precomputes the store rows of a finalized block for *bulk apply*, in which a store that is far behind
+ * writes many blocks at once. This needs no access to the store, so another thread can prepare the rows and
+ * the single writer only has to write them. The rows are *packed* into a few byte arrays, which can be
+ * transferred between threads.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type Frame, type Level, refOf } from '#ethereum/chain/block/frame.ts'
@@ -24,7 +25,10 @@ export interface BlockRows {
   /** Packed rows of the chain's tables and of `code`, and their number. */
   readonly chain: Uint8Array
   readonly chainCount: number
-  /** Packed latest values. Keys are hashed, and slot values are encoded by `withPreimage`. */
+  /**
+   * The packed new values. Keys are hashed, and a non-zero slot's value starts with its unhashed key if that
+   * is known.
+   */
   readonly accounts: Uint8Array
   readonly slots: Uint8Array
   /** The concatenated 32-byte hashes of the accounts whose previous slots are deleted. */

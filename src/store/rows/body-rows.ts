@@ -1,7 +1,8 @@
 /**
- * Stores block bodies. Transactions are compressed in groups, so that reading one decompresses only a few
- * others. Each group is encoded as a body of its own. The last group has the ommers and withdrawals, and no transactions.
- * The index has what would otherwise take a pass over the whole block.
+ * Stores block bodies. Transactions are compressed in *groups* of 32, so that reading one decompresses only
+ * its own group. Each group is encoded as a body of its own. The last group has the ommers and withdrawals,
+ * and no transactions. The *index* has what would otherwise take a pass over the whole block, and the
+ * *provenance* records how the block's frame was derived and verified. With sizes in bytes:
  *
  *     value = provenance 35 ‖ 0xff ‖ group count 4 ‖ offset of each group and of the end, 4 each ‖ index ‖ groups
  *     index = transaction count 4 ‖ block size 4 ‖ position of each group's first receipt
@@ -173,12 +174,12 @@ export function readBody(
   return { body, provenance: decodeProvenance(value) }
 }
 
-/** Implements `StoreView.isInGap`. */
+/** Reports whether a stored block lies in a gap, which the level of its frame shows. */
 export function isInGap(tx: Gets, { healingTo }: Pick<Status, 'healingTo'>, number: number): boolean {
   return number <= healingTo && readProvenance(tx, number)?.level === 'healing'
 }
 
-/** Implements `StoreView.provenance`. */
+/** Reads the provenance of a block, or returns undefined if its body is not stored. */
 export function readProvenance(tx: Gets, number: number): Provenance | undefined {
   const row = tx.get('bodies', partKey(u32(number), 0))
   return row && decodeProvenance(row)
@@ -206,7 +207,10 @@ export function readGroup(
   return decodeBody(unpack(range(getU32(offsets, 0), getU32(offsets, 4)), compress))
 }
 
-/** Returns one group's share of a block's senders, transactions and annexes. */
+/**
+ * Returns one group's share of a block's senders, transactions and annexes (each transaction's extra data, if
+ * any).
+ */
 export function groupOf<T>({ senders, transactions, annexes }: Group<T>, group: number): Group<T> {
   const from = group * GROUP_TRANSACTIONS
   const to = (group + 1) * GROUP_TRANSACTIONS

@@ -2,6 +2,10 @@
  * Stores the canonical chain: headers, bodies, receipts and logs by block number, plus lookup indexes by
  * block hash and transaction hash. A `blockHashes` row holds the block's own hash, followed by its
  * transaction hashes. BLOCKHASH and responses without full transactions read only this row.
+ *
+ * A block is *opaque* if the master had no trusted rules for it, or if it has parts of unknown layout. Its
+ * header and each of its transactions are stored with an *annex*, the extra data needed to serve them as the
+ * node does. A value that is too long for one row is split over several, its *parts*.
  */
 import type { Address, BlockHash, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { contractAddressOf } from '#ethereum/chain/transaction/sender.ts'
@@ -81,8 +85,8 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
   )
   const receipts = encodeReceipts(frame.receipts, created)
   appendParts(into, 'bodies', block, bodyValue({ ...frame, block: body }, receipts, compress))
-  // Store the receipts uncompressed, because each takes only 15 bytes, and the body's index points into the
-  // list.
+  // Store the receipts uncompressed, because each takes only 15 bytes, and because the stored body has
+  // offsets into this list.
   appendParts(into, 'receipts', block, pack(receipts))
 
   const key = logPrefix(header.number, 0)
@@ -150,7 +154,9 @@ export function readBlockAnnex(tx: Gets, number: number): BlockAnnex | undefined
   return row && blockAnnexIn(row)
 }
 
-/** Implements `StoreView.isWithoutRules`. It reads the flag byte after the header's RLP (codec/annex.ts). */
+/**
+ * Reports whether the master had no trusted rules for a block. It reads the flag byte after the header's RLP.
+ */
 export function isWithoutRules(tx: Gets, number: number): boolean {
   const row = readAnnexedRow(tx, number)
   return row !== undefined && row[headerLengthIn(row)] === 1
@@ -169,7 +175,7 @@ export function readBlockHash(tx: Gets, number: number): Uint8Array | undefined 
   return tx.get('blockHashes', partKey(u32(number), 0))?.slice(0, HASH_BYTES)
 }
 
-/** Implements `StoreView.transactionHashes`. */
+/** Reads a block's transaction hashes, concatenated in order. */
 export function readJoinedHashes(tx: Gets, number: number): Uint8Array | undefined {
   return getParts(tx, 'blockHashes', u32(number))?.subarray(HASH_BYTES)
 }
@@ -193,7 +199,10 @@ export function readReceiptRows(tx: Gets, number: number, compress: Compressor):
   return bytes && decodeReceipts(bytes)
 }
 
-/** Reads one receipt. If the body has an index, only the receipts of its group are read. */
+/**
+ * Reads one receipt. A large body records where each group of 32 receipts starts, so that only that group is
+ * read.
+ */
 export function readReceiptRow(
   tx: Gets,
   { number, index }: { readonly number: number; readonly index: number },
@@ -269,7 +278,8 @@ export function readTimestamp(tx: Gets, number: number): number | undefined {
 
 /**
  * Finds a transaction's location among the blocks that `hasBlock` accepts. The filter is needed because a
- * retained block of another branch may contain the same transaction (retained-blocks.ts).
+ * store that has started over at a newer block keeps its old blocks (retained-blocks.ts), and one of those
+ * may be on another branch and contain the same transaction.
  */
 export function findTransaction(
   tx: Gets,
@@ -295,7 +305,7 @@ export function findTransaction(
 export function addLocation(tx: WriteTx, key: Uint8Array, location: Uint8Array): void {
   if (tx.insert('transactions', key, location)) return
 
-  // Do not add the location twice, because an interrupted bulk run writes its blocks again.
+  // Do not add the location twice, because a catch-up that was interrupted writes its blocks again.
   const others = tx.get('transactions', key)?.slice() ?? new Uint8Array()
   for (let at = 0; at < others.length; at += LOCATION_BYTES)
     if (equalBytes(others.subarray(at, at + LOCATION_BYTES), location)) return

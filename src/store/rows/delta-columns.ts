@@ -1,6 +1,7 @@
 /**
- * Converts the columns of a delta to store rows. It copies with loops instead of creating views, because keys
- * are short and a block has thousands of them.
+ * Converts the columns of a delta to store rows. A *column* is one byte array with a fixed-width field, such
+ * as the balance, of every changed account or slot. Keys are copied with loops instead of creating views,
+ * because they are short and a block has thousands of them.
  */
 import type { AccountColumns, SlotColumns } from '#ethereum/chain/delta/delta.ts'
 import { encodeAccount, encodeSlot } from './rows.ts'

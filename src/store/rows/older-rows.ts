@@ -1,6 +1,7 @@
 /**
- * Precomputes the store rows of a block from before the feed, including those of the log index. This needs no
- * access to the store, so another thread can do it. All fields are plain data.
+ * Precomputes the store rows for *backfill*, which fetches blocks from before the feed's start. The rows
+ * include those of the log index. This needs no access to the store, so another thread can do it. All fields
+ * are plain data.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type BlockFrame, refOf } from '#ethereum/chain/block/frame.ts'
@@ -19,7 +20,10 @@ export interface OlderRows {
   readonly packed: Uint8Array
 }
 
-/** Placeholder provenance. Only undo reads it, and undo never reaches a block from before the feed. */
+/**
+ * Placeholders for the fields that describe how a frame was derived and verified. They are needed only to
+ * undo a block, and a block from before the feed is never undone.
+ */
 const WITHOUT_DELTA = {
   senders: 'recovered',
   source: 'file',

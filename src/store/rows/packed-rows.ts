@@ -5,6 +5,9 @@
  *
  *   row          = kind 1 ‖ table 1 ‖ key length 2 ‖ value length 2 ‖ key ‖ value
  *   latest value = key ‖ value length 1 ‖ value
+ *
+ * Sizes are in bytes. `kind` is the operation that writes the row. A *latest value* is the new value of an
+ * account or slot.
  */
 import { assert, assertStored } from '#base/lib/assert.ts'
 import { TABLES, type Table, type WriteTx } from '#base/io/storage/key-value.ts'
@@ -38,6 +41,10 @@ export class RowPacker implements BlockSink {
     this.#add('insert', table, key, value)
   }
 
+  /**
+   * Adds a transaction's location (block number and index) to the list that is stored under a prefix of its
+   * hash.
+   */
   location(prefix: Uint8Array, location: Uint8Array): void {
     this.#add('location', 'transactions', prefix, location)
   }

@@ -1,7 +1,8 @@
 /**
- * Encodes the keys and values of the state tables, `accounts` and `storage`. Addresses and slots are hashed with
- * keccak-256, as in Ethereum's tries. History and change lists mix both kinds of keys, so there each key
- * is prefixed with a tag.
+ * Encodes the keys and values of the state tables, `accounts` and `storage`. Addresses and slots are hashed
+ * with keccak-256, as in Ethereum's tries. The state history and each block's list of changed keys mix both
+ * kinds of keys, so there each key is prefixed with a one-byte *tag*. The numbers in layouts are sizes in
+ * bytes.
  */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-view.ts'
 import { assertStored } from '#base/lib/assert.ts'
@@ -121,7 +122,10 @@ export function decodeSlot(row: Uint8Array, out: Uint8Array): void {
   copy(row, 0, row.length, out, 32)
 }
 
-/** Answers `StateView.account` from a stored value, which is undefined if the account is missing. */
+/**
+ * Answers `StateView.account` from a stored value. That value is empty if the account does not exist, and
+ * undefined if the store does not know it.
+ */
 export function lookUpAccount(row: Uint8Array | undefined, out: Uint8Array): Lookup {
   if (row === undefined) return Lookup.missing
   if (row.length === 0) return Lookup.absent
@@ -129,7 +133,10 @@ export function lookUpAccount(row: Uint8Array | undefined, out: Uint8Array): Loo
   return Lookup.found
 }
 
-/** Answers `StateView.slot` from a stored value, which is undefined if the slot is missing. */
+/**
+ * Answers `StateView.slot` from a stored value, which is empty for zero and undefined if the store does not
+ * know it.
+ */
 export function lookUpSlot(row: Uint8Array | undefined, out: Uint8Array): Lookup {
   if (row === undefined || row.length === 0) {
     out.fill(0, 0, 32)

@@ -1,4 +1,7 @@
-/** Reads a base store by plain keys, for tests and checkers. */
+/**
+ * Reads a base store, the cache of state that a replica has fetched on demand, by unhashed addresses and slot
+ * keys. It is for tests and checkers.
+ */
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import type { BaseReader } from '#store/base-state/base.ts'
 import { transientAccountKey, transientSlotKey } from '#store/base-state/hashed-keys.ts'

@@ -15,7 +15,10 @@ import { memoryKeyValue } from './memory-key-value.ts'
 /** The rows of each table in order, as `key value` in hex. */
 export type Dump = Record<Table, string[]>
 
-/** Dumps all rows except those of removed blocks, which a store that caught up never had. */
+/**
+ * Dumps all rows, except the copies of blocks that a reorg removed. A store that caught up after the reorg
+ * never had those.
+ */
 export function dumpRows(kv: KeyValue): Dump {
   const linesOf = (table: Table): string[] =>
     rowsOf(kv, table)
@@ -25,8 +28,9 @@ export function dumpRows(kv: KeyValue): Dump {
 }
 
 /**
- * Dumps a normalised copy of the store, with all diff layers merged and pruning complete. History and
- * postings are listed by entry, because their row boundaries depend on when the writer was idle.
+ * Dumps a normalised copy of the store, with all recent changes merged into the state tables and pruning
+ * complete. History and the log index (`postings`) are listed by entry, because their row boundaries depend
+ * on when the writer was idle.
  */
 export function dumpTables(kv: KeyValue): Dump {
   if (reading(kv, readIdentity) === undefined) return dumpRows(kv)

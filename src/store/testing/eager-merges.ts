@@ -1,4 +1,4 @@
-/** A merge policy with small limits, for tests. */
+/** Small limits for merging recent blocks' changes into a store's state tables, for tests. */
 import type { MergePolicy } from '#store/diff-layers/limits.ts'
 
 /** A policy under which even short chains are merged, so that kills and reorgs hit a merge in progress. */

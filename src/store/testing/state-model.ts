@@ -29,8 +29,8 @@ const CODES: readonly (Code | undefined)[] = [
   makeCode(3, 5_000),
 ]
 /**
- * The number of the genesis block. It is near the end of an epoch of history, so that the commands cross that
- * boundary.
+ * The number of the genesis block. The store divides its history into ranges of blocks, one of which ends at
+ * 127, so the commands cross that boundary.
  */
 const FIRST_NUMBER = 125
 
@@ -364,8 +364,8 @@ function compareState(storeView: StoreView, number: number, state: State): void 
 }
 
 /**
- * Checks that the store lists every slot by its hash, and also by its plain key unless it reports slots
- * without one.
+ * Checks that the store lists every slot by its hash. It must also list each by its unhashed key, unless it
+ * reports that it lacks some of the account's, which only a frame without preimages may cause.
  */
 function compareSlotKeys(
   storeView: StoreView,

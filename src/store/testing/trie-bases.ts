@@ -1,4 +1,7 @@
-/** Test fixtures for the trie's build: a world's entries in hash order, and base states that hold them. */
+/**
+ * Test fixtures for the trie's build. They turn a *world*, a small test state, into *entries* (its accounts
+ * and slots in hash order), and into the two kinds of base state: a copy from state sync, and a snapshot.
+ */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, compareBytes, toHex } from '#base/lib/bytes.ts'
@@ -39,13 +42,16 @@ export function trieRowsOf(entries: readonly Entry[], batch: number): Row[] {
   return [...parts.flatMap(({ storage }) => storage), ...parts.flatMap(({ accounts }) => accounts)]
 }
 
-/** Replaces a synced state with a complete one that was read at `block`. */
+/** Replaces the contents of `copy` with a complete state, as if state sync had downloaded it at `block`. */
 export function fillSyncedState(copy: KeyValue, block: BlockRef, entries: readonly Entry[]): void {
   resetSyncedState(copy, block)
   addRange(copy, { from: FIRST_KEY, to: END_KEY, entries }, { readAt: block, secondsLeft: 0 })
 }
 
-/** Creates a snapshot with one layer for each state, in chunks of `chunkRows` rows. A layer also holds some code. */
+/**
+ * Creates a snapshot in chunks of `chunkRows` rows. It has one layer for each state, with the changes from
+ * the previous state and some code.
+ */
 export function chunksOf(states: readonly (readonly Entry[])[], chunkRows: number): ChunkReader {
   const files = new Map<string, Uint8Array>()
   const checksum = (bytes: Uint8Array): number => bytes.length

@@ -11,8 +11,8 @@ import { createChainBuilder, type ChainBuilder, makeAddress } from './frame-buil
 export const ADDRESSES = Array.from({ length: 24 }, (_, i) => makeAddress(i + 1))
 export const SLOTS = Array.from({ length: 24 }, (_, i) => bigintTo(BigInt(i), 32))
 /**
- * The number of the genesis block. It is shortly before the end of an epoch of history, so that a test
- * crosses that boundary.
+ * The number of the genesis block. The store divides its history into ranges of blocks, one of which ends at
+ * 127, so a test crosses that boundary.
  */
 export const FIRST = 120
 

@@ -30,7 +30,11 @@ interface Wanted {
   readonly leavesMax: number
 }
 
-/** Returns the changes to the slots or the accounts of `base`. The result ends early if there are too many. */
+/**
+ * Returns the changes that make the trie's slots or accounts (`part`) equal to those of `base`, a range of
+ * the base state. They are the entries of `base`, plus a removal (an empty value) for each leaf that only the
+ * trie has. The result ends early if there are more than `leavesMax` entries or leaves.
+ */
 export function changesFromBase(tx: Reads, base: Range, { part, end, leavesMax }: Wanted): Range {
   const first = splitKey(base.from)
   let last = splitKey(compareBytes(end, base.to) < 0 ? end : base.to)

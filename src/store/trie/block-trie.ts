@@ -1,7 +1,12 @@
 /**
- * Updates the stored state trie block by block. The `trie` table holds the rows of the latest state
- * (ethereum/chain/trie/rows.ts), and `trieChanges` holds the references that each block replaced (change-sets.ts).
- * Undo restores these without hashing.
+ * Updates the stored state trie block by block. The `trie` table has a row for each branch of the latest
+ * state, and one for each root. A row holds *references*: for each child, its hash or inline RLP, and the key
+ * and value of a leaf or the path of an extension.
+ *
+ * A block's *change set*, in `trieChanges`, has the references that the block replaced, so undo restores them
+ * without hashing. In a long history, old change sets are later *keyed*: each reference moves to its own row
+ * of `trieHistory`. That table is sorted by the reference's *position* in the trie, within *segments* (ranges
+ * of blocks), so that a proof need not search every block.
  */
 import type { Delta } from '#ethereum/chain/delta/delta.ts'
 import { decodeBranch, encodeBranch } from '#ethereum/chain/trie/branch-row.ts'
@@ -93,8 +98,8 @@ function restoreEntry(tx: WriteTx, entry: Entry): void {
 }
 
 /**
- * Moves the previous references of old blocks to rows of `trieHistory`, up to the end of the segment that is
- * being filled. Each call writes about `rowsMax` rows. Returns the block below which the move is complete.
+ * Keys the change sets of old blocks, up to the end of the segment that history compaction is about to fill.
+ * Each call writes about `rowsMax` rows. Returns the block below which all change sets are keyed.
  */
 export function keyChangeSets(tx: WriteTx, widening: Widening, rowsMax: number): number {
   const end = keyedTo(widening)
@@ -121,8 +126,8 @@ function keyRow(tx: WriteTx, row: ChangeSetRow): number {
 }
 
 /**
- * The level in `trieHistory` (history/segments.ts) at which moved references are written: that of the segment
- * being filled.
+ * The level of the segments (history/segments.ts) to which keyed references are written. A segment of level 1
+ * has 128 blocks.
  */
 export const KEYED_LEVEL = 1
 

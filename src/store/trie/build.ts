@@ -2,12 +2,14 @@
  * Builds a store's state trie in bounded steps, between which the store goes on applying and undoing blocks
  * (README.md). Each step is one transaction that also stores where the next one resumes.
  *
- * The stages `storage` and `accounts` add the base state in hash order, `local` overwrites it with the store's own
- * rows, and `owners` checks that every storage trie has an account. Then the root is compared with the head's.
+ * A *partial-state* store started without a state. It has its own (*local*) rows for the keys that blocks
+ * have changed, a *marker* for each account whose storage a block has cleared, and all other keys in its base
+ * state. The stages `storage` and `accounts` add the base state in hash order, `local` overwrites it with the
+ * local rows and markers, and `owners` checks that every storage trie has an account. Then the root is
+ * compared with the head's. A store with the full state needs only `local`.
  *
- * Invariant: a key without a local row or a marker of cleared storage has the same value in every valid base
- * state. Blocks can therefore be ignored until `local` begins, and from then on they update the trie
- * themselves.
+ * Invariant: a key without a local row or a marker has the same value in every valid base state. Blocks can
+ * therefore be ignored until `local` begins, and from then on they update the trie themselves.
  */
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
 import { leafValue } from '#ethereum/chain/trie/leaves.ts'
@@ -53,7 +55,10 @@ import { isInGap } from '#store/rows/body-rows.ts'
 
 /** Leaves per transaction if nothing else waits for the store. Each needs a few branch rows of its own. */
 const LEAVES_MAX = 8_000
-/** The costs of other work, in units of one appended leaf. They make all steps take a similar time. */
+/**
+ * The costs of writing a local row and of checking a storage trie's account, in units of one appended leaf,
+ * and the bytes of code that can be hashed at that unit's cost. They make all steps take a similar time.
+ */
 const LOCAL_LEAF_COST = 4
 const OWNER_COST = 2
 const CODE_BYTES_PER_LEAF = 500
@@ -130,7 +135,8 @@ export class TrieBuilder {
     const trie = this.#stored()
     if (trie.kind === 'none' || trie.kind === 'verified') return trie
 
-    // Wait while the state is not that of any block, which is the case during a bulk run and within a gap.
+    // Wait while the state is not that of any block, which is the case while many blocks are being applied at
+    // once, and within a gap.
     const now = reading(this.#kv, readStatus)
     if (now.catchingUpTo !== undefined || reading(this.#kv, (tx) => isInGap(tx, now, now.heads.head.number)))
       return { kind: 'waiting', reason: 'catch-up' }
@@ -344,7 +350,10 @@ function removeFirstRows(tx: WriteTx, rowsMax: number): void {
   for (const key of keys) tx.remove('trie', key)
 }
 
-/** Runs a step of the stage `owners`. After the last storage trie, it compares the root with the head's header. */
+/**
+ * Runs a step of the stage `owners`. After the last storage trie, it compares the root with the head's
+ * header.
+ */
 function checkOwners({ tx, status, leavesMax }: Step, build: TrieBuild): Progress {
   let account = firstStorageOwner(tx, build.next)
   for (let cost = 0; account !== undefined; cost += OWNER_COST) {
@@ -363,7 +372,11 @@ function isOrphan(tx: WriteTx, account: Uint8Array): boolean {
   )
 }
 
-/** Checks a mismatched trie again, because a block or a reorg may have overwritten the wrong value. */
+/**
+ * Checks a trie that has failed verification again, because a block or a reorg may have overwritten the wrong
+ * value. If the failure was a storage trie without an account, and that is resolved, the stage `owners` is
+ * repeated. Otherwise the root is compared again.
+ */
 function recheck({ tx, status }: Step, trie: Extract<StoredTrie, { readonly kind: 'mismatch' }>): Progress {
   if (trie.orphan !== undefined) return isOrphan(tx, trie.orphan) ? trie : begin(newBuild(), 'owners')
   const now = compareRoot(tx, status)

@@ -1,7 +1,8 @@
 /**
- * Updates the state trie for a bulk run of many blocks. The trie is updated once, in memory, with the last
- * value of each key, and its root is compared with the last header before anything is written. This is safe
- * because the intermediate states are never read and the last root proves the resulting state.
+ * Updates the state trie for a *bulk run*, in which a store that is far behind applies many blocks at once.
+ * The trie is updated once, in memory, with the last value of each key, and its root is compared with the
+ * last header before anything is written. This is safe because the intermediate states are never read and the
+ * last root proves the resulting state.
  *
  * Each transaction writes a whole batch of leaves, so after a crash the rows still form a trie. Some of its
  * leaves are then newer than the head, and applying the same blocks again overwrites them.

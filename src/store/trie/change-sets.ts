@@ -1,7 +1,11 @@
 /**
- * Trie change sets: for each block, the trie references that it replaced. They are stored in the block's own
- * rows of `trieChanges`, which are written in order and deleted when the block is pruned. Entries are sorted
- * by trie row key, so one seek finds a block's entry for a trie row.
+ * Trie change sets: for each block, the trie references that it replaced. The stored trie has a row for each
+ * branch and for each root. A *reference* is what such a row holds for one child: its hash or inline RLP, and
+ * the key and value of a leaf or the path of an extension.
+ *
+ * Change sets are stored in the block's own rows of `trieChanges`, which are written in order and deleted
+ * when the block is pruned. Entries are sorted by trie row key, so one seek finds a block's entry for a trie
+ * row. With sizes in bytes:
  *
  *   row key = block 4 ‖ key of its last entry
  *   row     = kind 1 ‖ entries

@@ -1,6 +1,9 @@
 /**
  * Verifies the rows of a state trie by hashing every leaf and branch again. Only the branches of one path are held
  * in memory.
+ *
+ * The stored trie has a row for each branch and for each root. A row holds a *reference* to each child: the
+ * child's hash or inline RLP, and the key and value of a leaf or the path of an extension.
  */
 import { decodeBranch } from '#ethereum/chain/trie/branch-row.ts'
 import { setNibble } from '#ethereum/chain/trie/nibbles.ts'

@@ -1,7 +1,7 @@
 /**
- * Integrity check of a store with the full state in its tables. If the store has a state trie, the trie is verified
- * against the head's header and compared with the flat state, which identifies the first key that differs.
- * Otherwise only the root of the flat state is compared.
+ * Integrity check of a store with the full state in its tables of accounts and slots (the *flat state*). If
+ * the store has a state trie, the trie is verified against the head's header and compared with the flat
+ * state, which identifies the first key that differs. Otherwise only the root of the flat state is compared.
  */
 import { leafValue } from '#ethereum/chain/trie/leaves.ts'
 import { ACCOUNTS, storageOwner, type TrieReader } from '#ethereum/chain/trie/rows.ts'
@@ -39,8 +39,8 @@ export interface CheckDeps {
 const PROGRESS_INTERVAL = 1_000
 
 /**
- * Verifies the flat state, and the trie if there is one, against the head's state root. The store must have
- * no diff layers, and must not be written during the check.
+ * Verifies the flat state, and the trie if there is one, against the head's state root. All recent changes
+ * (diff layers) must have been merged into the tables, and the store must not be written during the check.
  *
  * @returns `equal` with the account and slot counts, or `differs` with the first difference
  */

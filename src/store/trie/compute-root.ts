@@ -1,4 +1,6 @@
-/** Computes a state root from the state's entries in key order, without storing a trie. */
+/**
+ * Computes a state root from the state's entries (accounts and slots) in key order, without storing a trie.
+ */
 import { shortLivedRlp } from '#ethereum/chain/codec/rlp.ts'
 import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
 import { RootBuilder, type SavedRootBuilder } from '#ethereum/chain/trie/root-builder.ts'

@@ -1,7 +1,10 @@
 /**
- * Keeps the state trie in step with applied and undone blocks, whatever its status (README.md). A built trie
- * records each block's change set, and undo restores it. A block without a change set is undone by writing the
- * restored values of its keys to the trie.
+ * Keeps the state trie in step with applied and undone blocks. The trie is either still `building`, or
+ * complete: `verified` if its root matched the head's header, and `mismatch` if not (README.md).
+ *
+ * A complete trie records a *change set* for each block, with the trie nodes that the block replaced, and
+ * undo restores these. A block from before the trie was complete has no valid change set. It is undone by
+ * writing the restored values of its keys to the trie.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
@@ -66,8 +69,8 @@ export function followBlock(
 }
 
 /**
- * Checks that a delta clears the storage of each account that it deletes. The root would match without that, and the
- * flat state would keep the slots.
+ * Checks that a delta clears the storage of each account that it deletes. The root would match without that,
+ * and the state tables would keep the slots.
  */
 function verifyCleared(tx: WriteTx, block: BlockRef, { accounts, cleared }: Delta): void {
   if (!accounts.exists.includes(0)) return
@@ -85,7 +88,7 @@ function verifyCleared(tx: WriteTx, block: BlockRef, { accounts, cleared }: Delt
 }
 
 interface KeysToUndo {
-  /** The tagged keys that the block changed. */
+  /** The keys that the block changed, each hashed and prefixed with a byte for its kind (account or slot). */
   readonly keys: readonly Uint8Array[]
   /**
    * The hashes of the accounts whose slots in the base state the block hid by clearing their storage, in
@@ -108,7 +111,12 @@ export function keysToUndo(tx: WriteTx, status: Status): KeysToUndo | undefined 
   return { keys: followsBlocks(trie) ? keys : [], hidden: markedByHead(tx, status, cleared) }
 }
 
-/** Undoes a block that has no valid change set. The head must already be its parent. */
+/**
+ * Undoes a block that has no valid change set, and updates the trie's status. If the block had hidden slots
+ * of the base state, their range must be built again. Otherwise a complete trie is valid from the new head
+ * on, and a verified one is compared with that header unless the head is in a gap. The head must already be
+ * the block's parent.
+ */
 export function undoByKeys(
   tx: WriteTx,
   status: Status,
@@ -142,7 +150,7 @@ export function undoByKeys(
   }
 }
 
-/** Returns the position of the state at the head. */
+/** Returns the parameters with which `localValue` reads the state at the head. */
 export function headPosition(
   tx: WriteTx,
   status: Status,
@@ -154,7 +162,11 @@ export function headPosition(
   })
 }
 
-/** Writes local rows (`LocalRows`) to the trie, without a change set. */
+/**
+ * Writes the store's own state rows to the trie, without a change set. Each key starts with a byte for its
+ * kind. An account or slot is set to the row's value, and a key of the kind `cleared` removes an account's
+ * storage trie.
+ */
 export function putLocalRows(tx: WriteTx, rows: readonly Row[]): void {
   const leaves: Row[] = []
   for (const { key, value } of rows) {

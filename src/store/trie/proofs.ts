@@ -1,7 +1,12 @@
 /**
- * Generates Merkle proofs for any block within the state history window. A trie reference at block B is the
- * previous value saved by the first later block that changed it or, if no block did, the value in the current
- * rows. Previous values are in the blocks' change sets, or in `trieHistory` for old blocks of a long history.
+ * Generates Merkle proofs for any block within the state history window. The stored trie has a row for each
+ * branch and root of the latest state, with a *reference* to each child: its hash or inline RLP, and its key
+ * and value if it is a leaf. A reference at block B is the previous value saved by the first later block that
+ * changed it or, if no block did, the one in the current row.
+ *
+ * Each block saves its previous values together, in its *change set*. In a long history, those of the blocks
+ * below `widening.keyed` have been moved to the table `trieHistory`, which is sorted by their position in the
+ * trie.
  */
 import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { prove } from '#ethereum/chain/trie/proof.ts'
@@ -32,12 +37,12 @@ type Reads = Pick<ReadTx, 'get' | 'seek'>
 interface TriePosition {
   /** The block after which the trie is read. */
   readonly number: number
-  /** The last block whose changes are in the tables. */
+  /** The block to which the trie's current rows belong. */
   readonly head: number
   readonly widening: Widening
 }
 
-/** Creates a proof generator that reads the trie after some block from `after`. */
+/** Creates a proof generator. `after` reads the rows of the trie after the block to be proven. */
 export function proofsOf(after: TrieReader): StateProofs {
   // Cache the rows, because proofs of one trie share their first nodes, and reading a row of an old block is
   // expensive.
@@ -61,7 +66,7 @@ export function proofsOf(after: TrieReader): StateProofs {
 /**
  * Returns the trie rows as they were after block `position.number`.
  *
- * @param pace called for each later block that is searched
+ * @param pace called for each later block that is searched; it may throw to cancel the read
  */
 export function trieAt(tx: Reads, position: TriePosition, pace: Pace = unpaced): TrieReader {
   if (position.number === position.head) return trieReader(tx)
@@ -132,8 +137,8 @@ function referencesAt(
 }
 
 /**
- * Reads a previous reference from `trieHistory`, for a block at or above `keyed` whose change set has already
- * been moved there in part.
+ * Reads a previous reference from `trieHistory`. This is needed for a block at or above `keyed` if the move
+ * of its change set has begun, but is not complete.
  */
 function keyedBefore(tx: Reads, position: Uint8Array, block: number): Uint8Array {
   const before = tx.get('trieHistory', historyKey(position, block, KEYED_LEVEL))

@@ -1,7 +1,8 @@
 /**
- * Computes the rows of a state's trie from its entries in key order, without a store, as a snapshot's creator
- * needs. A row is complete once no later key can lie below it, so only the rows above the last account and the
- * last slot are held in memory.
+ * Computes the rows in which a state's trie is stored, one for each branch and each root, from the state's
+ * accounts and slots in key order. It needs no store, so it can run while a snapshot is created. A row is
+ * complete once no later key can lie below it, so only the rows above the last account and the last slot are
+ * held in memory.
  */
 import {
   ACCOUNTS,

@@ -1,6 +1,11 @@
 /**
  * The status of a store's state trie: whether there is one, how far its build has come (build.ts), and from which
  * block it can be used. It is one row of `meta`, written in the same transaction as the rows that it describes.
+ *
+ * A build goes through *stages*. `clear` empties the tables. `storage` and `accounts` add the base state,
+ * unless `import` copies a snapshot's trie instead. `local` adds the store's own rows, and `owners` checks
+ * that every storage trie has an account. The trie is then `verified` if its root matches the head's header,
+ * and otherwise `mismatch`.
  */
 import type { Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { compareBytes, equalBytes, utf8 } from '#base/lib/bytes.ts'
@@ -11,7 +16,7 @@ import { putStatus, type Status } from '#store/meta.ts'
 import { Tag } from '#store/rows/rows.ts'
 
 const KEY = utf8('state-trie')
-/** The key of the row that marks a trie of the earlier layout, whose rows held plain keys. */
+/** The key of the row that marks a trie in the layout of earlier releases, which has to be built again. */
 const OLD_KEY = utf8('trie')
 
 const KINDS = ['building', 'mismatch', 'verified'] as const
@@ -30,7 +35,10 @@ export type TrieStatus =
     }
   | BuiltTrie
 
-/** A complete trie. Blocks above `from` have change sets, so it can be read at `from` and later blocks. */
+/**
+ * A complete trie. Each block above `from` has saved the trie nodes that it replaced, so the trie can be read
+ * at `from` and later blocks.
+ */
 type BuiltTrie =
   | {
       readonly kind: 'mismatch'
@@ -43,7 +51,9 @@ type BuiltTrie =
 /** The result of one step of the build. */
 export type TrieStep =
   | TrieStatus
-  /** The base state is incomplete or unreadable, or the store is between two blocks. */
+  /**
+   * The base state is incomplete or unreadable, or the store's state is not that of any block (`catch-up`).
+   */
   | { readonly kind: 'waiting'; readonly reason: 'base-state' | 'catch-up' }
   /** The code of the account with this hashed key is not stored, or does not match its hash. */
   | { readonly kind: 'missingCode'; readonly account: Hash32; readonly codeHash: Hash32 }
@@ -58,7 +68,9 @@ export interface TrieBuild {
   readonly stage: TrieStage
   /** The keys that are being built. The trie's other leaves are up to date. */
   readonly range: KeyRange
-  /** The key at which the stage resumes: a hashed key, which is tagged in `local`. */
+  /**
+   * The hashed key at which the stage resumes. In `local` it is *tagged*: a byte for its kind precedes it.
+   */
   readonly next: Uint8Array
   readonly leaves: number
 }
@@ -86,7 +98,10 @@ export function isAllKeys({ from, to }: KeyRange): boolean {
   return equalBytes(from, FIRST_KEY) && isEnd(to)
 }
 
-/** Reports whether applied and undone blocks must update the trie. Otherwise the build will pick up their keys. */
+/**
+ * Reports whether applied and undone blocks must update the trie. They need not before a build of all keys
+ * has reached the stage `local`, because that stage will write every key that they change.
+ */
 export function followsBlocks(trie: StoredTrie): boolean {
   if (trie.kind !== 'building') return trie.kind !== 'none'
   return trie.stage === 'local' || trie.stage === 'owners' || !isAllKeys(trie.range)
