@@ -1,7 +1,8 @@
 /**
  * Response cache with request coalescing: identical calls at one head reach a replica only once. Later
- * callers join a call that is in flight, and the response to a repeated call is cached until the head moves.
- * Each caller is first bound to the served head, like any other request.
+ * callers wait for the response of a call that is in flight, and the response to a repeated call is cached
+ * until the head moves. The head of each call is fixed first, as for any other request, so a caller never
+ * gets a response from an older head.
  *
  * Most calls are never repeated, and parsing them here would cost more than all hits save. So the first
  * occurrence only records a fingerprint of its bytes (the "doorkeeper" of Einziger et al., TinyLFU, 2017).
@@ -62,7 +63,10 @@ export class ResponseCache {
 
   /**
    * Serves a call from the cache or from an identical call in flight, and otherwise passes it to
-   * `Router.route`.
+   * `Router.route`. Batches always go to the router. So do reads of state while that is *suspect*, which
+   * means that the masters disagree about it.
+   *
+   * @param scan the request's bytes, and the method names that were found in them without parsing
    */
   route(scan: MethodScan, options: RouteOptions): RouteResult | Promise<RouteResult> {
     const { router } = this.#deps
@@ -107,7 +111,8 @@ export class ResponseCache {
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
 
-    // Route the call with the flight as its caller, so that it goes on while any of the joined callers waits.
+    // Let the flight stand in for the caller. Its signal is aborted only when all callers that share the call
+    // have disconnected, so the call goes on if just the first one does.
     const { minBlock, untilMs, ownCalls, needs, avoided } = options
     const forAll: Required<RouteOptions> = { minBlock, untilMs, caller: flight, ownCalls, needs, avoided }
     return this.#deps.router.route(own.body, forAll).then((routed) => {
@@ -138,8 +143,8 @@ export class ResponseCache {
   }
 
   /**
-   * Returns a cached response, which is valid while its replica is routable and still reports the same
-   * verified block and settings.
+   * Returns a replica's cached response, if it is still valid. It is valid while that replica has the served
+   * head, and has reported no change that could affect its responses, such as other settings.
    */
   #find(key: string): SharedResponse | undefined {
     const cached = this.#responses.get(key)

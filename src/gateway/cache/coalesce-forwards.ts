@@ -1,8 +1,11 @@
 /**
- * Coalesces identical concurrent calls to masters and upstreams, and caches the responses of nodes.
+ * Coalesces identical concurrent calls to masters and upstreams, and caches the responses of nodes. A
+ * *flight* is a call in progress, whose response further callers may wait for.
  *
- * A response that depends only on its blocks is shared across heads (forward/block-key.ts). Any other is cached only
- * for a block without trusted rules, where a node serves every call, and only until the head moves.
+ * A response that depends only on the blocks that its call names, such as a trace, stays cached when the head
+ * moves, because its key has their hash (`blockKey`). Any other response is cached only until the head moves,
+ * and only if its block has no trusted rules. Replicas cannot execute such a block, so the node would get
+ * every repetition.
  */
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { Ask, ForwardRequest, ForwardResponse } from '#gateway/forward/master-request.ts'
@@ -23,8 +26,8 @@ import { compareHeads, headId } from '#ethereum/chain/block/decided-head.ts'
 const LIFETIME_MS = 10 * 60_000
 
 /**
- * Returns a function that wraps the `Ask` of one source, so that identical calls to that source share a
- * response.
+ * Returns a function that wraps `ask`, which sends calls to the master or upstream named `source`, so that
+ * identical calls to that source share a response.
  */
 export function coalesceForwards(responses: Responses, clock: Clock): (source: string, ask: Ask) => Ask {
   const flights = new Map<string, SingleFlight<Reply<ForwardResponse>>>()
@@ -63,8 +66,8 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
         return { kind: 'answer', value: cached }
       }
 
-      // Add the source, the streaming flag and the timeout to the flight's key. A flight shares its failures
-      // too, and each of these can cause one.
+      // Share a flight only among calls with the same source, streaming flag and trace timeout. Joined
+      // callers get the flight's failure too, and a call that differs in one of these might not have failed.
       const flightKey = textKey(JSON.stringify([source, key, call.mayStream, traceOptionsOf(call)?.timeout]))
       const running = flights.get(flightKey)
       if (running !== undefined) {
@@ -92,7 +95,10 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
   return coalesce
 }
 
-/** Returns the key of the calls that have the same result, or undefined if a call must not be shared. */
+/**
+ * Returns a key that is equal for calls with the same result. Returns undefined if a call must not be shared,
+ * because it is not tied to a known block, or may read a block after the served head.
+ */
 function sharedKeyOf(call: ForwardRequest): string | undefined {
   const { method, params, at, held, blockKey, isTrusted, traceFormat } = call
   const isPinned = (blockKey ?? at ?? held) !== undefined && call.reportHeadFrom === undefined
@@ -103,8 +109,11 @@ function sharedKeyOf(call: ForwardRequest): string | undefined {
 }
 
 /**
- * Returns the reply of a flight as a caller that has joined it gets it. Failures are shared too, because each
- * caller would otherwise repeat the call at a source that is already in trouble.
+ * Adapts the reply of a flight for a caller that has joined it. If the reply says that the node has left the
+ * call's chain in a reorg, `left` is set to this caller's own head.
+ *
+ * Failures are shared too, because each caller would otherwise repeat the call at a source that is already in
+ * trouble.
  */
 function asJoined(
   { kind, value, left }: Reply<ForwardResponse>,
@@ -136,7 +145,10 @@ function scopeOf(call: ForwardRequest, response: ForwardResponse): 'head' | 'blo
   return call.isCacheable ? 'head' : undefined
 }
 
-/** Returns true if a retry would not get a better response. */
+/**
+ * Returns true if a response is final enough to be cached: a revert, or a result that is not "not found" and
+ * has no failed item, such as a transaction whose trace has timed out.
+ */
 function isComplete({ method }: ForwardRequest, response: ForwardResponse): boolean {
   const { kind, json, errorKind } = response
   if (kind === 'error') return errorKind === 'reverted'

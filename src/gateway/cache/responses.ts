@@ -11,8 +11,8 @@ import type { SharedResponse } from './shared-response.ts'
 /** Memory overhead of one entry. */
 const ENTRY_BYTES = 256
 /**
- * The largest share of the cache that one response may take. By default, that is about the limit in a
- * replica's trace cache.
+ * The largest share of the cache that one response may take. By default that is 32 MiB / 2 = 16 MiB, which is
+ * also the largest trace that a replica caches (a quarter of 64 MiB).
  */
 const ENTRY_SHARE = 1 / 2
 const NOT_ASCII = /\P{ASCII}/u
@@ -55,7 +55,10 @@ export class Responses {
     return this.#entries.get(key)
   }
 
-  /** Caches an entry. With the scope `head`, it is dropped when the head moves. */
+  /**
+   * Caches an entry. With the scope `head`, it is dropped when the head moves. With `block`, it stays until
+   * it is evicted.
+   */
   set(key: string, entry: Entry, scope: 'head' | 'block'): void {
     this.#entries.set(key, entry)
     if (scope === 'head' && this.#entries.has(key)) this.#ofHead.add(key)

@@ -27,13 +27,14 @@ export interface SharedResponse {
   /** The response object after its id. */
   readonly rest: string | Uint8Array
   /**
-   * Set if the replica has passed the call on because it has no trusted rules for these blocks. `rest` is
-   * then the response to use if no node serves the call.
+   * Set if the replica has not served the call, but asked for it to be forwarded, because it has no trusted
+   * rules for these blocks. `rest` is then the response to use if no node serves the call.
    */
   readonly blocks?: ForwardItem['blocks'] | undefined
   /** True if the response depends on the head alone, so that later callers may receive it too. */
   readonly isCacheable: boolean
   readonly head: HeadContext
+  /** The block up to which the replica reported every block as proven. */
   readonly verifiedNumber: number | undefined
   readonly from: Link
   /** The replica's status when it responded. */
@@ -42,15 +43,18 @@ export interface SharedResponse {
 
 /** The start of a response object with a short id. */
 const SHORT_START = '{"jsonrpc":"2.0","id":1'
-/** The longest start of a response that a cache entry may keep alive. It is enough for a UUID as the id. */
+/**
+ * The most characters before `rest` that a cache entry may keep in memory, because `rest` is a slice of the
+ * whole response. It is enough for a UUID as the id.
+ */
 const KEPT_START_MAX = 64
 /** The errors that a retry may avoid. */
 const TRANSIENT: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
 
 /**
- * Computes the cache key of a body, or returns undefined unless it is a single chain read. Methods that are
- * never forwarded describe the replica itself, so they are excluded. So is a read of the pending block, which
- * changes while the head stays the same.
+ * Computes the cache key of a request body, or returns undefined unless it is a single read of chain data.
+ * Methods that are never forwarded describe the replica itself, so they are excluded. So is a read of the
+ * pending block, which changes while the head stays the same.
  */
 export function keyedCall(body: Uint8Array): KeyedCall | undefined {
   const read = readBody(body)
@@ -79,8 +83,8 @@ function isExact(value: unknown): boolean {
 }
 
 /**
- * Copies a response for sharing, because its buffer is only borrowed. Returns undefined for a streamed
- * response, and for an error that a retry may avoid.
+ * Copies a replica's response for sharing, because the link will reuse its buffer. Returns undefined for a
+ * streamed response, and for an error that a retry may avoid.
  */
 export function toSharedResponse(
   { method, start }: KeyedCall,
@@ -100,7 +104,9 @@ export function toSharedResponse(
   const code = errorCodeIn(short)
   if (TRANSIENT.includes(code)) return undefined
 
-  // Do not cache a missing block: once a master announces it, requests for it wait instead.
+  // Do not cache null, which may be the result for the next block. As soon as a master announces that block,
+  // a request for it must wait for it instead, although the head has not moved yet. Null for a receipt is
+  // cached.
   const mayAppear = hasNullResult(short) && method !== 'eth_getTransactionReceipt'
   const isCacheable = code === undefined ? !mayAppear : code === CODE.reverted
 
@@ -127,8 +133,8 @@ function restOf(text: string | ByteParts, start: string): string | Uint8Array {
 
 /** Returns the response object of an item, or undefined if the item must not be shared. */
 function sharedText(item: ResponseItem): string | ByteParts | undefined {
-  // Do not share a portable call. A replica must see each one, because it samples them for checks in
-  // proportion to their use, and may stop serving one at any time.
+  // Do not share a portable call. A replica must see each one, because it compares a sample of them with the
+  // node's results in proportion to their use, and stops serving those that differ.
   if (item.isPortable) return undefined
 
   if (item.kind === 'forward') return item.reason === 'no_rules' ? item.otherwise : undefined
@@ -155,8 +161,9 @@ function itemOf(start: string, { rest, blocks }: SharedResponse): ResponseItem {
 }
 
 /**
- * Returns whether the replica still has the verified block and the settings with which it responded, and has not
- * found its state to be wrong, or repaired it, since then.
+ * Returns true if a cached response is still what its replica would give. It is not if the replica has since
+ * reported other settings or another verified block (up to which every block is proven), or if the comparison
+ * of its state with the state root has had another outcome.
  */
 export function isCurrent({ from, statusThen }: SharedResponse): boolean {
   const status = statusOf(from)

@@ -1,6 +1,6 @@
 /**
- * Parses a JSON-RPC body and classifies each call by the role that serves it. Invalid calls get their error
- * response at once.
+ * Parses the *body* of a JSON-RPC request, which is one call or a batch, and classifies each call by the role
+ * that serves it: a replica, a master or the gateway. Invalid calls get their error response at once.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type BodyItem, type Call as RpcCall, readBody } from '#ethereum/rpc/server/envelope.ts'
@@ -17,13 +17,16 @@ import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
 /**
- * A valid call, with the role that serves it. For a read, `params` has the form that a node would get
- * (`toClientParams`), and the gateway bases every decision on that form.
+ * A valid call, with the role that serves it. For a read, `params` is normalized to a form that every node
+ * reads alike (`toClientParams`), and the gateway bases every decision on that form.
  */
 export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {
   /** The parameters as the caller wrote them, for validation only. A replica gets `requestText`. */
   readonly given: unknown
-  /** The format in which the parameters of a trace_* call were read. `inTraceFormat` sets it. */
+  /**
+   * The variant of the trace_* API, geth's or reth's, in which the parameters were read. `inTraceFormat` sets
+   * it.
+   */
   readonly traceFormat?: TraceFormat | undefined
 }
 
@@ -32,7 +35,7 @@ export interface Settled {
   readonly json?: ResponseText | undefined
   /** The call failed with an error that callers should retry. */
   readonly retryLater?: boolean
-  /** Set if the response reports that no source has the data. */
+  /** Set if the response reports that no replica, node or upstream has the data. */
   readonly isMissing?: true | undefined
   /** Must be called once, after the whole response was written to the caller's connection. */
   readonly sent?: () => void
@@ -40,7 +43,10 @@ export interface Settled {
   readonly origin?: Origin | undefined
   /** When the response was ready, if that was before the end of its request. */
   readonly atMs?: number | undefined
-  /** The node's head when it responded. The response is held until this block is served (forward/hold.ts). */
+  /**
+   * The node's head when it responded, if the response may depend on it. The gateway delays the response
+   * until it serves this block itself, so that the caller's next request finds the block (forward/hold.ts).
+   */
   readonly clientHead?: BlockRef | undefined
   /** The call was a transaction that a block already included, so it had no effect. */
   readonly wasIncluded?: true | undefined
@@ -77,7 +83,12 @@ export function failure(call: RpcCall, error: RpcError): Settled {
   return call.notification ? {} : { json: errorText(call.idText, error), ...(retryLater && { retryLater }) }
 }
 
-/** Replaces the calls that the forwarding policy rejects, or that no replica is set up for, with their errors. */
+/**
+ * Replaces each call that must not be served with its error.
+ *
+ * @param lists the methods that the operator and the caller's API key allow or deny
+ * @param coverage rejects a method whose data no replica is set up to store
+ */
 export function applyPolicy(calls: Calls, lists: readonly ForwardLists[], coverage?: Coverage): Calls {
   const errors = calls.items.map((item) =>
     isSettled(item) ? undefined : (forwardingError(item, lists) ?? coverage?.partError(item.method)),
@@ -89,8 +100,8 @@ export function applyPolicy(calls: Calls, lists: readonly ForwardLists[], covera
 }
 
 /**
- * The classification of a method that is in no table. The policy rejects such a call unless the operator has
- * named its method, and it is never repeated, because it may have side effects.
+ * The classification of a method that Drover does not know. Such a call is rejected unless
+ * `--forward-methods` names its method, and it is never repeated, because it may have side effects.
  */
 const UNLISTED = { where: 'master', repeatable: false } as const
 

@@ -1,5 +1,5 @@
 /**
- * Fast path for routing: finds the method names in a JSON-RPC body without parsing it.
+ * Fast path for routing: finds the method names in a JSON-RPC request body without parsing it.
  *
  * Most bodies contain only calls for replicas, which parse them anyway, so the gateway passes them on
  * unparsed. The scan can be wrong, because a name may contain escapes or be part of an argument. So the
@@ -28,6 +28,7 @@ export interface MethodScan {
   readonly batch: boolean
   readonly count: number
   readonly methods: readonly string[]
+  /** What a replica must store to serve all of the calls, and whether they are cheap or expensive. */
   readonly needs: Requirements
   /** Hash of the last method's name. */
   readonly nameHash: number

@@ -2,12 +2,14 @@
  * The forwarding policy: decides which of the methods, tracers and subscriptions that only nodes have a
  * caller may use.
  *
- * The pass-through table sets the defaults. `--forward-methods` and `--deny-methods` change them, as do the
- * same two lists of the caller's API key, and a denial in either place wins. A wildcard enables only what is
- * in the table, and never JavaScript tracers or unbounded work.
+ * The pass-through table, which lists the read-only methods that only nodes have, says which are on by
+ * default. The *lists* `--forward-methods` and `--deny-methods` change that, as do the same two lists of the
+ * caller's API key, and a denial in either place wins. A wildcard enables only what is in the table. It never
+ * enables JavaScript tracers, or calls whose work a node cannot limit.
  *
- * A denial covers every method with the same effect (ethereum/rpc/methods/effects.ts). It also applies to the
- * methods that Drover serves itself, unless it is a bare `*`.
+ * A denial also covers every other method that can do the same thing, so that a variant is no way around it
+ * (ethereum/rpc/methods/effects.ts). It applies to the methods that Drover serves itself too, unless it is a
+ * bare `*`.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
@@ -64,7 +66,12 @@ export function forwardingError(
   return undefined
 }
 
-/** Returns the error for a call whose method the lists do not allow, or whose parameters must not be forwarded. */
+/**
+ * Returns the error for a call whose method the lists do not allow, or whose parameters must not be
+ * forwarded. Unless it is denied, a method that Drover serves is always allowed, and one in the pass-through
+ * table is if it is on by default or has been enabled. An *unlisted* method, which Drover does not know, must
+ * be enabled by its exact name.
+ */
 function methodError(
   call: Pick<Call, 'method' | 'params'>,
   lists: readonly ForwardLists[],
@@ -106,7 +113,12 @@ function unavailable(method: string, why: string): RpcError {
   return { code, message: `${message}: ${why}` }
 }
 
-/** Returns the error for a node's tracer that the caller may not use, or undefined. */
+/**
+ * Returns the error for a node's tracer that the caller may not use, or undefined. A native tracer, which is
+ * compiled into the node, is allowed unless it is denied. A JavaScript tracer must be enabled.
+ *
+ * @param name the call's `tracer` option, which is either a name or JavaScript source
+ */
 function tracerError(name: string, lists: readonly ForwardLists[]): RpcError | undefined {
   const builtIn = CLIENT_TRACERS.get(name)
   // Treat an unknown tracer as native only if the operator has named it. Any other may be JavaScript source.
@@ -132,7 +144,9 @@ export function isForwardedSubscription(name: string, lists: readonly ForwardLis
   return (CLIENT_SUBSCRIPTIONS.has(name) || isNamed(entry, lists)) && !isDenied(entry, lists)
 }
 
-/** Returns the error for a subscription or a filter of Drover's own that the lists deny, or undefined. */
+/**
+ * Returns the error for a subscription or a filter that the gateway would serve itself, if the lists deny it.
+ */
 export function denialOf(
   call: Parameters<typeof ruleNameOf>[0],
   lists: readonly ForwardLists[],

@@ -1,8 +1,8 @@
 /**
  * The cache key of a forwarded call whose response depends only on blocks of the served chain, such as a trace.
  *
- * A replica resolves the call's numbers, tags and transaction hashes at the head of each request, and the key
- * contains the block hash that it has found. A reorg therefore invalidates no entry: the same request just
+ * The key contains the hash of the call's newest block. A replica finds that hash anew for each request, from
+ * the call's numbers, tags or transaction hash. A reorg therefore invalidates no entry: the same request just
  * gets another key.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
@@ -16,10 +16,11 @@ import { type KnownBlocks, needAt } from './pin.ts'
 
 interface Context {
   readonly head: HeadContext
+  /** The blocks that the call selects, as far as a replica has found them. */
   readonly known: KnownBlocks
   /**
-   * The endpoint's gas cap. The key needs it, because the parameters omit it when it equals the node's own
-   * cap.
+   * The gas cap that Drover applies to calls. The key needs it, because the parameters omit it when it equals
+   * the node's own cap.
    */
   readonly callGasMax: number
 }
@@ -28,7 +29,7 @@ interface Context {
  * Returns a key that is the same at every head, and for the usual spellings of a call. Returns undefined if the
  * response may change, or if the replica does not know the call's blocks.
  *
- * @param request from `pin`
+ * @param request a call whose block tags `pin` has replaced with the served blocks
  */
 export function blockKeyOf(
   request: ForwardRequest,

@@ -29,15 +29,18 @@ import { hasEffect } from '#ethereum/rpc/methods/effects.ts'
 import { gethFilterRange, gethUnknownBlock } from '#ethereum/rpc/dialect/trace-format.ts'
 import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
 
-/** Returns the selectors of the parent of a block in RLP. geth looks it up by number, and then by hash. */
+/**
+ * Returns the number and the hash of the parent of a block in RLP. geth looks the parent up by both, in that
+ * order.
+ */
 export function parentSelectors(rlp: string): readonly string[] {
   const { number, parentHash } = tracedBlock(fromHex(rlp.toLowerCase() as Hex)).header
   return [quantityText(number - 1), parentHash]
 }
 
 /**
- * Checks the block tags of a valid call at a head. The node cannot do this, because pinning replaces the
- * tags.
+ * Checks the block tags of a valid call at a head. The node cannot do this, because the gateway replaces the
+ * tags with numbers or hashes before it forwards the call.
  *
  * @throws RpcFailure if a tag has no served block yet, or a filter is invalid
  */
@@ -56,7 +59,7 @@ export function checkAtHead(call: Call, head: HeadContext, settings: GatewayEnfo
 }
 
 /**
- * Checks a query for logs or traces against the endpoint's limits.
+ * Checks a query for logs or traces against the configured limits on block ranges.
  *
  * @throws RpcFailure if its range is too long
  */

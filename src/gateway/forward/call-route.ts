@@ -1,12 +1,20 @@
 /**
- * Routes a single read call that the replica for its body has passed on, or for which there was no replica.
- * The call stays bound to its body's head. This file lists the call's sources for the planner
- * (routing/plan.ts), which are the replicas that store more, the nodes and the upstreams, and turns the
- * planner's outcome into a response.
+ * Routes a single read call that a replica has not served. A request's *body*, which is a single call or a
+ * batch, first goes to one replica. A call arrives here if there was no replica, or if that one has *passed
+ * it on*, which means that it has returned the call with a reason, such as missing state. The call keeps its
+ * body's head.
+ *
+ * The planner (routing/plan.ts) decides when the call goes to which server, or *source*. This file lists the
+ * sources, which are the replicas that store more, the nodes and the upstreams, and turns the planner's
+ * outcome into a response.
  *
  * A call is *checked* once a replica has validated it and looked up its blocks. Until then, replicas that are
  * unavailable still count among its sources, and a node serves it only through stand-in.ts, which makes those
  * checks itself.
+ *
+ * A *lookup* is a call that finds a transaction or its receipt by hash. A source has *left* a head if that
+ * block is no longer on its chain, as after a reorg. The replicas' state is *suspect* while the masters
+ * disagree about it.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { HeadView } from '#gateway/head/head.ts'
@@ -112,10 +120,12 @@ export interface CallRouteDeps {
 export interface CallContext {
   /** The result of routing the call's body: a replica's response, or the lack of a replica. */
   readonly routed: Routed
-  /** The item of `routed` with which the replica has passed this call on. */
+  /** The part of the replica's response with which it has passed this call on. */
   readonly item?: ForwardItem | undefined
   readonly limits: CallLimits
+  /** Limits the total size of the body's responses. */
   readonly budget: ResponseBudget
+  /** Limits how long the body waits for the served head to follow the nodes. */
   readonly hold?: HoldBudget | undefined
   /**
    * Set if the response is sent to the caller on its own, not in a batch, so that a replica's response may be
@@ -127,7 +137,7 @@ export interface CallContext {
    * in a batch.
    */
   readonly isPassedOn?: boolean
-  /** Set if the node is a dev node, which may have reverted to a block before the head. */
+  /** Set if the node is a dev node such as anvil, which may have reverted to a block before the head. */
   readonly mayRevert?: boolean
   /** Set for the gateway's own reads, which may ask for blocks that a reorg has removed. */
   readonly isInternal?: true
@@ -233,7 +243,10 @@ export class CallRoute {
     }
   }
 
-  /** True if a node has become unreachable during a heavy call of the same body. */
+  /**
+   * True if a node has become unreachable during an expensive call of the same body, which may have crashed
+   * it.
+   */
   get hasLostNode(): boolean {
     return this.#context.budget.hasLostNode
   }
@@ -243,7 +256,10 @@ export class CallRoute {
     return this.#lacking.some(({ usedClient }) => usedClient)
   }
 
-  /** The request that a node or an upstream gets for the call. */
+  /**
+   * The request that a node or an upstream gets for the call. Its `held` is set if it names a served block by
+   * hash.
+   */
   get pinned(): ForwardRequest {
     return pin(this.call, this.searched, this.lack?.blocks ?? [])
   }
@@ -282,8 +298,8 @@ export class CallRoute {
   }
 
   /**
-   * The call, in the cluster's trace format. That is looked up each time, because it may become known while
-   * the call waits.
+   * The call, with its parameters read in the cluster's variant of the trace_* API. That variant is looked up
+   * each time, because it may become known while the call waits.
    */
   get call(): Call {
     this.#call = inTraceFormat(this.#call, this.#deps.settings().traceFormat)
@@ -337,8 +353,10 @@ export class CallRoute {
     const hasTriedOtherTier = this.#attempts.some(({ source }) => source.tier !== 'replica')
     if (hasTriedOtherTier || (mayForward && !isOptional)) this.forwardedFor = reason
 
-    // For these two reasons, a replica passes on a transaction that it has found but cannot encode. Treat its
-    // searched range as empty then, so that the node's response is not taken for one from another branch.
+    // For these two reasons, a replica passes on a transaction that it has found but cannot encode. Normally,
+    // if a node finds a transaction in a block that a replica has searched, that node is on another branch,
+    // and `atServedHead` rewrites the result as pending. Prevent that here by making the searched range
+    // empty.
     const isFound = this.lack?.reason === 'client_only' || this.lack?.reason === 'no_rules'
     const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
     if (isFound) searched.chainFrom = Infinity
@@ -368,7 +386,10 @@ export class CallRoute {
     return atServedHead(call.method, withinLogLimits(pinned, served, settings().logsMax), searched)
   }
 
-  /** Tries to serve the call from a replica whose head is older than the served one (earlier-head.ts). */
+  /**
+   * Tries to serve the call from a replica while the served head is a node head, and the replicas are behind
+   * it.
+   */
   async #fromEarlierHead(): Promise<Served | undefined> {
     const { limits, budget, mayStream } = this.#context
     if (budget.isSpent()) return undefined
@@ -402,12 +423,16 @@ export class CallRoute {
     })
   }
 
-  /** Lists the replicas that may still serve the call, including unavailable ones that are worth waiting for. */
+  /**
+   * Lists the replicas that may still serve the call, including unavailable ones that are worth waiting for.
+   * Any replica may serve an unchecked call. Once one has passed the call on, only those count that may have
+   * more of what it reads.
+   */
   #replicaSources(): (Server<Served> & { readonly holder?: Holder | undefined })[] {
     const { call, head, lack } = this
     if (this.#isBeyondReplicas || this.#isSuspect) return []
-    // Try no other replica for a block without trusted rules. All replicas get their rules and the node's
-    // confirmations from the masters, so each would pass the call on.
+    // Try no other replica for a block without trusted rules. All replicas learn from the masters which calls
+    // they may run at such a block, so each would pass this one on.
     if (isForLackOfRules(lack?.reason)) return []
     // Try no other replica after a node was lost, because its state fetch could bring down the next node too.
     if (lack !== undefined && this.hasLostNode) return []
@@ -421,9 +446,10 @@ export class CallRoute {
     const { named } = read.need
     if (named && !this.#deps.standIn.mayLack(named.by === 'transaction' ? 'tx' : 'blocks')) return connected
 
-    // Wait for a disconnected replica that stores more, or for any if the block was removed by a reorg, because any
-    // may have kept it. Wait for an on-demand replica only if all that have reported are on-demand too: it may be
-    // gone for good, and adds nothing to a replica that keeps its data.
+    // Wait for a disconnected replica that stores more. If the call reads a block that a reorg has removed,
+    // wait for any, because any may have kept it. Wait for an on-demand replica only if all that have passed
+    // the call on are on-demand too, because it may be gone for good, and adds nothing to a replica that
+    // keeps its data.
     const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')
     const isWorthWaitingFor = ({ id }: { readonly id: Link }): boolean =>
       (!id.member.isOnDemand || this.#lacking.every(({ from }) => from.member.isOnDemand)) &&
@@ -510,7 +536,12 @@ export class CallRoute {
     if (covers(lack.from.member.holds ?? 'all', partToCheck(this.call)) && !isWorse) this.lack = lack
   }
 
-  /** Serves the call at one node or upstream, with the endpoint's settings. */
+  /**
+   * Serves the call at one node or upstream, with the gas cap, timeouts and fees that a replica would apply.
+   * That may take *preparatory* calls first, such as one for the node's suggested tip.
+   *
+   * @param ask sends one call to that server
+   */
   async #attemptAt(ask: Ask, call: Call, limits: CallLimits): Promise<Reply<ForwardResponse>> {
     const { head, lack } = this
     const { standIn, options } = this.#deps
@@ -541,8 +572,8 @@ export class CallRoute {
       if (lack === undefined || failure().kind !== 'lacks') return failure()
     }
 
-    // Apply the endpoint's gas cap and fees. If `filled` is a response instead of a call, the gas estimate
-    // has failed.
+    // Apply the replicas' gas cap and fees. If `filled` is a response instead of a call, the gas estimate has
+    // failed.
     const filled = await withEstimatedGas(call, context)
     if (filled !== undefined && 'kind' in filled) return replies.at(-1) as Reply<ForwardResponse>
     const limited = filled && (await withinSettings(filled, context))
@@ -578,8 +609,9 @@ export class CallRoute {
     const mayBeReverted = this.#context.mayRevert && pinned.held && methodOf(limited.method)?.data === 'state'
     if (mayBeReverted) return this.#atDevNode(limited, pinned, send)
 
-    // Report that the replica has run the trace only if the call is pinned by hash, because that run limits
-    // the size of the trace only on the same state.
+    // With `call_trace`, a replica has run the call and found that its trace is small, so the master may
+    // accept it. Say so only if the call is pinned by hash, because on another block's state the trace could
+    // be larger.
     const hasRun = lack.reason === 'call_trace' && pinned.held === true
     return send({ ...pinned, blockKey: this.#blockKeyOf(pinned, lack), ...(hasRun && { hasRun }) })
   }
@@ -616,13 +648,17 @@ export class CallRoute {
     })
   }
 
-  /** Returns true if the replica's own response is acceptable when no node responds. */
+  /**
+   * Returns true if the replica's own response is acceptable when no node responds. That is so if the
+   * response is a result, or says that a block is unknown. It is never so for a lookup, because a replica
+   * searches only its own blocks.
+   */
   #isOptional(): boolean {
     const isAbsent = this.lack?.reason === 'unknown_block' || this.fallback?.kind === 'result'
     return isAbsent && !hasTrait(this.call.method, 'lookup')
   }
 
-  /** Returns why the call is forwarded, for metrics and explanations. */
+  /** Returns why the call is forwarded, for metrics and for `X-Drover-Explain`. */
   #reason(): ForwardReason {
     const reason = this.#isSuspect ? 'suspect_state' : (this.lack?.reason ?? 'stand_in')
     const isDataReason = reason !== 'stand_in' && reason !== 'client_only'
@@ -633,7 +669,11 @@ export class CallRoute {
     return reason === 'old_block' && hasTrait(this.call.method, 'lookup') ? 'unknown_transaction' : reason
   }
 
-  /** Turns the end of the planner's run into the call's response. */
+  /**
+   * Turns the end of the planner's run into the call's response. An answer is returned as it is. Without one,
+   * a specific cause takes precedence over the planner's verdict: low memory, suspect state, or a source's
+   * refusal of work that it cannot limit.
+   */
   #conclude(end: End<Served>): Served {
     if (end.kind !== 'respond' && this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY) return OUT_OF_MEMORY
 
@@ -658,9 +698,13 @@ export class CallRoute {
     }
   }
 
-  /** Returns the error with which a source has refused the call as unbounded work, if one has. */
+  /**
+   * Returns the error with which a source has refused the call because it cannot limit its time or output, if
+   * one has.
+   */
   #unboundedRefusal(end: End<Served>): Served | undefined {
-    // Ignore the refusals for upstreams if a node has reported missing data, because that report is the answer.
+    // Ignore the refusals of upstreams if a node has reported missing data, because that report is the
+    // answer.
     const hasReport = end.kind === 'missing' && isMissingData(bestReport(this.#attempts)?.errorKind)
     return this.#attempts
       .filter(({ source }) => source.tier !== 'upstream' || !hasReport)
@@ -679,8 +723,9 @@ export class CallRoute {
   }
 
   /**
-   * Returns a retryable error for a call that the nodes refuse, if a replica can serve it once it is back or has the
-   * state. Returns undefined if the refusal is final.
+   * Returns a retryable error for a call that the nodes refuse, if a replica may serve it later. That is so
+   * if a replica is waiting for the node's confirmations of a portable call, if one that may have the data is
+   * unavailable, or if one can still fetch the state. Returns undefined if the refusal is final.
    */
   #temporaryError(): ForwardResponse | undefined {
     const { fallback, lack } = this
@@ -697,9 +742,12 @@ export class CallRoute {
   }
 
   /**
-   * Returns true if a node's report of missing data really means that the node has left the head. While no
-   * replica is available the head cannot move, so the stand-in takes such a report at face value. That no
-   * longer applies once a replica has returned and passed the call on.
+   * Returns true if a node's report of missing data really means that the node has left the head, so that the
+   * body should be repeated at the next head.
+   *
+   * While no replica is available, the head cannot move, so such a report is taken at face value. But if a
+   * replica has returned during this call and passed it on, the head can move again, and waiting for it makes
+   * sense.
    */
   #hasStandInLeft(): boolean {
     const { routed, mayRevert } = this.#context
@@ -714,8 +762,9 @@ export class CallRoute {
   }
 
   /**
-   * Returns the response for a call that needed `source`, but was not served by it. Without a source, it
-   * blames the replicas.
+   * Returns the response for a call that needed `source`, but was not served by it. That is the replica's own
+   * response if the source was optional, and otherwise an error that names what was unavailable. Without a
+   * source, it blames the replicas.
    */
   #unavailable(source: Source | undefined): ForwardResponse {
     const { fallback } = this
@@ -762,11 +811,12 @@ export class CallRoute {
 
   /**
    * Returns true if a replica may be able to serve the call later, although a node has failed it with
-   * `errorKind`.
+   * `errorKind`. The replica must either wait only for confirmations, or be able to fetch the state from some
+   * node.
    */
   #maySucceedLater({ reason }: Lack, errorKind: ForwardResponse['errorKind']): boolean {
-    // Allow a retry if the replica only waits for the node's confirmations. It has the state, and those
-    // confirmations do not need this block's state at the node.
+    // Allow a retry if the replica only waits for the node's confirmations of a portable call. It has the
+    // state, and the node can give those confirmations even if it has pruned this block's state.
     if (isForLackOfEvidence(reason)) return isMissingData(errorKind)
 
     const mayFetch = errorKind === 'unsupported' || (this.pinned.held === true && isMissingData(errorKind))
@@ -787,7 +837,8 @@ function suppliesState(master: Link): boolean {
 }
 
 /**
- * Marks a derived response as shared, or as an upstream's, if all the replies that it was derived from are.
+ * Marks a response that was computed from several replies as shared (taken from an identical call), or as an
+ * upstream's, if all of those replies are.
  */
 function withOriginOf(
   replies: readonly Reply<ForwardResponse>[],

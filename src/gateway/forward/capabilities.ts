@@ -1,6 +1,7 @@
 /**
- * `eth_capabilities` of the cluster. A replica reports the blocks that it serves itself. The gateway forwards
- * older ones, so it extends each range to the oldest block that a reachable node has.
+ * `eth_capabilities` of the cluster, which states the oldest available block for each kind of data, such as
+ * logs or state. A replica reports the blocks that it serves itself. The gateway forwards older ones, so it
+ * extends each range to the oldest block that a reachable node has.
  */
 import { RESOURCES } from '#cluster/link/codec/master-status.ts'
 import type { Link } from '#cluster/link/client.ts'

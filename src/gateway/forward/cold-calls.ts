@@ -1,12 +1,14 @@
 /**
  * Gives an EVM call the same response whether a replica had its state (a *warm* call) or not (a *cold* one).
  *
- * A replica that lacks state passes the call on to a node, and serves later calls itself. A node's error
- * cannot always be translated into the replica's, because it omits the opcode, the address or the amounts. So
- * if the node's response may differ, the call goes back to a replica, which fetches the state and executes
- * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call
- * has fees or overrides that nodes apply differently. Any read goes back to a replica if the node has pruned
- * its state.
+ * A replica that lacks state returns the call to the gateway, which forwards it to a node. The replica
+ * fetches that state, and serves later calls itself. A node's error cannot always be translated into the
+ * replica's, because it omits the opcode, the address or the amounts. So if the node's response may differ,
+ * the call goes back to a replica, which now waits for the state and executes it.
+ *
+ * Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call has
+ * fees or overrides that nodes apply differently. Any read goes back to a replica if the node has pruned its
+ * state.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -29,13 +31,16 @@ interface ColdCallContext {
   readonly forwarder: Forwarder
   readonly masters: readonly Link[]
   readonly clock: Clock
-  /** False once the body has been repeated several times. */
+  /**
+   * Whether the whole request may be run again at a newer head. It is false after several such repetitions.
+   */
   readonly mayRepeat: boolean
 }
 
 /**
- * Sends a trace back to the replicas, to be run after fetching its state, if a replica has passed it on
- * without trying to fetch. That is better than a node, which may refuse the trace or use another format.
+ * Sends a `debug_trace*` call back to the replicas, with the instruction to fetch its state and then run it.
+ * That applies if a replica lacked the state, and has returned the call without trying to fetch it. A replica
+ * is better than a node here, because a node may refuse the trace or use another format.
  *
  * @returns undefined for any other call, or if no replica serves it
  */
@@ -50,7 +55,10 @@ export async function traceWithFetchedState(route: CallRoute): Promise<Served | 
 
 /**
  * Returns the response that a replica with the state would give. Returns `response` if a replica's would be
- * the same, or cannot be obtained.
+ * the same, or cannot be obtained. In the latter case it may set `route.isStale`, which makes the gateway
+ * repeat the request at the next head.
+ *
+ * @param response what the call has got after it was forwarded
  */
 export async function asIfWarm(
   route: CallRoute,
@@ -63,13 +71,13 @@ export async function asIfWarm(
   const isColdCall = route.lack?.reason === 'missing_state' && isFromNode
   if (!isColdCall || route.hasLostNode || !route.fallback?.isRetryable || !route.pinned.held) return response
 
-  // If the node has pruned the state, a replica can still fetch the keys at its head. For a trace, it has already
-  // tried that.
+  // If the node has pruned the state of the call's block, a replica can still fetch the missing keys at the
+  // node's head. For a trace, it has already tried that.
   const isPruned = response.errorKind === 'prunedState' && !call.method.includes('trace')
   if (isPruned || mayDifferWhenWarm(call, response)) {
     limits.caller.explain?.(`executed ${call.method} again on a replica, which fetched the state`)
 
-    // Use only half of the remaining time, and leave the other half for the rest of the body.
+    // Use only half of the remaining time, and leave the other half for the rest of the request.
     const untilMs = (clock.nowMs() + limits.untilMs) / 2
     const warm = route.beside({ ...call, requestText: waitingForState(call) }, untilMs)
     const served = await warm.fromReplicas()
@@ -78,8 +86,9 @@ export async function asIfWarm(
     return response
   }
 
-  // If the node has moved on, have the body repeated at the next served head. A node that proves only its own head
-  // can supply the state there.
+  // No replica has served the call. If the node has moved to another head, have the request repeated at the
+  // next served head. Some nodes return state proofs only for their own head, so a replica's fetch can
+  // succeed only there.
   route.isStale ||= mayRepeat && (await hasNodeLeft(head, limits, forwarder))
   return response
 }
@@ -127,9 +136,9 @@ function fieldsOf(value: unknown): [name: string, value: unknown][] {
 }
 
 /**
- * Returns true for a traced call that a replica may be able to serve at the next head. That is so if a node
- * proves only its own head, because the fetch has then probably failed only because that node had moved on.
- * With any other node, the fetch took too long, and would do so again.
+ * Returns true for a `debug_traceCall` that a replica may be able to serve at the next head. That is so if a
+ * node returns state proofs only for its own head, because the replica's fetch has then probably failed only
+ * because that node had moved on. With any other node, the fetch took too long, and would do so again.
  */
 function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean {
   return (

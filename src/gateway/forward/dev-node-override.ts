@@ -1,5 +1,5 @@
 /**
- * Dev-node override: lets a dev node such as anvil correct the state reads of replicas.
+ * Dev-node override: lets a *dev node*, a local test node such as anvil, correct the state reads of replicas.
  *
  * A dev node can change its state without a block (`anvil_setBalance`), and replicas never see such a change.
  * So each state read goes both to a replica and to the dev node at the same block, and the dev node's

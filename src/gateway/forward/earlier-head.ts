@@ -1,7 +1,11 @@
 /**
- * Lets replicas serve what they have while the served head follows the node and is ahead of them. A call has
+ * Lets replicas serve what they have while the served head is a node head, which is ahead of them. A call has
  * the same result at every head that descends from the blocks that it reads, so a replica can serve it at its
- * own, earlier head.
+ * own, earlier head. For example, a replica at block 100 can serve a read of block 90 while block 120 is
+ * served.
+ *
+ * A *paged* query, such as `drover_getLogs`, returns a page of results, a cursor for the next page, and
+ * `more`.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
@@ -75,11 +79,12 @@ export class EarlierHead {
   }
 
   /**
-   * Sends a call to a replica, at the newest block that the replicas share with `head`. If that replica
-   * passes the call on, tries each one that may store more.
+   * Sends a call to a replica, at the newest block that the replicas share with `head`. If that replica lacks
+   * the data, tries each one that may store more.
    *
-   * @returns undefined if the call names a later block, and no item if a later block may change the response,
-   * as when a hash was not found
+   * @returns undefined if the call names a later block, or no replica is available. The result has no `item`
+   * if the replicas lack the data, or if a later block may change their response, as when a hash was not
+   * found.
    */
   async read(call: Call, head: HeadContext, limits: CallLimits): Promise<EarlierRead | undefined> {
     const check = this.#check(head)
@@ -176,8 +181,8 @@ export class EarlierHead {
 }
 
 /**
- * Returns true if a replica is worth trying after an attempt at the replica `from`: either that one has passed the
- * call on and this one may store more, or that one has not responded and this is another replica.
+ * Returns true if the replica at `link` is worth trying after an attempt at the replica `from`. If `from`
+ * lacked the data, it is if it may store more. If `from` has not responded, any other replica is.
  */
 function isWorthTrying(
   link: Link,
@@ -189,8 +194,9 @@ function isWorthTrying(
 }
 
 /**
- * Returns the number of the newest block that a call names by a number or a tag, or undefined if it reads the
- * head itself. For a paged query only the start counts, because a page may end early.
+ * Returns the number of the newest block that a call names by a number or a tag, or 0 if it names only
+ * hashes. Returns undefined if the call may read any block, such as `pending`, or should be left to the node.
+ * For a paged query only the start counts, because a page may end early.
  */
 function newestBlockOf(call: Call, head: HeadContext): number | undefined {
   const { method, params } = call
@@ -225,7 +231,8 @@ function cursorOf({ params }: Call): Cursor | undefined {
 
 /**
  * Converts a response at the head `at` into the response at the later `head`. Returns undefined if they may
- * differ.
+ * differ: for a temporary error, for a hash that was not found, and for errors that depend on the server's
+ * chain.
  */
 function atLaterHead(
   call: Call,

@@ -1,6 +1,7 @@
 /**
- * HTTP client for a JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may contain
- * an API key, so callers see only the endpoint's number, and logs only its host.
+ * HTTP client for a JSON-RPC server outside the cluster: an upstream, or a private relay, which takes
+ * transactions without publishing them. Its URL may contain an API key, so callers see only a name such as
+ * `upstream 1`, and logs only its host.
  */
 import { Semaphore } from '#base/lib/semaphore.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
@@ -67,8 +68,8 @@ export class Endpoint {
   }
 
   /**
-   * Sends one call, after waiting for a free slot. Returns undefined if the server fails or the deadline
-   * passes.
+   * Sends one call, after waiting until the limit on concurrent calls allows it. Returns undefined if the
+   * server fails or the deadline passes.
    */
   async request(
     method: string,
@@ -122,8 +123,9 @@ export class Endpoint {
   }
 
   /**
-   * Adds the server's head to a response that may depend on block `call.from` or a later one. Returns any
-   * other response unchanged, and undefined if the server does not report its head.
+   * Asks the server for its head, and adds that to a response that may depend on block `call.from` or a later
+   * one. The gateway can then delay the response until it serves that head itself. Returns any other response
+   * unchanged, and undefined if the server does not report its head.
    */
   async withHead(
     call: Parameters<typeof mayRevealBlock>[0],

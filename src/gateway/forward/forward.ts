@@ -1,21 +1,24 @@
 /**
- * Presents the nodes and upstreams as sources to the planner (routing/plan.ts): which of them may serve a
- * call, in what order, and what outcome each response is.
+ * Sends calls to nodes and upstreams. The planner (routing/plan.ts) decides when a call goes to which server,
+ * or *source*. This file tells it which sources may serve a call, in what order, and what each response
+ * means.
  *
- * Only a light call is hedged, because a slow call would otherwise occupy every node. A read of old blocks is
- * not hedged either, because its masters have their own order (history-masters.ts). Upstreams get only reads
+ * Only a *light* call, which reads one block or account, is hedged: sent to a second node if the first is
+ * slow. An expensive call would otherwise occupy every node. A read of old blocks is not hedged either,
+ * because it should always reach the master that has cached it (history-masters.ts). Upstreams get only reads
  * of the chain.
  *
  * The response of a node without the served head is trusted only for blocks that the node has. A "not found"
  * from a node with a short history does not count while one with a longer history has not responded. Both
  * rules are applied here, to all methods alike.
  *
- * A heavy call may be what crashes a node, so it is sent to no other node while it is in flight, or after it
- * was lost.
+ * A *heavy* call, such as a trace, may be what crashes a node. So it is sent to no other node while it is in
+ * flight, or after it was *lost*, which means that it may have run but got no response.
  *
- * With `--preconfirmations`, a read of `pending` goes to the caller's own node, and is not hedged, because
- * another node may be a flashblock ahead or behind. It does not ask for the node's head, so its response is
- * not held (hold.ts).
+ * With `--preconfirmations`, nodes serve flashblocks, which are early parts of the next block. Each caller is
+ * then assigned a node of its own. Its reads of `pending` go there and are not hedged, because another node
+ * may be a flashblock ahead or behind. Their responses are not delayed until the node's head is served, as
+ * others are (hold.ts).
  */
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import { clientOf } from '#gateway/routing/members.ts'
@@ -72,8 +75,8 @@ export interface ForwardOptions {
    */
   readonly isOptional?: boolean | undefined
   /**
-   * Set to search all nodes for a transaction or a block. With `anyAge`, the best node for old blocks gets a
-   * head start.
+   * Set to ask all nodes for a transaction or a block, because only one may have it. With `recent`, all are
+   * asked at once. With `anyAge`, the best node for old blocks gets a head start.
    */
   readonly search?: 'recent' | 'anyAge' | undefined
   /** Selects the node for a read of `pending`, if callers have their own nodes. */
@@ -127,15 +130,16 @@ export class Forwarder {
   }
 
   /**
-   * Sends a call to all nodes that are at the head, and returns their responses. After the first conclusive
-   * one, the other nodes have `slowAfterMs` to respond. If one has not responded, "not found" responses are
-   * left out.
+   * Sends a call to all nodes that are at the head, and returns their responses. After the first one has
+   * answered, the other nodes have `slowAfterMs` to do so. If a node that is needed has not responded, the
+   * "not found" responses are left out, because that node may have what the others lack.
    */
   async requestAll(call: ForwardRequest, limits: CallLimits): Promise<readonly ForwardResponse[]> {
     const { masters, loop } = this.#deps
     const attempts: Sent<ForwardResponse>[] = []
 
-    // Mark each answer as tentative, so that the planner goes on to wait for the other nodes.
+    // Mark each answer as tentative, which tells the planner that another node may have a better one, so that
+    // it goes on to wait for them.
     const sendTo = (link: Link) => async (each: CallLimits) => {
       const reply = await this.#askNode(link, call, each)
       return reply.kind === 'answer' ? { ...reply, kind: 'tentative' as const } : reply
@@ -173,8 +177,8 @@ export class Forwarder {
   ]
 
   /**
-   * Returns how long the other nodes of a search have after the first "not found", or undefined if it is no
-   * search.
+   * Returns how long a call that goes to all nodes waits for the remaining ones after the first "not found".
+   * Returns undefined unless `search` is set.
    */
   searchMs({ search }: ForwardOptions): number | undefined {
     return search && slowAfterMs(this.#deps.masters.alive())
@@ -230,21 +234,25 @@ export class Forwarder {
   }
 
   /**
-   * Returns the cause of a request that the node would not get without Drover, and that therefore counts
-   * against its master's budget for extra requests (routing/own-calls.ts). Returns undefined for the caller's
-   * own call.
+   * Returns why a request is an *extra* one, which the node would not get without Drover. A master limits the
+   * rate of those. The cause is `check` for a request that only prepares the call, such as the lookup of a
+   * block hash, and `hedge` for a duplicate. Returns undefined for the caller's own call.
+   *
+   * @param request what is about to be sent to the node
+   * @param call the caller's call, for which it is sent
    */
   #extraCauseOf(
     request: ForwardRequest,
     call: ForwardRequest & ForwardOptions,
     attempts: readonly Sent<unknown>[],
   ): ForwardRequest['cause'] {
-    // Charge a preparatory lookup to the budget, rather than the call that follows it, because identical
-    // lookups share one response while they wait.
+    // Count the preparatory lookup as the extra request, rather than the call that follows it. Extra requests
+    // may have to wait, and identical lookups then share one response.
     if (request.method !== call.method && !hasTrait(call.method, 'fee')) return 'check'
 
     // Count a call as a hedge while it is in flight at two nodes that are up, because a slow node is often a
-    // busy one. Once the first node is known to be down, the second takes over its calls without a budget.
+    // busy one. Once the first node is known to be down, the second takes over its calls, and they are not
+    // extra requests.
     const inFlight = attempts.filter(({ outcome }) => outcome.kind === 'inFlight')
     if (call.search !== undefined || inFlight.length < 2) return undefined
 
@@ -277,7 +285,7 @@ export class Forwarder {
       return hasHeadStart ? slowAfterMs([link]) : 0
     }
 
-    // Skip a node that has pruned as much as one that has already given a partial response.
+    // Skip a node that has pruned as much as one whose response may already be incomplete because of pruning.
     const isPartial = ({ id }: Source) =>
       attempts.some((one) => one.source.id === id && one.outcome.kind === 'partial')
     const hasNoMore = (link: Link): boolean =>
@@ -287,8 +295,8 @@ export class Forwarder {
 
     return nodes.flatMap((node) => {
       if (node.link === undefined) return node
-      // Keep a call that is not pinned from a node without the served head, which would serve it at its own
-      // head.
+      // Do not send a call that may read the server's own head to a node without the served head, because the
+      // result would be from an older block. The state `behind` keeps the call from it.
       if (node.lacksHead && isOpen) return { ...node, state: 'behind' }
       return hasNoMore(node.link) ? [] : { ...node, hedgeAfterMs: hedgeAfterMsOf(node.link) }
     })
@@ -308,9 +316,11 @@ export class Forwarder {
   }
 
   /**
-   * Compares the nodes' histories once one has reported missing data. Marks the nodes that keep more than all
-   * that have reported. Drops those that keep less, unless the report was "not found", because they may have
-   * the hash in their pools or among their side blocks.
+   * Adjusts the list of nodes once one of them has reported missing data. A node that keeps older data than
+   * all that have reported gets `hasMore`, so that the planner asks it before it believes them.
+   *
+   * A node that keeps less than one that has reported *pruned* data is dropped. After a "not found" it stays,
+   * because it may have the hash in its transaction pool or on a side chain.
    */
   #byHistory(nodes: NodeSource[], call: ForwardRequest, attempts: readonly Sent<unknown>[]): NodeSource[] {
     const reports = call.head === undefined ? [] : attempts.flatMap((one) => reportOfMissingData(one) ?? [])
@@ -354,8 +364,10 @@ export class Forwarder {
     if (response?.isShared) explain?.("from the master's history cache")
 
     const { number = Infinity } = clientOf(link) ?? {}
-    // Treat a node below the finalized block as having refused the call, not as having left the head. No
-    // reorg goes that deep, so the node is syncing, which takes longer than a request may wait.
+    // Build the reply for a node that is not on the chain of the call's head. Usually a reorg is the cause,
+    // and `left` makes the request wait for the next head. No reorg goes below the finalized block, however.
+    // A node there is syncing, which takes longer than a request may wait, so it counts as having refused the
+    // call.
     const left = (error: RpcError): Reply<ForwardResponse> => ({
       kind: head === undefined || number < head.finalized.number ? 'refused' : 'left',
       left: headId(head),
@@ -391,8 +403,9 @@ export class Forwarder {
 }
 
 /**
- * Counts a request to a node. Returns its cause if it is an extra request, which the master's budget must
- * cover.
+ * Counts a request to a node, and returns its cause if it is an extra request, whose rate the master limits.
+ * Besides those that already have a `cause`, a request is extra if its batch has already sent this node as
+ * many requests as it has calls (`ownCalls`).
  */
 function causeAt(link: Link, { cause }: ForwardRequest, { ownCalls }: CallLimits): ForwardRequest['cause'] {
   // Exempt a dev node, because every state read is compared with it, and a test suite must not wait for a
@@ -403,7 +416,7 @@ function causeAt(link: Link, { cause }: ForwardRequest, { ownCalls }: CallLimits
 
 /**
  * Returns true if a node has responded at a head below `floor` on its own chain. A response from another
- * branch does not count, because hold.ts deals with it.
+ * branch does not count, because the gateway detects that later, and then sends the call again (hold.ts).
  */
 function hasRewound(link: Link, { clientHead }: ForwardResponse, floor: number): boolean {
   const chain = clientOf(link)?.chain
@@ -411,12 +424,17 @@ function hasRewound(link: Link, { clientHead }: ForwardResponse, floor: number):
   return clientHead.number < floor && hasBlock(chain, clientHead) !== false
 }
 
-/** Classifies a node's response for the planner. */
+/**
+ * Classifies a node's response for the planner. An `answer` ends the call, and after `lacks` the next source
+ * is tried. A `tentative` "not found" is returned unless a replica or another node has something better. A
+ * `partial` response counts only if all nodes agree.
+ */
 function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['kind'] {
   const { method } = call
   const { errorKind } = response
 
-  // Count a failed lookup as partial, because only the other nodes can tell whether the transaction exists.
+  // Count a failed lookup of a transaction as partial, because only the other nodes can tell whether it
+  // exists.
   const lacks = hasTrait(method, 'lookup') ? 'partial' : 'lacks'
   if (errorKind === 'unsupported' || errorKind === 'unbounded') return lacks
 
@@ -435,8 +453,8 @@ function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['ki
 }
 
 /**
- * Returns the reply of a node without the served head if it is valid all the same, and otherwise
- * `uninformed`.
+ * Returns the reply of a node without the served head if it is valid all the same. Otherwise returns
+ * `uninformed`, so that the node is asked again once it has that head.
  */
 function checkLaggingReply(
   reply: Reply<ForwardResponse>,
@@ -452,7 +470,12 @@ function checkLaggingReply(
   return { kind: 'uninformed', left, value: gatewayError(retryError('client_on_other_chain')) }
 }
 
-/** Returns true if a node's response does not depend on the blocks that it lacks below the served head. */
+/**
+ * Returns true if the response of a lagging node does not depend on the blocks that it lacks. That holds for
+ * a refusal of the method, and for an answer about blocks that the call names. It does not hold for a
+ * response that depends on the node's head. "Not found" for a hash counts only if the node has every block
+ * that no replica has searched.
+ */
 function couldKnow(
   client: ClientStatus | undefined,
   call: ForwardRequest,
@@ -488,7 +511,10 @@ function reportOfMissingData({ source: { id, tier }, outcome: { kind, value } }:
   return { id, isDenial: kind === 'tentative' || errorKind === 'unknownBlock' }
 }
 
-/** Returns the most specific response of the nodes that lack what a call reads. */
+/**
+ * Returns the most specific response of the nodes that lack what a call reads. The order is: "pruned state",
+ * "not found", another error about missing data, a partial result, and any other refusal.
+ */
 export function bestReport(
   attempts: readonly Sent<ForwardResponse | ResponseItem>[],
 ): ForwardResponse | undefined {

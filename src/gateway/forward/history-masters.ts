@@ -1,7 +1,8 @@
 /**
- * Chooses among masters for a read of old blocks. Their nodes may have pruned different data, and each
- * master has a cache of its own (master/forwarding/history-cache.ts). So every gateway uses the same order: the
- * nodes that have the data come first, then the nearest, and then the masters' names decide.
+ * Chooses among masters for a read of old blocks. Their nodes may have pruned different data, and each master
+ * caches its own node's responses (master/forwarding/history-cache.ts). So that a repeated read finds that
+ * cache, every gateway uses the same order: the nodes that have the data come first, then the nearest, and
+ * then the masters' names decide.
  */
 import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Link } from '#cluster/link/client.ts'
@@ -13,13 +14,14 @@ import { clientOf } from '#gateway/routing/members.ts'
 import type { ForwardRequest } from './master-request.ts'
 import { masterStatus } from './master-selector.ts'
 
-/** A read of old blocks, with the head that it is bound to. */
+/** A read of old blocks, with the served head of its request. */
 export interface History extends Read {
   readonly head: NonNullable<ForwardRequest['head']>
 }
 
 /**
- * Describes a call that reads, or may read, a finalized block or one from before the feed. Returns undefined
+ * Describes a call that reads, or may read, an old block: a finalized one, or one before the replica's first
+ * block (`chainFrom`). A call that names a hash with an unknown block number counts too. Returns undefined
  * for any other.
  */
 export function historyOf(call: ForwardRequest): History | undefined {
@@ -69,8 +71,10 @@ export function hasPrunedAsMuch(other: Link, pruned: Link, read: History): boole
 }
 
 /**
- * Returns the newest block that a master may treat as finalized for a read, or 0. After a forced switch, a master of
- * another feed may have finalized other blocks.
+ * Returns the newest block that a master may treat as finalized for a read, and so cache responses about, or
+ * 0. That is the finalized block of the request's head, unless the master writes to another feed and has not
+ * finalized the same block. The feeds may disagree if an operator has forced the gateways to switch between
+ * them.
  */
 export function finalizedFor(master: Link, { head: { feed, finalized } }: History): number {
   if (feed === undefined || feed === feedOf(master.member)) return finalized.number

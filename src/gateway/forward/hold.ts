@@ -1,6 +1,6 @@
 /**
- * Holds a response until the served head has caught up with the node that gave it. Nodes are usually ahead of
- * that head.
+ * *Holds* a response, which means delaying it, until the served head has caught up with the node that gave
+ * it. Nodes are usually ahead of that head. Each *body*, which is a single call or a batch, has one `Hold`.
  *
  * A response that is not pinned to a served block, such as a rejection by the pool or a read of `pending`,
  * comes with the node's head. It is held until that block is on the served chain, because the caller's next
@@ -8,8 +8,8 @@
  * head only after all have stopped serving the previous one, so this is true at each of them. If another
  * block is served at that height, the call is sent again.
  *
- * The same time budget covers a pinned read whose block is no longer on the nodes' chain. That read waits for
- * the next served head, at which its body is repeated.
+ * The same time budget covers a pinned read whose block a reorg has removed from the nodes' chain. That read
+ * waits for the next served head, at which its body is repeated.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -36,7 +36,10 @@ import { headId } from '#ethereum/chain/block/decided-head.ts'
 
 /** How long a body waits for a new head before it is repeated anyway. */
 const NEW_HEAD_WAIT_MS = 1_000
-/** The part of the remaining request timeout that is reserved for a body's last attempt. */
+/**
+ * The part of the remaining request timeout that a hold leaves unused, so that the body can still be read
+ * once more.
+ */
 const LAST_ATTEMPT = { share: 0.25, maxMs: 2_000 }
 
 interface Deps {
@@ -75,6 +78,7 @@ export class Hold implements HoldBudget {
 
   /** The deadline of all waits. The first wait sets it. */
   #endMs: number | undefined
+  /** Whether this hold is among the `heldRequestsMax` that may wait for their full time. */
   #hasSlot = false
   /** Set if the last response was held only because no replica could confirm its block. */
   #lacksReplica = false
@@ -89,7 +93,8 @@ export class Hold implements HoldBudget {
    * Returns a response once the node's head that came with it is on the served chain, or undefined at the
    * deadline.
    *
-   * @param askAgain repeats the call, or returns undefined if it must not be repeated
+   * @param askAgain repeats the call if the node's head turns out to be on another branch, or returns
+   * undefined if the call must not be repeated
    */
   async untilServed(
     first: Settled,
@@ -128,7 +133,9 @@ export class Hold implements HoldBudget {
       return { kind: 'answer', value }
     }
 
-    // Let the planner do the waiting, as if `first` were the answer of an attempt at a single node.
+    // Let the routing loop do the waiting, as if `first` were the answer of an attempt at a single node. The
+    // loop waits until the served head is as high as `reveals`, then calls `confirm`, and calls `send` if
+    // that fails.
     const source = { id: 'node', tier: 'node', state: 'ready', sinceMs: 0, send } as const
     const attempts = [{ source, sentMs: 0, endedMs: 0, outcome: replyWith(first) }]
     const view = () => ({ sources: [source] })
@@ -166,7 +173,7 @@ export class Hold implements HoldBudget {
     return this.#deps.stopping.aborted ? retryError('shutting_down') : undefined
   }
 
-  /** Releases the slot that the hold has taken. */
+  /** Stops counting this hold against the limit on held requests. */
   close(): void {
     if (this.#hasSlot) this.#deps.slots.release(this.#limits.caller.callerKey)
   }
@@ -220,8 +227,8 @@ function createChainCheck(read: BodyRequester): ChainCheck {
       return undefined
     }
 
-    // Accept a block for which the replica has no header, because that block is from before the replica's
-    // feed.
+    // Accept a block for which the replica has no header, because that block is older than the replica's
+    // first one.
     return json === 'null' || JSON.parse(json).hash === hash
   }
 }

@@ -1,7 +1,8 @@
 /**
- * Serves the reads that the gateway itself makes for subscriptions, filters, sessions and transactions. These
- * concern the replicas' own blocks, so a node serves them only while no replica can, or in a retry, because
- * the replicas may have missed a block.
+ * Serves the reads that the gateway itself makes for subscriptions, filters, the `X-Session` header and
+ * transactions. These concern blocks that came through the feed, so replicas normally serve them. A node does
+ * so in two cases: while no replica is available, and when the same read is retried, because the replicas may
+ * have missed a block. A retry has the option `avoided`, with the replicas that have already responded.
  */
 import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
 import { BLOCK_READS } from '#gateway/routing/requirements.ts'
@@ -18,7 +19,9 @@ import { ResponseBudget } from './response-budget.ts'
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import { headId } from '#ethereum/chain/block/decided-head.ts'
 
-/** A response in which a `forward` item means that no replica has the data. */
+/**
+ * A response with one item for each call. An item of the kind `forward` means that no replica has the data.
+ */
 type Read = Pick<ReplicaResponse, 'response' | 'head'> & { readonly from?: Link }
 
 export interface ReadOptions extends RouteOptions {
@@ -33,7 +36,7 @@ export class InternalReader {
     this.#deps = deps
   }
 
-  /** Serves a valid body at one head. Returns undefined if no source can. */
+  /** Serves a valid call or batch at one head. Returns undefined if no replica, node or upstream can. */
   async read(body: Uint8Array, options: ReadOptions): Promise<Read | undefined> {
     const { router, head } = this.#deps
     const routed = await router.route(body, options)
@@ -47,8 +50,9 @@ export class InternalReader {
     if (typeof calls === 'string') return undefined
     const items = await this.complete(calls.items as Call[], { routed, items: own?.items ?? [] }, options)
 
-    // Start again at the new head if a source has left this one. Copy the caller without its burst, which is bound
-    // to the old head.
+    // Start again at the new head if a reorg has removed this one at a replica or node. Copy the caller
+    // without its `burst`, which ties requests that arrived together to one head, and would select the old
+    // one again.
     const isStale = items.some((item) => item.kind === 'retry' && item.cause === 'left')
     if (isStale && headId(head.served()) !== headId(routed.head)) {
       const { signal, callerKey, isShared } = options.caller
@@ -59,8 +63,10 @@ export class InternalReader {
   }
 
   /**
-   * Returns a response for each call: its item in `items` if that is a response, or else the result of
-   * routing it alone.
+   * Returns a response for each call. It takes the replica's response from `items` if there is one, and
+   * otherwise sends the call by itself to other replicas and to the nodes.
+   *
+   * @param routed the result of the first attempt for all the calls, which has fixed their head
    */
   complete(
     calls: readonly Call[],
@@ -106,7 +112,11 @@ export class InternalReader {
   }
 
   /**
-   * Returns a function that reads a body within `timeMaxMs`. `isShared` is passed on as `Caller.isShared`.
+   * Returns a function that serves a call or batch within `timeMaxMs`. Passing it the same buffer again makes
+   * that read a retry.
+   *
+   * @param isShared marks reads on behalf of all subscribers, whose responses are accepted even when memory
+   * is low
    */
   requester({ timeMaxMs, isShared }: { timeMaxMs: number; isShared: boolean }, clock: Clock): BodyRequester {
     /**

@@ -1,4 +1,7 @@
-/** Applies the endpoint's limits to the logs that a node or an upstream has returned. */
+/**
+ * Applies the replicas' limit on the number of logs in a result to the logs that a node or an upstream has
+ * returned.
+ */
 import { exceeds } from '#ethereum/chain/client-settings.ts'
 import { logsTooLarge, tooManyLogs } from '#ethereum/rpc/server/size-errors.ts'
 import { queriedRange } from '#ethereum/rpc/methods/need.ts'

@@ -32,36 +32,57 @@ export interface ForwardRequest {
   readonly params?: unknown
   /** A block that must be on the node's chain, because no block hash in the call ensures that. */
   readonly at?: { readonly number: string; readonly hash: string }
-  /** The head that the call is bound to. A master may use its history cache for the finalized blocks of that head. */
+  /**
+   * The served head of the call's request. A master may cache responses about the finalized blocks of that
+   * head.
+   */
   readonly head?: FeedHead
   /** The number of the served block that the call names by a hash. */
   readonly blockNumber?: number
   /** Set if the call names a block of the served chain by its hash, so that the block is known to exist. */
   readonly held?: true
-  /** The errors which mean that this block is no longer on the node's chain. */
+  /**
+   * The errors which mean that a reorg has removed the call's block from the node's chain, or that the node
+   * has moved past it.
+   */
   readonly leftIf?: readonly (ErrorKind | undefined)[] | undefined
   /**
-   * The first block that a replica has searched. A node that has not reached it cannot rule out a result in
-   * older blocks.
+   * The oldest block that a replica has searched, without success, for the hash that the call names. Only a
+   * node that has all blocks before this one can confirm that the hash does not exist.
    */
   readonly chainFrom?: number
-  /** Asks for the server's head with a response that may depend on a block from this number on. */
+  /**
+   * Set if the call may read a block that is not served yet, as a read of `pending` does. If the response may
+   * depend on the block with this number or a later one, it comes with the server's head (`clientHead`). The
+   * gateway then delays the response until it serves that head itself.
+   */
   readonly reportHeadFrom?: number | undefined
   /** Set if the gateway may cache the response until the head moves. */
   readonly isCacheable?: boolean
-  /** Set if the gateway may cache the response across heads. See block-key.ts. */
+  /**
+   * A cache key with the hash of the call's block. Set if the gateway may keep the response when the head
+   * moves.
+   */
   readonly blockKey?: string | undefined
   /** Set if the operator lets this caller send work that the server cannot limit. */
   readonly isTrusted?: true | undefined
-  /** Set if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
+  /**
+   * Set if a replica has run this traced call at the block that it names by hash, and has found the trace to
+   * be small. The master then accepts a trace whose size the node could not limit.
+   */
   readonly hasRun?: true | undefined
-  /** The cluster's format of trace_*. A server with another format counts as lacking those methods. */
+  /**
+   * The cluster's variant of the trace_* API, geth's or reth's. A server with the other one counts as lacking
+   * those methods.
+   */
   readonly traceFormat?: TraceFormat | undefined
   /** Set if the gateway need not read the result, so that a large one may be streamed. */
   readonly mayStream?: boolean | undefined
   /**
-   * Why the request is sent, if the node would not get it without Drover. Such a request waits for the
-   * master's budget for extra requests, except that a hedge does not wait.
+   * Why the request is sent, if the node would not get it without Drover: to compare a replica's result with
+   * the node's (`sample`), to prepare or repeat a call (`check`), or to duplicate a call that is slow at
+   * another node (`hedge`). The master limits the rate of such requests. They wait for their turn, except
+   * for a hedge.
    */
   readonly cause?: 'sample' | 'check' | 'hedge' | undefined
 }
@@ -94,7 +115,7 @@ export interface ForwardResponse {
   readonly isOwn?: true
   /** The response is one of Drover's own errors that callers should retry. */
   readonly isRetryable?: true
-  /** The response reports that no source has the data. */
+  /** The response reports that no replica, node or upstream has the data. */
   readonly isMissing?: true
   /** The server's head after it had responded. See `ForwardRequest.reportHeadFrom`. */
   readonly clientHead?: BlockRef | undefined
@@ -110,8 +131,9 @@ export function isForwarded(served: ForwardResponse | ResponseItem): served is F
 }
 
 /**
- * Sends a body to one master. Every response of its node, even an error, is an `answer`. No other outcome has
- * a value.
+ * Sends an encoded call to one master. Every response of its node, even an error, is an `answer`. No other
+ * outcome has a value: `deferred` and `refused` mean that the call has not run, `lost` that it may have, and
+ * `left` that the node is not on the chain of the call's block.
  */
 export async function requestMaster(
   link: Link,
@@ -177,8 +199,9 @@ async function readStream(
 }
 
 /**
- * Wraps a stream so that it is cancelled unless reading begins in time. A discarded response then frees its
- * slot and its spool.
+ * Wraps a stream so that it is cancelled unless reading begins in time. A response that the gateway has
+ * discarded would otherwise count as a request in flight on the link forever, and the master would keep its
+ * temporary file.
  */
 function cancelIfUnread(stream: ByteStream, clock: Clock, timeoutMs: number): ByteStream {
   let isCancelled = false
@@ -206,8 +229,8 @@ function cancelIfUnread(stream: ByteStream, clock: Clock, timeoutMs: number): By
 export const OUTCOME_UNKNOWN = gatewayError(TIMED_OUT)
 
 /**
- * The error for a heavy call during which a node became unreachable, and for the later heavy calls of its
- * body.
+ * The error for a heavy call, such as a trace, during which a node became unreachable. The later heavy calls
+ * of its batch get it too, because they might bring down another node.
  */
 export const HEAVY_CALL_LOST = gatewayError(NODE_LOST)
 

@@ -1,7 +1,8 @@
 /**
- * Tracks the state of each master's node, and lists the nodes as sources for the planner (routing/plan.ts). A
- * node is *available* while its master is responsive, and it is itself connected, responsive, not under
- * maintenance and on the cluster's chain.
+ * Tracks the state of each master's node, and lists the nodes for the planner, which decides when a call goes
+ * to which of them (routing/plan.ts). A node is *available* while its master is responsive, and it is itself
+ * connected, responsive, not under maintenance and on the cluster's chain. An unavailable node is `silent` if
+ * it or its master has only stopped responding, and otherwise `down`.
  *
  * An available node is `ready` if it has the served head, compared by hash, and otherwise `behind`. While no
  * node has that head, a node that has moved on to a higher or a competing block is `ready` too, because the
@@ -11,9 +12,9 @@
  * in its pool and would return the same nonce twice.
  *
  * With `--preconfirmations`, each caller has a node of its own instead, because nodes differ in their newest
- * flashblock. The choice follows from the caller's address, so it is the same at every gateway and worker. A
- * node that fails or lags loses its callers until it has kept up for a while, so that they do not switch back
- * and forth with every block.
+ * flashblock, which is an early part of the next block. The choice follows from the caller's address, so it
+ * is the same at every gateway, and in each of its worker processes. A node that fails or lags loses its
+ * callers until it has kept up for a while, so that they do not switch back and forth with every block.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -36,12 +37,12 @@ import { rankFor } from './rendezvous.ts'
  * slightly different times.
  */
 const CATCH_UP_MS = gatewayLimits.headWaitMaxMs.value
-/** The time within which a node usually responds to a light call. */
+/** The time within which a node usually responds to a light call, which reads one block or account. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
 /**
- * A gap between two refreshes that means that this process was paused. Statuses arrive more often while a
- * node is not ready.
+ * The time between two calls of `refresh` from which this process counts as having been paused. While a node
+ * is not ready, statuses arrive more often than this, and each causes a refresh.
  */
 const PAUSE_MS_MIN = 400
 /** How long a node must keep up after a failure before it gets its callers back (10 s). */
@@ -92,8 +93,8 @@ interface Node {
    */
   failedMs: number | undefined
   /**
-   * When the node last stopped being `down`. If its master reports no `upSinceMs`, this decides the node's
-   * rank for transactions, so its first connection does not count as a return.
+   * When the node last stopped being `down`. If its master reports no `upSinceMs`, this time decides which
+   * node is preferred for transactions. The first connection then does not count as a return.
    */
   readonly returnedMs: number
   /** See `NodeSource.upSinceMs`. It is Infinity while the master reports that the node is down. */
@@ -202,7 +203,7 @@ export class MasterSelector {
     return Math.max(...this.#nodes.map(({ returnedMs }) => returnedMs))
   }
 
-  /** Returns the number of masters in the directory, connected or not. */
+  /** Returns the number of masters that are configured or discovered, connected or not. */
   count(): number {
     return this.#deps.links.members('master').length
   }
@@ -226,8 +227,9 @@ export class MasterSelector {
   }
 
   /**
-   * Returns the masters whose nodes have the served head. The one that serves reads of `pending` is first. The list
-   * is briefly empty after each block, until that node has the block.
+   * Returns the masters whose nodes have the served head. The one that serves reads of `pending` is first.
+   * While that node is only briefly behind, as after each block, the list is empty, so that those reads wait
+   * for it.
    *
    * @param callerKey the caller whose reads these are, if any
    */
@@ -251,7 +253,10 @@ export class MasterSelector {
       .flatMap(({ link }) => link ?? [])
   }
 
-  /** Returns true if a master's node has the served head. A dev node may replace any block, so only its number counts. */
+  /**
+   * Returns true if a master's node has the served head. A dev node such as anvil may replace any block, so
+   * only its number counts.
+   */
   hasHead(link: Link): boolean {
     const client = clientOf(link)
     const served = this.#served
@@ -276,6 +281,10 @@ export class MasterSelector {
     return sources.sort((a, b) => Number(this.#staysBehind(a)) - Number(this.#staysBehind(b)))
   }
 
+  /**
+   * Describes a node for a pinned read at `head`. A node that is `behind` counts as `ready` if it has that head, is a
+   * dev node, or has left the served head in a reorg. Otherwise it is `lagging`, which still gets requests.
+   */
   #toSource(node: Node, head: BlockRef | undefined): NodeSource {
     const { address: id, link, state, unreadySinceMs, client, returnedMs, upSinceMs } = node
     const catchesUpByMs = state === 'ready' || state === 'down' ? -Infinity : unreadySinceMs + CATCH_UP_MS
@@ -313,8 +322,8 @@ export class MasterSelector {
     const ranked = rankFor(String(callerKey), nodes)
     const working = ranked.filter((node) => !isFailing(node, nowMs))
 
-    // Put the nodes that have failed recently last, in the order of their failures, so that no caller moves
-    // when one recovers.
+    // Put the nodes that have failed recently last, the latest failure at the very end. When a node comes
+    // back, its former callers thus stay where they are until `RECOVERY_MS` has passed.
     const failedMs = (node: Node): number => Math.max(node.failedMs ?? -Infinity, nowMs - RECOVERY_MS)
     const nearest = nearestFirst(working, ({ link }) => link?.roundTrip)
     const ordered = nearest.toSorted((a, b) => failedMs(a) - failedMs(b))
@@ -328,8 +337,8 @@ export class MasterSelector {
   }
 
   /**
-   * Returns one source that represents all nodes, as for a broadcast. A call to it waits briefly for a node
-   * to reach the head.
+   * Returns one entry for the planner that represents all nodes, as for a broadcast. It is ready if any node
+   * is available. If none has the served head, a call first waits briefly for one to reach it.
    */
   together(): Source {
     const nodes = this.refresh()
@@ -444,8 +453,8 @@ function linksOf(nodes: readonly Pick<NodeSource, 'state' | 'link'>[], wanted: N
 }
 
 /**
- * Returns the time after which a light call to these masters counts as slow, so that the caller no longer waits
- * for them alone. It allows for one retransmission, and is 250 ms on a LAN.
+ * Returns the time after which a light call to these masters counts as slow, so that the caller no longer
+ * waits for them alone. It allows for one TCP retransmission, so on a LAN it is 50 ms + 200 ms = 250 ms.
  */
 export function slowAfterMs(masters: readonly Link[]): number {
   const timeoutMs = Math.max(0, ...masters.map(({ roundTrip }) => roundTrip.timeoutMs()))

@@ -1,6 +1,7 @@
 /**
- * `rpc_modules` of the cluster. Proxies read it to learn what a backend serves, so the gateway adds those
- * namespaces of the node in which the caller can use a pass-through method.
+ * `rpc_modules` of the cluster. Proxies read it to learn what a backend serves. So the gateway adds a
+ * namespace of the node if the caller may use one of its methods that replicas lack, and that the gateway
+ * forwards.
  */
 import { PASS_THROUGH, type ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import { MODULES } from '#ethereum/rpc/methods/method-table.ts'

@@ -4,8 +4,8 @@
  *
  * A caller may learn of a block from a node before any master does, so no status can rule that block out. A
  * denial that a later block could change is therefore checked against the nodes' head, which is read after
- * the request has arrived. If that head is higher, the body waits for it and is read again
- * (request/batch-order.ts).
+ * the request has arrived. If that head is higher, the request waits until it is served, and is then read
+ * again (request/batch-order.ts).
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -56,7 +56,9 @@ function isEmpty(json: string): boolean {
 }
 
 /**
- * Returns what a response at `head` has not found, if a later block may have it. Returns undefined otherwise.
+ * Returns what a response at `head` has not found, if a later block may have it: the number of a block above
+ * the head, or `hash` for an unknown hash or a transaction that is still pending. Returns undefined
+ * otherwise.
  */
 export function deniedBy(call: Call, json: ResponseText | undefined, head: HeadContext): Denied | undefined {
   if (typeof json !== 'string') return undefined
@@ -93,7 +95,10 @@ export class NodeHead {
     this.#deps = deps
   }
 
-  /** Returns the highest head of the nearest nodes, or undefined if none responds promptly or can have what was denied. */
+  /**
+   * Returns the highest head of the nearest nodes. Returns undefined if none responds promptly, or if every
+   * denied block is so far ahead that no node can have it.
+   */
   async headFor(denied: readonly Denied[]): Promise<BlockRef | undefined> {
     const known = Math.max(...this.#deps.masters.ordered().map((link) => clientOf(link)?.number ?? 0))
     return denied.some((one) => one === 'hash' || one <= known + AHEAD_BLOCKS_MAX) ? this.#read() : undefined

@@ -1,4 +1,8 @@
-/** Collects what the masters have reported of their nodes' chains (head/machine/follow-node.ts). */
+/**
+ * Collects what the masters have reported of their nodes' chains, and how far they have read the feed. From
+ * that, a gateway decides whether to take its head from a node, because the feed or the replicas are stalled
+ * (head/machine/follow-node.ts).
+ */
 import { masterStatus } from './master-selector.ts'
 import type { NodeReports } from '#gateway/head/head.ts'
 import type { Clock } from '#base/io/clock.ts'

@@ -1,6 +1,7 @@
 /**
- * Applies the endpoint's gas cap, timeouts and fees to a call that a node or an upstream serves. That server
- * does not know the operator's options, and would compute fees at its own head.
+ * Applies the *endpoint's settings*, which are the gas cap, timeouts and minimum tip that replicas use, to a
+ * call that a node or an upstream serves. That server does not know the operator's options, and would compute
+ * fees at its own head.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
@@ -23,8 +24,8 @@ interface Context {
 }
 
 /**
- * Rewrites a call so that a node applies the endpoint's settings. Returns undefined if a preparatory request
- * fails.
+ * Rewrites a call so that a node applies the endpoint's settings. That may first take the node's suggested
+ * tip, or the head's gas limit. Returns undefined if reading one of those fails.
  */
 export async function withinSettings(call: Call, context: Context): Promise<Call | undefined> {
   const { settings, head } = context
@@ -63,7 +64,13 @@ export async function withEstimatedGas(
   return { ...call, params: [{ ...fields, gas: JSON.parse(response.json) }] }
 }
 
-/** Returns an error in place of a result that the limits of `withinSettings` may have made wrong. */
+/**
+ * Returns an error in place of an `eth_simulateV1` result that `withinSettings` may have made wrong. That
+ * function gives the calls of a simulation equal shares of the gas cap, whereas a replica gives each call all
+ * the gas that is left. So a call that has failed at the node may only have run out of its share.
+ *
+ * @param given the call as the caller wrote it, and `sent` as the node got it
+ */
 export function limitError(
   { given, sent }: Record<'given' | 'sent', Call>,
   response: ForwardResponse | undefined,
@@ -77,7 +84,8 @@ export function limitError(
 }
 
 /**
- * Serves a method with the trait `fee` as a replica at the served head would. Returns undefined if no node responds.
+ * Serves a fee method without a block parameter, such as `eth_gasPrice`, as a replica at the served head
+ * would. Returns undefined if no node responds.
  */
 export async function feeResponse(method: string, context: Context) {
   const result = await feeOf(method, context)

@@ -1,4 +1,7 @@
-/** Determines who answered a call, and why it was forwarded if it was. Only metrics and explanations use this. */
+/**
+ * Determines who answered a call, and why it was forwarded if it was. Only metrics and the headers that
+ * explain a request's route use this.
+ */
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { CallSource } from '#ethereum/rpc/compare/sources.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
@@ -8,8 +11,8 @@ import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { isSubmission, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 
 /**
- * The origin of a replica's response that was compared with a dev node's. With any other node, the call would
- * not be forwarded.
+ * The origin of a replica's response that was compared with that of a dev node, such as anvil. It does not
+ * count as the node's, because in front of a real node the call would not have been forwarded.
  */
 export const CONFIRMED: Origin = { source: 'replica', reason: 'dev_node' }
 const CACHE: Origin = { source: 'cache' }
@@ -35,8 +38,8 @@ export function originOfItem(item: ResponseItem, isCached?: true): Origin {
 
 /** Returns the origin of a forwarded call. Without a response, the call still counts as one for the node. */
 export function originOfForward(reason: ForwardReason, response?: ForwardResponse): Origin {
-  // Count a shared response as cached, unless it is the stand-in's. While the head is stalled, the cache would
-  // otherwise hide that every answer comes from the node.
+  // Count the response of an identical call as cached, unless the node stands in for the replicas. While the
+  // head is stalled, the cache would otherwise hide that every answer comes from the node.
   if (response?.isShared && reason !== 'stand_in') return { source: 'cache', sharedReason: reason }
   return { source: response?.isUpstream ? 'upstream' : 'node', reason }
 }

@@ -3,9 +3,10 @@
  * serves it (P3 in docs/internals/promises.md).
  *
  * The pinned call names its block by hash if the method accepts one. Otherwise its tags become numbers, and
- * it carries `at`, a block that must be canonical at the server before and after the call. A call that may
- * read any other block also asks for the server's head, and its response is held until that head is served
- * (hold.ts).
+ * it carries `at`, a block that must be canonical at the server before and after the call.
+ *
+ * Some calls cannot be pinned completely, such as a read of `pending`. For those, the server also reports its
+ * head, and the gateway delays the response until it serves that head itself (hold.ts).
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -56,24 +57,25 @@ export function pin(call: Unpinned, searched: SearchedRange, known: KnownBlocks)
       return { ...request, held: true, blockNumber: number, leftIf: leftIf({ number, hash }, head) }
   }
 
-  // If the call names a hash on the served chain, have the server check a block that is not finalized. After a
-  // reorg, the server may lack that block, or have the transaction in another one.
+  // If the call names a hash in a served block that is not finalized, have the server check that this block
+  // is canonical. After a reorg, the server may lack that block, or have the transaction in another one.
   if (need.named !== undefined && hash !== undefined)
     return { ...request, blockNumber: number, ...(isRecent && { at: toCheck({ number, hash }) }) }
 
   const pinned: { -readonly [Key in keyof ForwardRequest]: ForwardRequest[Key] } = request
   const namesNumber = need.blocks.some((one) => one.number !== undefined && one.value !== 'earliest')
   if (namesNumber) pinned.at = toCheck(anchorOf(need, known, head))
-  // Pass on the number of a hash only for a recent block. An older one that a node has found by its hash may be
-  // on a side chain, so only the master can tell whether it is finalized.
+  // The hash is not known to be on the served chain. Send its block's number only if that is above the
+  // finalized block. A master caches responses about finalized numbers, but this block may be on a side
+  // chain.
   if (need.named && isRecent && number <= head.head.number) pinned.blockNumber = number
   pinned.reportHeadFrom = reportHeadFrom(call.method, need, searched)
   return pinned
 }
 
 /**
- * Returns the oldest block with a known hash that descends from all the blocks that a call reads. It is the
- * best one to check, because a server may not have the later ones yet.
+ * Returns the block for `at`: the oldest one with a known hash that is, or descends from, the newest block
+ * that a call reads. An old block is best, because a server may not have the later ones yet.
  */
 function anchorOf({ range }: Need, known: KnownBlocks, { head, finalized }: HeadContext): BlockRef {
   const { to = Infinity } = range ?? {}
@@ -88,8 +90,9 @@ export function toCheck({ number, hash }: BlockRef): NonNullable<ForwardRequest[
 }
 
 /**
- * Returns `ForwardRequest.reportHeadFrom` for a call that may read a block after the head, and undefined for
- * any other.
+ * Returns the number of the first block that a response must not reveal unchecked. If the response may depend
+ * on that block or a later one, the server must report its head with it. Returns undefined if the call reads
+ * only served blocks, or looks up a transaction, whose response is rewritten instead (transaction-lookup.ts).
  */
 export function reportHeadFrom(
   method: string,
@@ -106,8 +109,9 @@ export function reportHeadFrom(
 }
 
 /**
- * Lists the errors which mean that a block has left the node's chain, or is no longer its head. reth forgets
- * a block as soon as a reorg removes it, and by default proves only its own head.
+ * Lists the errors of a pinned call which mean that the node has moved away from its block, so that the call
+ * should be repeated at the next served head. reth forgets a block as soon as a reorg removes it
+ * (`unknownBlock`), and by default returns state proofs only for its own head (`prunedState`).
  */
 function leftIf({ number, hash }: BlockRef, { head, finalized }: HeadContext): ErrorKind[] {
   if (hash === head.hash) return ['unknownBlock', 'prunedState']

@@ -1,4 +1,8 @@
-/** The lists of methods and tracers in `--prefer-node` and `--skip-self-check` (docs/production/move-traffic.md#when-drover-differs-from-the-node). */
+/**
+ * The lists of methods and tracers in two options. `--prefer-node` sends calls to a node instead of a
+ * replica. `--skip-self-check` exempts calls from the gateway's spot checks of replicas against the node
+ * (docs/production/move-traffic.md#when-drover-differs-from-the-node).
+ */
 import { Fault } from '#base/lib/fault.ts'
 import { matches } from '#ethereum/rpc/methods/effects.ts'
 import { hasTrait, METHODS } from '#ethereum/rpc/methods/method-table.ts'
@@ -39,8 +43,8 @@ export function entryFor(call: NodeCall): string {
 }
 
 /**
- * Returns true if calls like this one are forwarded only with `--forward-methods unboundedCalls`, unless they
- * have a low gas limit.
+ * Returns true if a node cannot limit the work of calls like this one. Such calls are forwarded only with
+ * `--forward-methods unboundedCalls`, unless they have a low gas limit.
  */
 export function mayBeUnbounded({ method, params }: NodeCall): boolean {
   const withoutGas = method === 'debug_traceCall' ? (params as unknown[]).with(0, {}) : params

@@ -1,8 +1,11 @@
 /**
- * Limits the total size of the responses to those calls of one body that are routed one by one. All of them
- * stay in memory until the last one arrives. One of them may be a stream, because, as in geth, a batch
- * includes the response that exceeds its limit. Once a node has become unreachable during a heavy call, no
- * further heavy call of the body is sent.
+ * Limits the total size of the responses to those calls of one *body* (a single call or a batch) that are
+ * sent one by one to nodes, upstreams or further replicas. All of them stay in memory until the last one
+ * arrives. One of them may be a stream, because, as in geth, a batch includes the response that exceeds its
+ * limit.
+ *
+ * The budget also protects the nodes from *heavy* calls, such as traces. Once a node has become unreachable
+ * during one, no further heavy call of the body is sent.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
@@ -44,8 +47,9 @@ export class ResponseBudget {
   }
 
   /**
-   * Wraps the `Ask` of a source, so that its responses count against the budget, and calls fail once that is
-   * spent.
+   * Wraps `ask`, which sends calls to one node or upstream, so that its responses count against the budget,
+   * and calls fail once that is spent. While the gateway is low on memory, a call is deferred, or fails if
+   * the body already holds more than `WAITING_BYTES_MAX`.
    */
   within(ask: Ask): Ask {
     return async (call, limits) => {
@@ -58,8 +62,8 @@ export class ResponseBudget {
       if (reply.value?.streamed) this.admit(reply.value.streamed.stream)
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
 
-      // Blame a lost read on memory pressure if there is any, because the gateway may have dropped the
-      // response itself.
+      // If a read got no response while memory is low, report the lack of memory, because the gateway may
+      // have dropped the response itself.
       const isLost = reply.kind === 'lost' || reply.value === HEAVY_CALL_LOST
       const mayBeDropped = isLost && methodOf(call.method)?.repeatable === true
       if (this.#isLowOnMemory(reply.value?.json.length) && mayBeDropped)
@@ -71,7 +75,10 @@ export class ResponseBudget {
     }
   }
 
-  /** Counts a streamed response. If that exceeds the budget, cancels the stream and returns false. */
+  /**
+   * Counts a streamed response as 40 MiB, whatever its size, so that only one fits the budget of 64 MiB. If
+   * the budget is exceeded, cancels the stream and returns false.
+   */
   admit(stream: ByteStream): boolean {
     this.bytes += STREAMED_BYTES_MIN
     if (this.#stopIfSpent()) stream.cancel()

@@ -1,10 +1,11 @@
 /**
- * Lets a node serve reads while no replica is available (docs/internals/routing.md). The gateway then does
- * what a replica would do before it passes a call on: it validates the call, and looks up the blocks that its
- * hashes name.
+ * Lets a node serve reads while no replica is available (docs/internals/routing.md). Normally a replica sees
+ * each call before it is forwarded. The gateway now does that replica's work: it validates the call, and
+ * looks up the blocks that its hashes name.
  *
  * Nodes are usually ahead of the served head, so a later block is reported as unknown (P3 in
- * docs/internals/promises.md).
+ * docs/internals/promises.md). Such a "not found" is called a *denial*. A node has *left* a head if a reorg
+ * has removed that block from its chain.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -68,8 +69,8 @@ export function checkCall(
 }
 
 /**
- * Returns the error for a call that exceeds a limit, or undefined. A replica may pass a call on before it
- * checks the limits.
+ * Returns the error for a call that exceeds a limit, or undefined. It is needed even if a replica has seen
+ * the call, because a replica may ask for it to be forwarded before it checks the limits.
  */
 export function checkLimits(
   call: Call,
@@ -93,7 +94,7 @@ function orFailure(check: () => ForwardResponse | undefined): ForwardResponse | 
   }
 }
 
-/** Returns true if a replica would have passed the call on whatever it stores. */
+/** Returns true if only a node can serve a call, whatever the replicas store. */
 export function isClientOnly(call: Call): boolean {
   return PASS_THROUGH.has(call.method) || clientTracersOf(call).length > 0 || needOf(call).isPending
 }
@@ -120,7 +121,7 @@ export class StandIn {
   #stateBlocks = 0
   /** The head that a ready replica has reported last. */
   #replicaHead: number | undefined
-  /** The verified head that a ready replica has reported last. */
+  /** The verified block, up to which every block is proven, that a ready replica has reported last. */
   verifiedNumber: number | undefined
   /** The served head that a node was found to have left, and when that was first seen. */
   #left: { readonly hash: string; readonly sinceMs: number } | undefined
@@ -161,7 +162,10 @@ export class StandIn {
     return this.#left?.hash === head.hash ? this.#clock.nowMs() - this.#left.sinceMs : undefined
   }
 
-  /** Returns true if the nodes may lack a resource for old blocks that replicas have. */
+  /**
+   * Returns true if the nodes may have pruned a kind of data, such as the transaction index, for blocks that
+   * replicas have.
+   */
   mayLack(resource: Resource): boolean {
     const kept = this.#masters.current().map((link) => clientOf(link)?.profile?.oldest[resource] ?? 0)
     return kept.length > 0 && Math.min(...kept) > Math.max(1, this.#oldestStored('blocks'))
@@ -177,8 +181,9 @@ export class StandIn {
   }
 
   /**
-   * Wraps `send` to track whether the nodes still have `head`. Once they have lacked it for too long, calls
-   * fail instead of waiting, because without replicas the served head is unlikely to follow a reorg.
+   * Wraps `send` to track whether the nodes still have `head`. At first, a call that finds them on another
+   * branch waits for the next served head. After 5 s such calls fail instead, because without replicas the
+   * served head is unlikely to follow the reorg.
    */
   watch(head: HeadContext, send: Send): Send {
     return async (request) => {
@@ -216,8 +221,10 @@ export class StandIn {
     if (hasTrait(method, 'lookup'))
       return { ...(await send({ method, params, head, at })), isBeyondReplicas: !this.mayLack('tx') }
 
-    // Without replicas, the served head moves only if it is a node head. At any other head, do not ask for a
-    // response to be held, and do not take pruned state for a reorg, because the wait would never end.
+    // Without replicas, the served head moves only if it is a node head. At any other head, nothing may wait
+    // for it to move, because that wait would never end. So do not ask for the node's head, for which the
+    // response would be delayed, and do not take "pruned state" as a reason to repeat the call at the next
+    // head.
     const isMoving = isNodeHead(head)
     if (methodOf(method)?.data === 'server') {
       const request = isMoving ? pin(call, { head, chainFrom: head.head.number + 1 }, []) : { method, params }
@@ -235,7 +242,8 @@ export class StandIn {
 
     const known = numbers.map((number, i) => {
       if (number === undefined) return undefined
-      // Name the head by its hash, which saves the master the two calls that check `at`.
+      // Name the head by its hash. With a number, the master would have to check before and after the call
+      // that this block is canonical at the node.
       return number === head.head.number && !blocks[i]?.named ? head.head : { number }
     })
     const pinned: ForwardRequest =
@@ -251,8 +259,9 @@ export class StandIn {
   }
 
   /**
-   * Decides whether a replica could do better than a node's reply. A report of missing data, or of a limit that
-   * replicas do not have, is final only if none could.
+   * Decides whether one of the unavailable replicas could do better than a node's reply. A report of missing
+   * data, or of a limit that replicas do not have, is final only if none could (`isBeyondReplicas`). That is
+   * so if only nodes serve the call, or if its block is older than what the replicas had.
    *
    * @param oldest the oldest block that the call reads
    */
@@ -359,8 +368,8 @@ const LOOKUPS = {
 } as const
 
 /**
- * Returns the outcome of an attempt in which a preparatory call has failed. It drops the node's response,
- * which is not one to the caller's own call.
+ * Returns the outcome of an attempt in which a preparatory call, such as the lookup of a hash, has failed. It
+ * drops the node's error, because that is about the preparatory call, and would mislead the caller.
  */
 export function withoutResponse(reply: Reply<ForwardResponse>): Reply<ForwardResponse> {
   const { value } = reply

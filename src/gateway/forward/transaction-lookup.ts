@@ -1,8 +1,8 @@
 /**
- * Makes forwarded transaction lookups consistent with the served head. A master's node may be
- * ahead of that head or on another branch, and may then return a block that the next replica response would
- * contradict (P3 and P4 in docs/internals/promises.md). Such a response is rewritten as of the served head, where the
- * transaction is pending and has no receipt.
+ * Makes forwarded *lookups*, which are the calls that find a transaction or its receipt by hash, consistent
+ * with the served head. A master's node may be ahead of that head or on another branch, and may then return a
+ * block that the next replica response would contradict (P3 and P4 in docs/internals/promises.md). Such a
+ * response is rewritten as of the served head, where the transaction is pending and has no receipt.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
@@ -29,7 +29,8 @@ export function isNotFound(method: string, { kind, json, errorKind }: ForwardRes
  * Rewrites a lookup response as of `head`. The replica has searched every block from `chainFrom` up to the
  * head, so if the node returns a block in that range, it is on another branch.
  *
- * With `preconfirmations`, a response from a later block than `head` stays as it is.
+ * With `preconfirmations`, the operator wants receipts as soon as the node has them, so a response from a
+ * later block than `head` stays as it is.
  */
 export function atServedHead(
   method: string,

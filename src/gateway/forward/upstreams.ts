@@ -38,7 +38,11 @@ const PROBE_TIMEOUT_MS = 3_000
 /** How long a measurement of an upstream's lag is reused. */
 const LAG_TTL_MS = 5_000
 
-/** Why an upstream has not served a call, and what that means to the planner. */
+/**
+ * Why an upstream has not served a call, and the outcome for the planner, which chooses the call's next step
+ * (routing/plan.ts). The upstream is asked again after `deferred`, but not after `refused`. `lacks` counts as
+ * a report that it does not have the data.
+ */
 const FAILURES = {
   'no response': 'refused',
   'lacks the served head': 'refused',
@@ -57,7 +61,7 @@ interface UpstreamInfo {
   readonly atMs: number
   readonly isOurChain: boolean
   readonly unknownMethods: Set<string>
-  /** Its format of trace_*, which is probed at the first such call. */
+  /** Its variant of the trace_* API, geth's or reth's, which is probed at the first such call. */
   traces?: { readonly format: TraceFormat | undefined } | undefined
 }
 
@@ -69,8 +73,9 @@ interface Deps {
 }
 
 /**
- * Limits the work of a call as for a node, because an upstream may be the operator's own archive node.
- * Returns the parameters to send, or a description of what cannot be limited.
+ * Limits the work of a call as a master does for its node, because an upstream may be the operator's own
+ * archive node. It adds a size limit to an opcode trace (struct logs). Returns the parameters to send, or a
+ * description of what cannot be limited.
  */
 function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params' | 'mayStream'> | string {
   const bound = boundOf(
@@ -144,7 +149,11 @@ export class Upstream {
     return { kind: 'answer', value: { ...response, isUpstream: true } }
   }
 
-  /** Sends a call, with the checks before and after it. Returns its response, or why there is none. */
+  /**
+   * Sends a call, and returns its response, or why there is none. Before the call, it checks that the
+   * upstream has the right chain, the method and the cluster's variant of trace_*. Both before and after, it
+   * checks that the block `at` is canonical there.
+   */
   async #request(call: ForwardRequest, limits: CallLimits, order: Order): Promise<ForwardResponse | Failure> {
     const { method, params, at, reportHeadFrom: from, mayStream } = call
     const info = await this.#probe(limits)
@@ -269,7 +278,8 @@ export class Upstream {
 
   /**
    * Returns a failure unless a block is canonical at the upstream. The call may be retried if the upstream is
-   * only slightly behind, because it may receive the newest block a little later than the cluster.
+   * only a few blocks behind, because it may receive the newest block a little later than the cluster. If
+   * there is a further upstream to try, this one gets only `WAIT_MS` to catch up.
    */
   async #checkCanonical(
     at: NonNullable<ForwardRequest['at']>,

@@ -8,7 +8,10 @@ import type { Clock } from '#base/io/clock.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { LARGE_BODY_BYTES } from '#ethereum/rpc/server/request-slots.ts'
 
-/** A queued small body takes one queue entry for each this many bytes, so that the queue's length bounds its memory. */
+/**
+ * A queued body that is not large takes one queue entry for each 16 KiB, so that the queue's length bounds
+ * its memory.
+ */
 const QUEUE_ENTRY_BYTES = 16 * 1024
 
 export interface AdmissionRequest {
@@ -21,13 +24,13 @@ export interface AdmissionRequest {
 export type AdmissionOutcome = 'admitted' | 'late' | 'full'
 
 export class Admission {
-  /** The requests in flight. */
+  /** One slot for each request in flight. */
   readonly #slots: Semaphore
   /** The capacity of the queue. Undefined if no request may wait. */
   readonly #queueEntries: Semaphore | undefined
   /**
-   * The bytes of the large bodies in flight. The HTTP gate has the same limit, but stops counting a body when its
-   * caller disconnects, although the gateway may still be working on it.
+   * The bytes of the large bodies in flight. The HTTP server applies the same limit before it reads a body,
+   * but stops counting a body when its caller disconnects, although the gateway may still be working on it.
    */
   readonly #bodyBytes = new Semaphore(rpcLimits.largeBodiesBytesMax.value)
   readonly #clock: Clock

@@ -1,7 +1,10 @@
 /**
- * Slow path of the dispatcher: executes a body whose response cannot be passed through from a replica
- * unchanged. Each call is resolved from the replica's response, by a master, or by the gateway itself. All
- * calls of the body see the same head (P8 in docs/internals/promises.md).
+ * Slow path for a request *body*, which is a single call or a batch. It runs if a replica's response cannot
+ * be passed through to the caller unchanged. Each call is resolved from the replica's response, by a master,
+ * or by the gateway itself. All calls of the body see the same head (P8 in docs/internals/promises.md).
+ *
+ * A replica's response has one *item* for each call. An item of the kind `forward` means that the replica
+ * cannot serve that call, which then gets a *route* of its own to other replicas, nodes and upstreams.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -42,7 +45,12 @@ import { isListed } from '#gateway/forward/prefer-node.ts'
 import { nonceRequestOf } from '#gateway/transactions/next-nonce.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
-/** How often a body is repeated so that a replica can fetch the state of a call that the node has failed. */
+/**
+ * How often a body may be repeated at a newer head because a replica lacked the state for one of its calls.
+ * That happens if the node's response is not usable, and the replica cannot fetch the state either, because
+ * the node returns proofs only for its own head and has moved on. At the next served head, the fetch can
+ * succeed.
+ */
 const REFETCHES_MAX = 3
 const NO_REPLICA = retryError('no_replica')
 const BELOW_MIN = retryError('below_min_block')
@@ -86,10 +94,14 @@ export interface BatchDeps {
  * its response, and to *bind* the body is to fix the head at which its calls are read.
  */
 export class BatchExecution {
-  /** The body's head, if a read failed because the nodes have left it in a reorg. See forward/hold.ts. */
+  /**
+   * The body's head, if a read has failed because the nodes have moved away from it, as in a reorg. The body
+   * is then repeated at the next served head.
+   */
   staleHead: HeadContext | undefined
   /** The reads that failed because the nodes have left `staleHead`. */
   readonly staleReads = new Set<Call>()
+  /** Delays a response that depends on a node's newer block until that block is served. */
   readonly hold: Hold
 
   readonly #deps: BatchDeps
@@ -109,9 +121,14 @@ export class BatchExecution {
 
   /** Whether a node (true) or an upstream has served a read. A response that `rebind` has discarded does not count. */
   #forwardedReads: boolean | 'upstream' = false
-  /** Whether a master has produced a response that `rebind` may not discard. */
+  /**
+   * Whether a master has produced a response that may remain after a `rebind`, such as that to a transaction.
+   */
   #hasMasterResponse = false
-  /** The values of `#forwardedReads` and of the response budget at the last `bind`, which `rebind` restores. */
+  /**
+   * The values of `#forwardedReads` and of the bytes counted in `#budget` at the last `bind`, which `rebind`
+   * restores.
+   */
   #beforeBind: { readonly reads: boolean | 'upstream'; readonly bytes: number } = { reads: false, bytes: 0 }
   /**
    * The origin of each call that needed a node, for metrics. It stays even if a replica serves the call after a
@@ -200,7 +217,10 @@ export class BatchExecution {
     this.bind(routed, this.#toReplicas)
   }
 
-  /** Returns the head that the whole body was bound to, for the response headers. */
+  /**
+   * Returns the head that the whole body was bound to, and the block up to which every block is proven, for
+   * the response headers.
+   */
   async boundTo(): Promise<{ head?: HeadContext; verifiedNumber?: number }> {
     const routed = this.#bound
     if (routed?.kind === 'response') {
@@ -285,8 +305,8 @@ export class BatchExecution {
   }
 
   /**
-   * Opens the routes of all calls that the body's replica could not serve. If there are several, it sends them to the
-   * replicas that store more in batches, instead of one by one.
+   * Opens the routes of all calls that the body's replica could not serve. If there are several, it sends
+   * them in batches, instead of one by one, to replicas that store more data than that one.
    */
   async #rerouteTogether(routed: Routed): Promise<Map<Call, CallRoute>> {
     const routes = new Map<Call, CallRoute>()
@@ -357,7 +377,10 @@ export class BatchExecution {
     return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
   }
 
-  /** Returns the replica's response, unless a dev node overrides it. */
+  /**
+   * Returns the replica's response. With a dev node such as anvil, whose state can change without a block, a
+   * state read also goes to that node, and its response wins if they differ.
+   */
   async #confirmed(
     call: Call,
     item: ResponseItem & { kind: 'responded' | 'encoded' },
@@ -384,7 +407,9 @@ export class BatchExecution {
       else this.#forwardedReads ||= true
     }
 
-    // Record a response that carries the node's head separately, because it may be kept after a `rebind`.
+    // A `rebind` resets `#forwardedReads`, because it repeats the reads. But a response that came with the
+    // node's head, such as a read of `pending`, is kept if that is the new head. So record it in
+    // `#hasMasterResponse` too, which is never reset.
     if (response.clientHead !== undefined) this.#hasMasterResponse = true
     return success(call, response)
   }
@@ -471,16 +496,16 @@ export class BatchExecution {
 }
 
 /**
- * Returns true if `--prefer-node` lists a call. Calls that read the pool are excluded, because their usual
- * route already leads to the nodes.
+ * Returns true if `--prefer-node` lists a call. Calls that read the transaction pool are excluded, because
+ * their usual route already leads to the nodes.
  */
 export function prefersNode(call: Call, { preferNode }: BatchDeps): boolean {
   return isListed(call, preferNode()) && !needOf(call).isPending && nonceRequestOf(call) === undefined
 }
 
 /**
- * Returns true if a replica has returned null and `--preconfirmations` is on, so that a node may still have a
- * receipt.
+ * Returns true if a replica has returned null and `--preconfirmations` is on. A node may then already have a
+ * receipt from a block that is still being built.
  */
 export function mayBePreconfirmed(item: ResponseItem, { options }: BatchDeps): boolean {
   return options.preconfirmations === true && item.kind === 'responded' && hasNullResult(item.json)

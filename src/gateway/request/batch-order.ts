@@ -1,15 +1,21 @@
 /**
- * Runs the calls of a body in geth's order, and at one block (P8 in docs/internals/promises.md).
+ * Runs the calls of a request *body*, which is a single call or a batch, in geth's order and at one block (P8
+ * in docs/internals/promises.md). To *bind* calls is to fix their head, and to *settle* one is to produce its
+ * response.
  *
- * A call with a side effect runs after the calls before it and before those after it. The reads between two such
- * calls run concurrently. A read that depends only on the body's head cannot observe the order, so all of those run
- * together as soon as one call needs that head. Only a call that waits for inclusion ends this section of the body,
- * and the next one is bound to a new head.
+ * A call with a side effect runs after the calls before it and before those after it. The reads between two
+ * such calls run concurrently. A read that depends only on the body's head cannot observe the order, so all
+ * of those run together as soon as one call needs that head. A call that waits for its transaction to be
+ * included, such as `eth_sendRawTransactionSync`, ends a *section* of the body, and the next section is bound
+ * to a new head.
  *
- * A response that reveals a block above the served head is held until that block is served (forward/hold.ts).
- * That happens at the end of its section, so that the waits overlap and no transaction is delayed. The reads
- * are then repeated at the new head, unless they would see the effect of a later call there: a transaction of
- * the body that this head includes, or a call whose effect is unknown.
+ * A node's response may reveal a block above the served head, as `nonce too low` can. It then carries the
+ * node's head, and is *held*: delayed until that block is served (forward/hold.ts). That happens at the end
+ * of its section, so that the waits overlap and no transaction is delayed.
+ *
+ * The section's reads are then repeated at the new head, so that all responses agree. They are not if a read
+ * could then see the effect of a call that comes after it in the body: a transaction that the new head
+ * includes, or a call whose effect is unknown.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { orAborted } from '#base/lib/abort.ts'
@@ -157,7 +163,8 @@ class Section {
     const tooEarlyAt = ({ head }: HeadContext) =>
       denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newest)
 
-    // Wait briefly for a denied hash, which the node's block may or may not have, but as long as allowed for a number.
+    // If a hash was denied, wait only briefly, because the node's block may not have it either. A denied
+    // block number is known to exist, so wait for it until the hold's deadline.
     if (denied.includes('hash')) await orAborted(nodeHead.waitUnlessStalled(block, limits), hold.stopping)
     while (tooEarlyAt(served()).length > 0 && !hold.isOver()) {
       await hold.untilMoved(served())
@@ -189,7 +196,10 @@ class Section {
     return denials
   }
 
-  /** Repeats the reads at each new head for as long as some fail because the nodes have left the section's head. */
+  /**
+   * Repeats the reads at each new head for as long as some are *stale*: they have failed because the nodes
+   * have moved away from the section's head, as in a reorg.
+   */
   async #holdStaleReads(): Promise<void> {
     const { execution, hold, sources } = this.#context
     let routingError: RpcError | undefined
@@ -229,8 +239,9 @@ class Section {
       const held = this.#responses.get(call) as Settled
       const released = await hold.untilServed(held, askAgain)
 
-      // If a call that has had its effect is not released, fail it with a timeout, because client libraries would retry
-      // after the hold's own error. Clear `atMs`, so that the time in the hold counts towards the call's latency.
+      // If the response cannot be released and the call has had its effect, fail it with a timeout. The
+      // hold's own error asks for a retry, and client libraries would then run the call twice. Clear `atMs`,
+      // so that the time in the hold counts towards the call's latency.
       const hasRun = call.where === 'master' && this.#tookEffect(call)
       const response = released ?? failure(call, hasRun ? TIMED_OUT : hold.error())
       this.#responses.set(call, { ...response, origin: held.origin, atMs: undefined })
@@ -270,9 +281,10 @@ class Section {
     }
     const ahead = this.#calls.filter(isAhead)
 
-    // A filter call keeps the section at its head, unless the response to a transaction has revealed the block.
-    // The caller would otherwise get `nonce too low` but no receipt, whereas the filter only continues from an
-    // earlier block.
+    // A call that has changed a filter cannot be repeated, so it normally keeps the section at its head. The
+    // exception is a block that the rejection of a transaction has revealed. Staying would then give the
+    // caller `nonce too low` but no receipt, whereas moving only makes the filter's next poll continue from
+    // an earlier block.
     const mayLeaveFilters = ahead.some(({ method }) => isSend(method))
     const allowsMove = (effect: Call): boolean =>
       effect.where === 'filter' ? mayLeaveFilters : isSubmission(effect.method)
@@ -329,7 +341,8 @@ class Section {
     return this.#calls.filter((call, i) => {
       if (hasSideEffect(call) || !this.#responses.has(call)) return false
 
-      // Do not ask a node again if its pool or its head would now show the transaction of a later call.
+      // Keep a node's response if a later call of the body has had an effect, because the node's pool or head
+      // would now show that effect. Replace it only if a replica can serve the read at the new head.
       const block = this.#clientHeadOf(call)
       const isFromPool = readsPool(call) && !foundInBlock(call, this.#responses.get(call) as Settled)
       const isTooLate = i < lastEffect && (block !== undefined || isFromPool)

@@ -62,7 +62,8 @@ export class CallMetrics {
     calls.add(1, kind.labels)
     duration.observe(tookMs / 1_000, kind.labels)
 
-    // Estimate what the call would cost a node. The calls of a batch share the time that their replica took.
+    // Add the call to the estimate of the load that the node would have without Drover. The calls of a batch
+    // share the time that their replica took.
     if (kind.source !== 'gateway')
       this.#load.add(kind.costClass, kind.source === 'replica' ? tookMs / count : 0)
 

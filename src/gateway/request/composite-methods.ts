@@ -1,6 +1,7 @@
 /**
- * The reads whose response the gateway composes from several sources, once no replica has served them. Every other
- * read continues on its route unchanged (forward/call-route.ts).
+ * The reads whose response the gateway composes from several sources, such as a replica and a node, once no
+ * replica has served them alone. Every other read simply goes on to the nodes and upstreams
+ * (forward/call-route.ts).
  */
 import type { Link } from '#cluster/link/client.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
@@ -28,7 +29,7 @@ export interface CompositeContext {
   readonly forwarder: Forwarder
   readonly transactions: Transactions
   readonly masters: readonly Link[]
-  /** The method lists of the gateway, and of the caller's API key. */
+  /** The methods that the gateway's options and the caller's API key allow or deny. */
   readonly lists: readonly ForwardLists[]
   readonly logsMax: number
   readonly preconfirmations?: boolean | undefined
@@ -46,8 +47,8 @@ export const compose: Composite = (route, context) => {
 }
 
 /**
- * Serves a call that depends on an account's next nonce. That nonce is determined from all nodes' pools and from the
- * transactions that this gateway tracks, instead of by a single node.
+ * Serves a call that depends on an account's next nonce. That nonce is determined from all nodes' transaction
+ * pools and from the transactions that this gateway has recently sent, instead of by a single node.
  */
 const withNextNonce: Composite = async (route, { transactions, limits }) => {
   const request = nonceRequestOf(route.call)
@@ -90,7 +91,7 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
   eth_getLogs: (route, { logsMax, limits }) => readSplitLogs(route, logsMax, limits.caller),
   async eth_getTransactionReceipt(route, { transactions, limits, preconfirmations }) {
     // Return null without asking a node if the masters can prove that the transaction is not mined. Skip that
-    // with preconfirmations, because the node may then have a receipt from after the served head.
+    // with `--preconfirmations`, which returns a node's receipt even if its block is not served yet.
     const isPoll = !preconfirmations && (route.lack?.reason ?? 'old_block') === 'old_block'
     const isUnmined = isPoll && (await transactions.isUnmined(route.call.params, route.searched, limits))
     return isUnmined ? gatewayResult(null) : route.fromAnySource()

@@ -1,6 +1,7 @@
 /**
- * Assembles the dispatcher (`dispatcher.ts`) with the response cache. In a gateway group, it adds a second
- * dispatcher, which reads finalized blocks without a read lease (`finalized-reads.ts`).
+ * Assembles the dispatcher, which serves the calls of a JSON-RPC request (`dispatcher.ts`), with the response
+ * cache. In a gateway group, it adds a second dispatcher for times without a read lease. That one reads only
+ * finalized blocks, at the head of the gateway's own replicas (`finalized-reads.ts`).
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { ResponseCache } from '#gateway/cache/cache.ts'
@@ -52,7 +53,7 @@ export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher
 
   /** Returns the newest block that may be read without a lease, if there is one. */
   const finalized = (): BlockRef | undefined => {
-    // A dev node can change or revert any block, so none is final.
+    // A dev node such as anvil can change or revert any block, so none is final.
     if (devNodeOverride.isActive()) return undefined
 
     // Use the older of the two, because the replicas may be behind a head that came from a node.

@@ -1,7 +1,11 @@
 /**
- * JSON-RPC dispatcher: splits a body by the role that serves each call, and merges the responses in call
- * order. Calls for replicas are sent as one sub-batch that is bound to one served head, calls for masters are
- * forwarded one by one, and the gateway serves a few itself. batch-order.ts decides when each call runs.
+ * JSON-RPC dispatcher: splits a request *body*, which is a single call or a batch, by the role that serves
+ * each call, and merges the responses in call order. Calls for replicas are sent as one sub-batch that is
+ * read at one served head, calls for masters are forwarded one by one, and the gateway serves a few itself.
+ * batch-order.ts decides when each call runs.
+ *
+ * A body arrives either parsed (`Calls`) or only *scanned* for its method names (`MethodScan`). A scanned
+ * body has only reads for replicas, and is usually never parsed here.
  *
  * A batch is read at one block (P8 in docs/internals/promises.md), ids are returned exactly as written, and an object
  * whose existence is unknown is never reported as absent (P4).
@@ -52,6 +56,7 @@ export interface DispatchResult {
   readonly retryLater: boolean
   readonly forwarded: BatchExecution['forwarded']
   readonly head?: HeadContext | undefined
+  /** The block up to which every block is proven. */
   readonly verifiedNumber?: number | undefined
   /** Releases the buffers of the responses. Call it after they have been read. */
   readonly free?: (() => void) | undefined
@@ -59,8 +64,8 @@ export interface DispatchResult {
   readonly sent?: (() => void) | undefined
   /**
    * True if nothing refers to the request's body any more, so that its buffer may be reused. That is certain
-   * only if the body was sent once and a replica has responded, because a link may still be writing the body
-   * of a hedged or abandoned attempt.
+   * only if the body was sent once and a replica has responded. If it was also sent to another replica, that
+   * link may still be writing it.
    */
   readonly isBodyUnused?: boolean
 }
@@ -162,8 +167,8 @@ interface DispatchOptions {
 }
 
 /**
- * Applies the policies to parsed calls, and sends them to one replica if all are reads, or else each to its own
- * role.
+ * Rejects the calls that the operator or the API key does not allow. Then sends the calls to one replica if
+ * all are reads, or else each to its own role.
  */
 async function dispatchCalls(
   deps: DispatcherDeps,
@@ -203,8 +208,9 @@ async function routeCalls(
   const { devNodeOverride } = deps
   const { router } = deps.sources
 
-  // With a dev node, wait until its newest block is served, and use that as `minBlock`. This also releases the body
-  // from an older head to which other WebSocket messages of the same burst were bound.
+  // With a dev node such as anvil, wait until its newest block is served, and use that as `minBlock`.
+  // WebSocket messages that arrive together normally share one head, and `minBlock` also overrides that if it
+  // is older.
   const needsDevNode = toReplicas.some(devNodeOverride.isActive)
   const newest = needsDevNode ? await devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
 
@@ -279,7 +285,8 @@ function passThrough(
     head: routed.head,
     verifiedNumber,
     free,
-    // Only a scanned body counts, because a parsed one may be a rewrite of an original that was sent too.
+    // Only a scanned body counts. A parsed one may have been rewritten, and `wasSentOnce` then says nothing
+    // about the original, which may have been sent too.
     isBodyUnused: input.kind === 'scan' && routed.wasSentOnce === true,
   }
 }

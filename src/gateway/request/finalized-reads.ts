@@ -1,12 +1,13 @@
 /**
  * Serves reads of finalized blocks while a gateway has no read lease (docs/internals/routing.md#gateway-groups).
  *
- * No reorg reaches the finalized block of the last lease, so every head that the group serves from then on agrees
- * about the blocks up to it. A call qualifies if it names each of its blocks by number, or by the hash of the block or
- * of one of its transactions. It is read at the local head (`head/local-head.ts`), which the response does not reveal.
+ * No reorg reaches the finalized block of the last lease, so every head that the group serves from then on
+ * agrees about the blocks up to it. A call qualifies if it names each of its blocks by number, or by the hash
+ * of the block or of one of its transactions. It is read at the *local head*, the newest one that this
+ * gateway's own replicas have. The group may not serve that head, so the response must not reveal it.
  *
  * Invariant: a call that is served here has no block tag, and its response never reports something as absent.
- * All other calls of the body wait for a lease as usual.
+ * All other calls of the batch wait for a lease as usual.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
@@ -125,7 +126,7 @@ async function dispatchWithoutLease(
     if (outcome !== undefined && holdsAtEveryHead(call, outcome)) answers.set(call, outcome)
   }
 
-  // Dispatch the body as usual, with those calls already settled.
+  // Dispatch the whole request as usual, with those calls already replaced by their responses.
   const rest = await leased.dispatch(
     { ...calls, items: calls.items.map((item) => answers.get(item) ?? item) },
     limits,

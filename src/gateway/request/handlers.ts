@@ -1,4 +1,8 @@
-/** Assembles what a gateway's HTTP and WebSocket servers call: the gate, admission control and `rpc-handler.ts`. */
+/**
+ * Assembles what a gateway's HTTP and WebSocket servers call. A request first passes the *gate*, which makes
+ * it wait before its body is read if its caller has too many in flight, or memory is low. Admission control
+ * then limits the requests of all callers together, and `rpc-handler.ts` serves it.
+ */
 import type { Environment, GatewaySettings } from '#gateway/deps.ts'
 import { denialOf } from '#gateway/calls/policy.ts'
 import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
@@ -37,8 +41,9 @@ export interface Handlers {
   /** Lists the contracts, functions and API keys whose calls needed a node most often in the last minute. */
   nodeConsumers(): readonly NodeConsumer[]
   /**
-   * Applies the capacities that the primary process has granted this worker to its limits on requests in
-   * flight, and returns the current demand. See `routing/shared-slots.ts`.
+   * Sets this worker process's limits on requests in flight to what the gateway's primary process has granted
+   * it. Returns how many it has in flight and how many it wants, from which the primary computes the next
+   * grants.
    */
   resizeSlots(grants: SlotGrants): SlotDemand
 }
@@ -103,7 +108,10 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     tracer: deps.tracer,
   })
 
-  /** Waits until requests can be bound to a head, and returns false if that does not happen in time. */
+  /**
+   * Waits until the gateway may serve a head, which takes a read lease, and returns false if that does not
+   * happen in time.
+   */
   const isCurrent = async (signal: AbortSignal): Promise<boolean> =>
     (await served.router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined
 

@@ -116,7 +116,13 @@ export function createRpcHandler(
   }
 }
 
-/** Scans or parses a body. Returns the error response if it is invalid, or has too many calls. */
+/**
+ * Prepares a request body, which is a single call or a batch. If it has only reads for replicas, it is just
+ * scanned for its method names, and otherwise it is parsed. Returns the error response if it is invalid, or
+ * has too many calls.
+ *
+ * @param ofKey the size limits of the caller's API key
+ */
 function readInput(
   body: Uint8Array,
   ofKey: Caller['sizes'],
@@ -315,8 +321,8 @@ function failAll(input: MethodScan | Calls, error: RpcError): DispatchResult | s
 }
 
 /**
- * The caller of an HTTP request. Its getters read from the request, which has a policy only if it came with an
- * API key.
+ * The caller of an HTTP request. Its getters read from the request, which has the settings of an API key only
+ * if it came with one, and is then an `AdmittedRequest`.
  */
 class HttpCaller implements Caller {
   pin: Pin | undefined

@@ -1,5 +1,6 @@
 /**
- * The end of a gateway's drain, which sends a response to every request that is still waiting.
+ * The last step of a gateway's graceful shutdown, which sends a response to every request that is still
+ * waiting.
  *
  * First, calls that wait for a receipt return their transaction's hash. A moment later the remaining requests
  * fail. A call that may have had an effect gets geth's timeout error, because "try again" would imply that it
@@ -40,8 +41,8 @@ export class Shutdown {
     body: Uint8Array,
     finish: (rejection: DispatchResult | string) => T,
   ): Promise<T> {
-    // Do not start a request after the shutdown. It may have been waiting at the HTTP gate or in a
-    // WebSocket's queue.
+    // Do not start a request after the shutdown. It may have been waiting for its turn in the HTTP server or
+    // in a WebSocket's queue.
     if (this.#isOver) return Promise.resolve(finish(rejectionOf(body, 'unstarted')))
 
     const work = run()

@@ -1,11 +1,13 @@
 /**
- * Request attempts with hedging: sends a body to a replica, and tracks that replica's load and circuit
- * breaker.
+ * Request attempts with hedging: sends a request body to a replica, and tracks that replica's load and
+ * circuit breaker. A replica has one connection, or *stream*, for each RPC thread, and a `Holder` is a stream
+ * that has the served head.
  *
- * A light read that takes too long is also sent to a second replica at the same head, and the first response
- * wins (Dean and Barroso, "The Tail at Scale", 2013). The hedge is further delayed by the round trip to the
- * first or the second replica, whichever is longer. Distance alone then does not make a read count as slow,
- * and a read is not sent far while the first replica may still respond sooner.
+ * A *light* read, which touches one block or account, is also sent to a second replica at the same head if it
+ * takes too long, and the first response wins (Dean and Barroso, "The Tail at Scale", 2013). This *hedge* is
+ * further delayed by the round trip to the first or the second replica, whichever is longer. Distance alone
+ * then does not make a read count as slow, and a read is not sent far while the first replica may still
+ * respond sooner.
  *
  * Hedges have a budget, so that they do not double the load of a cluster that is slow everywhere.
  */
@@ -26,7 +28,10 @@ import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 const HEDGED_PERCENT_MAX = 5
 /** Largest request body that is hedged. */
 const HEDGED_BYTES_MAX = 4_096
-/** The credit that a hedge costs. Each light read earns `HEDGED_PERCENT_MAX`. */
+/**
+ * The credit that a hedge costs. Each light read earns `HEDGED_PERCENT_MAX`, so 100 / 5 = 20 reads pay for
+ * one hedge.
+ */
 const HEDGE_COST = 100
 const CREDIT_MAX = 100 * HEDGE_COST
 const LATE: Promise<Outcome> = Promise.resolve({ kind: 'late' })
@@ -249,7 +254,10 @@ function isApart(one: Link, other: Link): boolean {
   return one.group !== other.group
 }
 
-/** Cancels an unused streamed response, which would otherwise keep its slot on the link. */
+/**
+ * Cancels an unused streamed response, which would otherwise go on counting as a request in flight on the
+ * link.
+ */
 function discard(outcome: Outcome): void {
   const item = outcome.kind === 'response' ? outcome.response.items[0] : undefined
   if (item?.kind === 'streamed') item.stream.cancel()

@@ -1,13 +1,17 @@
 /**
- * Load balancer over the replica streams that can serve the served head, which the code calls its *holders*.
+ * Load balancer over the replicas. A replica has one connection, or *stream*, for each RPC thread, and the
+ * streams that can serve the served head are called *holders*. A request body is in the `light` *lane* if
+ * each of its calls reads one block or account, and otherwise in the `heavy` one. It needs a *part* of the
+ * chain: the `state`, the `index` of transactions, receipts and logs, `all`, or only `headers`.
  *
  * Among the nearest holders, it picks the less loaded of two candidates (Mitzenmacher, "The Power of Two
  * Choices in Randomized Load Balancing", 2001), because the least loaded of all would get the requests of all
  * gateways at once. A request spills over to a farther holder if that should respond sooner, because of the
  * queue at the near one.
  *
- * A holder without the full state receives the requests that suit it, and others only while the complete
- * replicas are saturated. To even out the load, it gets a larger share of the heavy requests that suit it.
+ * A holder without the full state receives the requests that suit it, such as most EVM calls and reads of one
+ * block. It receives others only while the complete replicas are saturated. To even out the load, it gets a
+ * larger share of the heavy requests that suit it.
  *
  * A holder with an open circuit breaker receives only probes, and requests that no other holder can serve.
  */
@@ -141,7 +145,14 @@ export class Balancer {
     return needs.usesTraceCache ? tracingFirst(holders, chosen, this.#turn) : chosen
   }
 
-  /** Chooses between the holders that have the full state and those that fetch it. */
+  /**
+   * Chooses between the holders that have the full state and those that fetch it on demand. A request that
+   * suits both goes to whichever should respond sooner, and any other to a complete replica unless that is
+   * saturated.
+   *
+   * Each heavy request that bypasses the on-demand holders adds to `#heavyDeficit`. While there is a deficit,
+   * heavy requests that suit them go to them first.
+   */
   #chooseByState(holders: readonly Holder[], { lane, suitsOnDemand, needsComplete }: Requirements): Holder {
     const turn = this.#turn
     const reducesDeficit = lane === 'heavy' && this.#heavyDeficit >= 1
@@ -174,8 +185,8 @@ export class Balancer {
 
 /**
  * Picks the holder for a trace: the nearest complete replica with the lowest name, unless it is much busier
- * than `other`. All gateways of a zone then fill the same trace cache. They cannot distribute traces by block
- * instead, because a gateway does not know the block of a transaction.
+ * than `other`, the usual choice. All gateways of a zone then fill the same replica's trace cache. They
+ * cannot distribute traces by block instead, because a gateway does not know the block of a transaction.
  */
 function tracingFirst(holders: readonly Holder[], other: Holder, turn: number): Holder {
   const complete = holders.filter(({ link }) => !fetchesState(link))

@@ -3,8 +3,9 @@
  * read keys that are not worth fetching. The latter are *cold*. They go straight to the complete replicas,
  * apart from a few probes that detect when this changes.
  *
- * Calls are grouped into kinds without parsing the body, so a kind is only a hint. A wrong one costs an extra
- * attempt, but never causes a wrong result.
+ * Calls are grouped into *kinds* by their size, method, contract and function selector. That is done without
+ * parsing the request body, so a kind is only a hint. A wrong one costs an extra attempt, but never causes a
+ * wrong result.
  */
 import { LRUCache } from 'lru-cache'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'

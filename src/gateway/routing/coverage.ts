@@ -1,7 +1,7 @@
 /**
- * Detects what the gateway's members cannot serve however long a caller waits: there is no master, or no replica
- * stores a part of the chain. The calls that need it get a final error that names the option, and the gateway
- * reports a condition.
+ * Detects what the gateway's members cannot serve however long a caller waits. Either there is no master, or
+ * no replica stores a *part* of the chain: the `state`, or the `index` of transactions, receipts and logs.
+ * The calls that need it get a final error that names the option to set, and the gateway reports a condition.
  *
  * Members that are discovered by gossip can join at any time, so with gossip the errors stay retryable.
  *

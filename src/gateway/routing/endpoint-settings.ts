@@ -24,8 +24,8 @@ export type GatewayEnforced = Pick<
   (typeof LIMITS)[number] | 'minPriorityFee' | 'isGasCapLowered'
 > & {
   /**
-   * The format of `trace_*` results. It is undefined until a member has reported one, and changes only when
-   * no replica uses it any more.
+   * The variant of the `trace_*` API, geth's or reth's. It is undefined until a member has reported one, and
+   * changes only when no replica uses it any more.
    */
   readonly traceFormat: TraceFormat | undefined
 }
@@ -54,7 +54,10 @@ export class EndpointSettings {
     if (this.#reported.delete(address)) this.#combine()
   }
 
-  /** Derives the settings from the replicas' reports, which are lists of `name=value`. */
+  /**
+   * Derives the settings from the replicas' reports, which are lists of `name=value`. It takes the lowest of
+   * each limit, and the highest minimum tip.
+   */
   #combine(): void {
     const all = [...this.#reported.values()].map((text) => new Map(text.split(' ').map(toEntry)))
     if (all.length === 0) return

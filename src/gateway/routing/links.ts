@@ -1,11 +1,11 @@
 /**
- * The links to all replicas and masters in the directory. The connection manager keeps them connected, and
- * this module validates each handshake.
+ * The links to all replicas and masters in the *directory*, which lists their addresses from the options or
+ * from gossip. This module keeps them connected, and validates each handshake.
  *
  * A member may have several *streams*: one connection for each of its RPC threads. The first is at the
- * member's address in the directory, and its handshake reports how many there are. A draining stream is
- * retired at once, because its replacement listens at the same address; requests in flight may still finish
- * on it.
+ * member's address in the directory, and its handshake reports how many there are. A stream that is draining,
+ * as before a restart, is *retired* at once: it gets no new requests, but those in flight may finish. The
+ * gateway then reconnects, because its replacement listens at the same address.
  *
  * The first member determines the cluster, chain, genesis and generation. Members of another cluster are
  * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
@@ -58,7 +58,7 @@ export interface LinksOptions {
 
 export interface LinksEvents extends Omit<LinkEvents, 'onOpen'> {
   readonly onLost: (link: Link) => void
-  /** Called when a request on any link has become slow. See `RequestDeps.onWaiting`. */
+  /** Called when a request on any link has become slow, with the time for which it has waited. */
   readonly onWaiting?: (waitedMs: number) => void
 }
 
@@ -68,7 +68,9 @@ export interface LinksDeps extends DialDeps {
   /** Buffer pool for collecting responses. */
   readonly chunks: BufferPool
   readonly memory?: MemoryGuard | undefined
-  /** Set in a worker: the first member that connected to any worker. */
+  /**
+   * Set in a worker process: the identity of the first member that connected to any worker of this gateway.
+   */
   readonly chain?: SharedChoice<Identity> | undefined
 }
 

@@ -18,8 +18,8 @@ export function clientOf(link: Link | undefined): ClientStatus | undefined {
 
 /**
  * Returns true if a master's node is on a branch that the served head can never follow: one that forks below
- * the finalized block, or an invalid one beside which the feed has continued. A dev node is exempt, because
- * its users may revert any block, and it then serves reads at its own head.
+ * the finalized block, or an invalid one beside which the feed has continued. A dev node such as anvil is
+ * exempt, because its users may revert any block, and it then serves reads at its own head.
  */
 export function hasForked(link: Link): boolean {
   const status = link.lastStatus()?.status
@@ -56,8 +56,10 @@ export function highestAtClients(members: readonly Link[], served: number, clock
 /**
  * Returns the highest block number that some member has, and that can therefore be expected to be served.
  *
- * A block that was announced to a replica counts only if there is no master, and a replica's head only if it
- * is not older than the served head. Both may be left over from before a reorg to a shorter branch.
+ * That is the highest head of the nodes and replicas, with two exceptions for numbers that may be left over
+ * from before a reorg to a shorter branch. A replica's head is ignored if the feed decided it before the
+ * served head. A block that masters have announced to a replica, but that it has not applied, counts only
+ * while no master is connected.
  */
 export function highestKnown(members: readonly Link[], served: FeedHead, clock: Clock): number {
   const atClients = highestAtClients(members, served.head.number, clock)
@@ -97,7 +99,10 @@ export function isResponsive(link: Link, clock: Clock): boolean {
   return clock.nowMs() <= statusDueMs(link)
 }
 
-/** Returns the time from which a member's silence counts: its last status, or later if heartbeats were slow. */
+/**
+ * Returns the time from which a member's silence counts. That is its last status, or later if the gateway has
+ * asked it to send statuses less often, as it does while idle.
+ */
 export function silentSinceMs(link: Link): number {
   return (link.lastStatus()?.atMs ?? -Infinity) + (link.extensionMs?.() ?? 0)
 }

@@ -1,11 +1,11 @@
 /**
- * Distinguishes a body's own calls from the extra requests that they cause at a node (P12 in
- * docs/internals/promises.md).
+ * Distinguishes the calls of a request *body*, which is a single call or a batch, from the extra requests
+ * that they cause at a node (P12 in docs/internals/promises.md).
  *
  * Without Drover, a node would get each call once. So a body may send each node as many requests as it has
- * calls, and any further request is charged to the master's budget (master/forwarding/extra-requests.ts).
- * Counting them here covers retries, lookups, polls and derived calls alike. A request that belongs to no
- * body is always an extra one.
+ * calls. Any further request is an *extra* one, and the master limits the rate of those
+ * (master/forwarding/extra-requests.ts). Counting them here covers retries, lookups, polls and derived calls
+ * alike. A request that belongs to no body is always an extra one.
  */
 import type { Link } from '#cluster/link/client.ts'
 

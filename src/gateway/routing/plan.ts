@@ -1,6 +1,8 @@
 /**
- * The planner: decides the next step of a request from its attempts so far and the state of its sources. It is a pure
- * function, and route-loop.ts carries out its steps. docs/internals/routing.md says which sources a call has.
+ * The planner: decides the next step of a request from its attempts so far and the state of its *sources*,
+ * the servers that may have what it reads. Those are in three *tiers*, in the order of preference: replicas,
+ * nodes and upstreams. It is a pure function, and route-loop.ts carries out its steps.
+ * docs/internals/routing.md says which sources a call has.
  *
  * The first rule that matches decides:
  *
@@ -16,10 +18,15 @@
  * 9. A candidate that is needed has not responded: fail as unavailable.
  * 10. No source has the data: report it as missing.
  *
+ * An answer *reveals* a block if it may depend on it, as a node's `pending` does on that node's head. A
+ * source has *left* a head if that block is not on its chain, as after a reorg. A source is *optional* if the
+ * request has a valid response without it, and otherwise *needed*.
+ *
  * A *report* is a response that the data is absent, and a *candidate* is a source that has not reported yet.
- * A node's report counts only if that node could have known. So a node that lacks the served head remains a
- * candidate, and a report of missing data does not rule out a node that keeps more history. Once a report
- * counts, lagging or slow nodes get only half a second more.
+ * It is *due* once no backoff and no preferred source holds it back. A node's report counts only if that node
+ * could have known. So a node that lacks the served head remains a candidate, and a report of missing data
+ * does not rule out a node that keeps more history. Once a report counts, lagging or slow nodes get only half
+ * a second more.
  */
 import { BUSY_BACKOFF } from '#cluster/link/limits.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -51,7 +58,10 @@ export interface Source {
    * silent.
    */
   readonly hedgeAfterMs?: number | undefined
-  /** Set if only replicas may get the request while this source has it, even if it falls silent. */
+  /**
+   * Set if no other node or upstream may get the request while this source has it, even if it falls silent,
+   * because the request may be what crashes it.
+   */
   readonly isExclusive?: boolean | undefined
   /**
    * Set if it keeps older data than the nodes that have reported, so that it must be asked before their
@@ -66,7 +76,7 @@ export interface Outcome {
     | 'inFlight'
     /** A result, or an error that is about the call. */
     | 'answer'
-    /** A node's answer that a replica or another pool may improve on, such as null for a transaction. */
+    /** A node's answer that a replica or another node may improve on, such as null for a transaction. */
     | 'tentative'
     /** The source reports that it lacks the data or the method. */
     | 'lacks'
@@ -103,7 +113,8 @@ export interface Request<A extends Attempt = Attempt> {
   /** False if the call may have side effects. */
   readonly isRepeatable: boolean
   /**
-   * Set if every node's pool is searched: how long the other nodes may take after the first tentative answer.
+   * Set if all nodes are asked, because only one may have a transaction in its pool: how long the other nodes
+   * may take after the first tentative answer.
    */
   readonly searchMs?: number | undefined
   /**
@@ -181,7 +192,7 @@ const WAIT_MS_BY_AWAITED = {
   firstHead: OUTAGE_MS,
   /** The next read lease (10 s). */
   lease: gatewayLimits.leaseWaitMaxMs.value,
-  /** A member has the block, or the gateway group is switching to a new head. */
+  /** A member has the block that the request needs, or the gateway group is switching to a new head. */
   knownBlock: Infinity,
   unknownBlock: 0,
 }
@@ -202,7 +213,10 @@ const UPSTREAM_ATTEMPTS_MAX = 3
 const LOSSES_MAX = { each: 2, all: 16 }
 /** How soon after a lost call a status shows whether its source went down. */
 const STATUS_DELAY_MS = 200
-/** After this many stalls, a request is kept from all other replicas. It fails after twice as many. */
+/**
+ * A replica *stalls* on a request if it falls silent while it has it. After this many stalls, a request is
+ * kept from all other replicas. It fails after twice as many.
+ */
 const STALLS_MAX = 2
 
 /** Returns the next step of a request. The numbers are those of the rules above. */
@@ -236,6 +250,7 @@ export function plan<S extends Source, A extends Attempt>(request: Request<A>, v
   return planAmongCandidates(request, view)
 }
 
+/** Applies rules 6 to 10 to a request that has a head, but no answer yet. */
 function planAmongCandidates<S extends Source>(request: Request, view: View<S>): Step<S, never> {
   const candidates = candidatesOf(request, view)
   const dueMs = (candidate: Candidate): number => dueMsOf(candidate, candidates, request)
@@ -321,7 +336,9 @@ function candidatesOf<S extends Source>(request: Request, view: View<S>): Candid
 }
 
 /**
- * Decides whether a node or an upstream is still needed, now that a node has reported the data as absent.
+ * Decides whether a node or an upstream is still needed, now that a node has reported the data as absent. In
+ * short, it is if it keeps more history, or if the report is definite and this source is ready or may have
+ * run the call. A slow or lagging source gets a little more time, and an unavailable one none.
  *
  * @returns a time if the candidate is no longer needed, and is only waited for until then. Otherwise it returns the
  *   fields of the candidate that change, which may be none.
@@ -343,7 +360,7 @@ function weighAgainstReport(
     return {}
   }
 
-  // After a tentative answer, only the other nodes are waited for, and only while their pools are searched.
+  // After a tentative answer, wait only for the other nodes, and only for `searchMs`.
   const [tentative] = attemptsWith(request, 'tentative')
   if (tentative) {
     const isSearched = source.tier === 'node' && mayRespondSoon
@@ -364,7 +381,10 @@ function weighAgainstReport(
   return isPartial ? { last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : -Infinity
 }
 
-/** Returns true if the call must not go on to another source while this one has it. */
+/**
+ * Returns true if the call must not go on to another source while this one has it: it has side effects, or
+ * this source has it exclusively and an upstream is among the sources.
+ */
 function blocksOthers({ isExclusive }: Source, { isRepeatable }: Request, { sources }: View): boolean {
   return !isRepeatable || (isExclusive === true && sources.some(({ tier }) => tier === 'upstream'))
 }
@@ -374,7 +394,11 @@ function isProtected({ id, tier, state }: Source, { stalled = [] }: View): boole
   return tier === 'replica' && state === 'ready' && stalled.length >= STALLS_MAX && !stalled.includes(id)
 }
 
-/** Works out from a source's state and its own attempts whether, and when, it gets the request again. */
+/**
+ * Works out from a source's state and its own attempts whether, and when, it gets the request again. It does
+ * after a backoff if the failure was transient, and once more after a lost call if it has been down since. An
+ * optional source gets it again only if it has deferred it.
+ */
 function assess<S extends Source>(source: S, { attempts }: Request): Candidate<S> {
   const own = attempts.filter((attempt) => attempt.source.id === source.id)
   const last = own.at(-1)
@@ -406,7 +430,10 @@ function assess<S extends Source>(source: S, { attempts }: Request): Candidate<S
   return { ...eligible, retryMs: last.endedMs + Math.min(maxMs, minMs * 2 ** (times - 1)) }
 }
 
-/** Returns when a candidate should get the request if nothing changes, or Infinity if it should not. */
+/**
+ * Returns when a candidate should get the request if nothing changes, or Infinity if it should not. That is
+ * once its own backoff has ended, and none of `all` the candidates holds it back any more.
+ */
 function dueMsOf(candidate: Candidate, all: readonly Candidate[], { isRepeatable }: Request): number {
   const { source, retryMs } = candidate
   if (!isUp(source)) return Infinity
@@ -433,8 +460,10 @@ function dueMsOf(candidate: Candidate, all: readonly Candidate[], { isRepeatable
 }
 
 /**
- * Returns until when a candidate keeps the request from going to later tiers. A busy candidate does so for as
- * long as it is waited for, so that load alone never moves a request to a node.
+ * Returns until when a candidate keeps the request from going to later tiers. An unavailable one does so for
+ * the first `FAILOVER_MS` of its outage, and a node whose attempt has failed not at all. Any other does so
+ * for as long as it is waited for. That includes a busy one, so that load alone never moves a request to a
+ * node.
  */
 function failoverMsOf({ source, last, expectedUntilMs }: Candidate): number {
   const hasFailed = ['left', 'uninformed', 'lost'].includes(last?.outcome.kind ?? '')

@@ -1,4 +1,10 @@
-/** The replicas as sources of one request: their states for the planner, and the outcomes of its attempts there. */
+/**
+ * Describes the replicas for the planner, which decides when a request goes to which server, or *source*
+ * (plan.ts). It reports their states, sends the request, and classifies the outcome of each attempt.
+ *
+ * Each source is a *stream*: the connection to one RPC thread of a replica. A *part* of the chain is what a
+ * replica must store for a request, such as the state, or the index of transactions, receipts and logs.
+ */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { HeadView } from '#gateway/head/head.ts'
@@ -70,10 +76,13 @@ export class ReplicaSources {
   }
 
   /**
-   * Lists the connected streams of a head's feed that store a part of the chain, each with its state.
+   * Lists the connected streams of a head's feed that store a part of the chain, each with its state. One
+   * with the served head is `ready`. Any other is `silent` if its status is overdue, and otherwise `behind`.
+   * A stream that is behind is waited for only if it is within `NEAR_BLOCKS` of the head.
    *
-   * @param reason why a replica could not serve the call. If it lacked the state, the call waits for a
-   * complete replica that has only just lost the served head.
+   * @param reason why a replica could not serve the call. If it lacked the state, a complete replica that has
+   * only just lost the served head counts as `busy`, so that the call waits for it instead of going to a
+   * node.
    */
   list(at: FeedHead, part: NeededPart, reason?: ForwardReason): ReplicaSource[] {
     const { links, balancer, head, clock } = this.#deps
@@ -119,13 +128,17 @@ export class ReplicaSources {
     return [{ id: part, tier: 'replica', state: silentLoad.isBusy() ? 'busy' : 'down', sinceMs }]
   }
 
-  /** Lists a replica's stream for each time that it stalled with this request. See `View.stalled`. */
+  /**
+   * Lists a replica's stream for each time that it stalled with this request. The planner stops a request
+   * that stalls several, because it is probably the cause.
+   */
   stalled(): Link[] {
     return this.silences.filter(mayBeStall).map(({ link }) => this.#deps.links.get(link.address) ?? link)
   }
 
   /**
-   * Lets the balancer pick one of the sources that are due. Returns undefined if they are not replicas.
+   * Lets the balancer pick one of `due`, the sources that may get the request now. Returns undefined if they
+   * are not replicas.
    *
    * @param avoided streams to use only if no other is due
    */
@@ -150,7 +163,10 @@ export class ReplicaSources {
     )
   }
 
-  /** Classifies the outcome of an attempt that has ended. If it has failed, its hedge may still succeed. */
+  /**
+   * Classifies the outcome of an attempt that has ended. If it has failed, but the request was also sent to a
+   * second replica (its `hedge`), that one may still answer.
+   */
   async replyTo(attempt: Attempt, outcome: Outcome): Promise<Reply<ReplicaResponse>> {
     const { head, holder, hedge, request, sentMs } = attempt
     if (outcome.kind === 'response') {
@@ -187,8 +203,9 @@ export class ReplicaSources {
   #noteSilence(link: Link, sentMs: number): void {
     this.#silentGroup = link.group
 
-    // For the first silence, allow for slow heartbeats, which leave open when it began. After that, heartbeats
-    // are fast, so any other replica that was alive has sent a recent status.
+    // An idle gateway asks for statuses less often, so the first silence may have begun well after the last
+    // status, and `silentSinceMs` allows for that. From then on statuses are frequent, so a later silence
+    // counts from the last one.
     const last = link.lastStatus()
     const sinceMs = this.silences.length === 0 ? silentSinceMs(link) : (last?.atMs ?? sentMs)
     if (sentMs - sinceMs <= 2 * STATUS_INTERVAL_MS.fast) this.silences.push({ link, last })

@@ -1,6 +1,7 @@
 /**
- * The routing requirements of a body, derived from its method names: which part of the chain a replica must
- * store, whether the work is light or heavy, and whether it suits a replica without the full state.
+ * The routing requirements of a request *body*, which is a single call or a batch, derived from its method
+ * names: which part of the chain a replica must store, whether the work is light or heavy, and whether it
+ * suits a replica without the full state.
  */
 import { type NeededPart, unionOf } from '#ethereum/chain/part.ts'
 import { partReadBy } from '#ethereum/rpc/methods/need.ts'
@@ -8,6 +9,7 @@ import { hasTrait, type MethodInfo, methodOf } from '#ethereum/rpc/methods/metho
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 
 export interface Requirements {
+  /** The `state`, the `index` of transactions, receipts and logs, `all` for both, or only the `headers`. */
   readonly part: NeededPart
   /** In a `light` body, each call touches at most one block or account. */
   readonly lane: 'light' | 'heavy'
@@ -23,8 +25,9 @@ export interface Requirements {
 }
 
 /**
- * The methods for which a replica that lacks the blocks asks a node itself, and treats those blocks as final,
- * instead of returning the call to the gateway. They therefore need a complete replica.
+ * The methods for which a replica does not return the call to the gateway if it lacks the blocks. It asks a
+ * node itself, and treats those blocks as final. These methods therefore go to a complete replica if there
+ * is one.
  */
 const ASKS_NODE = /^(trace_|drover_getLogs$)/
 
@@ -53,9 +56,9 @@ export function requirementsOf(method: string): Requirements {
  * Returns true if a replica without the full state serves a method well.
  *
  * That holds for EVM calls, because many read the same keys (cold-call-table.ts finds those that do not), and
- * for reads of one block, because most are of a recent one. It does not hold for a read of one account, whose
- * fetch would cost a complete replica almost as much as the read itself, or for logs, fees and lookups by
- * hash, which need older blocks.
+ * for reads of one block, because most are of a recent one. It does not hold for a read of one account,
+ * because the replica would fetch that account from a complete replica, at almost the cost of the read
+ * itself. Nor does it hold for logs, fees and lookups by hash, which need older blocks.
  */
 function suitsOnDemand({ calls, costClass, data, traits }: MethodInfo): boolean {
   if (calls !== undefined) return !traits.includes('needsTrie')
@@ -63,7 +66,10 @@ function suitsOnDemand({ calls, costClass, data, traits }: MethodInfo): boolean 
   return readsOneBlock && !traits.includes('lookup') && !traits.includes('readsHead')
 }
 
-/** Returns true if a body starts with a call for a block whose trace no replica caches, as a backfill sends. */
+/**
+ * Returns true if a body starts with a call for a block that is too old for replicas to cache its trace, as
+ * when an indexer reads the history.
+ */
 export function tracesOldBlock(body: Uint8Array, headNumber: number): boolean {
   return Number(BLOCK_NUMBER.exec(startOf(body))?.[1]) <= headNumber - rpcLimits.cachedTraceBlocksMax.value
 }
@@ -73,8 +79,9 @@ function startOf(body: Uint8Array): string {
 }
 
 /**
- * Returns the part that a replica must store to check a call against the served chain. A trace reads both parts, but
- * a node can serve it once its block or transaction has been found.
+ * Returns the part that a replica must store to validate a call and find its block on the served chain. A
+ * trace reads both the state and the index, but a node can serve it once its block or transaction has been
+ * found.
  */
 export function partToCheck({
   method,

@@ -1,6 +1,7 @@
 /**
- * The loop that carries out the planner's steps (plan.ts), for replicas, nodes and upstreams alike. It sends, waits and
- * records the attempts. When a request ends, it cancels those that are still in flight.
+ * The loop that carries out the steps of the planner, a pure function that decides whether a request is sent,
+ * waits or ends (plan.ts). It works alike for all *sources*: replicas, nodes and upstreams. It sends, waits
+ * and records the attempts. When a request ends, it cancels those that are still in flight.
  */
 import type { Listeners } from '#base/lib/listeners.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
@@ -30,7 +31,10 @@ const POLL_MS = 250
 export interface CallLimits {
   readonly untilMs: number
   readonly caller: Caller
-  /** The calls of the caller's body. Without it, every request to a node counts as an extra one. */
+  /**
+   * Counts the requests to each node against the number of calls that the caller has sent. Any beyond that
+   * are extra ones, whose rate the master limits. Without it, every request to a node counts as an extra one.
+   */
   readonly ownCalls?: OwnCalls | undefined
 }
 
@@ -51,7 +55,10 @@ export interface Sent<T> extends Attempt {
   outcome: Reply<T>
 }
 
-/** The budget that the calls of one body have for waits until the head follows the nodes (forward/hold.ts). */
+/**
+ * The time that the calls of one batch share for *holds*: waits until the served head has followed the nodes
+ * to a newer block or through a reorg (forward/hold.ts).
+ */
 export interface HoldBudget {
   /** Starts the hold if it has not started, and returns its end. */
   enter(): number
@@ -72,13 +79,16 @@ export interface Task<T> {
   readonly head?: Pick<HeadView, 'served' | 'watch'>
   /**
    * Set if each attempt uses the newest head, so that the loop continues after a `rebind` step instead of
-   * ending. Such a task is a whole body, and not a single call.
+   * ending. Such a task is a whole request. One call of a batch cannot change its head alone.
    */
   readonly followsHead?: true
   readonly hold?: HoldBudget | undefined
-  /** Picks one of the sources that are due. Default: the first. */
+  /** Picks one of the sources that may get the request now. Default: the first. */
   readonly choose?: (due: readonly Server<T>[]) => Server<T> | undefined
-  /** Checks an answer that reveals a block at or below the served head, and returns its final outcome. */
+  /**
+   * Checks an answer that depends on its node's head, once the served head is at least as high, and returns
+   * its final outcome. The node may have been on another branch.
+   */
   readonly confirm?: (answer: T) => Promise<Reply<T>>
   /** Releases an answer that lost a race. */
   readonly discard?: (answer: T) => void
@@ -96,8 +106,8 @@ interface Deps {
 export class RouteLoop {
   readonly #deps: Deps
   /**
-   * Limits the calls that wait for an unavailable source. They would otherwise take all request slots from
-   * the calls that can be served.
+   * Limits the calls that wait for an unavailable source. They would otherwise use up the gateway's limit on
+   * requests in flight, and keep out the calls that can be served.
    */
   readonly #recoverySlots = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
 
@@ -214,7 +224,10 @@ class Run<T> {
     this.#wake()
   }
 
-  /** Removes the attempts whose sources had left an earlier head, so that those sources are tried at the new head. */
+  /**
+   * Removes the attempts whose sources were not on the chain of an earlier head, so that those sources are
+   * tried at the new head.
+   */
   forgetLeft(): void {
     this.#attempts.splice(0, Infinity, ...this.#attempts.filter(({ outcome }) => outcome.kind !== 'left'))
   }
@@ -251,13 +264,16 @@ class Run<T> {
 
   readonly #wake = (): void => this.#woken?.resolve()
 
-  /** Counts the request against the limits on waits for these reasons, and returns until when it may wait. */
+  /**
+   * Counts the request against the limits on how many may wait for another `head`, or for the `recovery` of a
+   * source. Returns until when it may wait, which is only a few seconds if a limit is exceeded.
+   */
   #enterQueues(reasons: readonly WaitReason[]): number {
     const { limits, hold, followsHead } = this.#task
     const until = this.#waitsUntilMs
     if (hold !== undefined && reasons.includes('head')) until.head = hold.enter()
 
-    // A call that gets no slot may wait for a recovery only briefly.
+    // A call over the limit may wait for a recovery only briefly.
     if (!followsHead && reasons.includes('recovery')) {
       this.#hasRecoverySlot ||= this.#recoverySlots.tryAcquire(limits.caller.callerKey)
       if (this.#hasRecoverySlot) until.recovery = Infinity

@@ -1,9 +1,11 @@
 /**
- * Binds a body of calls to one served head, and sends it, unparsed, to a replica that has that head.
+ * *Binds* a request body, which is a single call or a batch, to one served head, so that all its calls are
+ * read there. Then sends it, unparsed, to a replica that has that head.
  *
- * Nearly every body succeeds at its first attempt, and only the others reach the planner (plan.ts). If the
- * planner chooses a node or an upstream, the calls continue one by one (forward/call-route.ts), as do the
- * calls that the replica cannot serve.
+ * Nearly every body succeeds at its first attempt. Only the others reach the planner (plan.ts), which decides
+ * whether to wait, to retry, or to turn to another *source*: a replica, a node or an upstream. If it chooses
+ * a node or an upstream, the calls continue one by one (forward/call-route.ts), as do the calls that the
+ * replica cannot serve.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
@@ -118,7 +120,9 @@ export class Router {
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, given.minBlock, given.caller.burst)
 
-    // Adjust the requirements by what the start of the body shows: a cold call, or the trace of an old block.
+    // Adjust the requirements by what a glance at the body shows. A *cold* call reads state that on-demand
+    // replicas usually lack, so it should avoid them. The trace of an old block is in no replica's cache, so
+    // any replica will do.
     const mayBeCold = balancer.hasOnDemand && given.needs?.suitsOnDemand && covers(given.needs.part, 'state')
     const kind = mayBeCold ? kindOf(body) : undefined
     const options = this.#avoidOnDemandIfCold(spreadIfBackfill(given, body, head), kind)
@@ -149,11 +153,11 @@ export class Router {
   }
 
   /**
-   * Returns true if no replica may serve a body at this head, because it reads state, and that of the
-   * replicas may be wrong.
+   * Returns true if no replica may serve a body at this head, because it reads state, and the replicas' state
+   * is *suspect*: the masters disagree about it.
    *
-   * @param body is parsed as well while the state is suspect, because its requirements may come from a scan
-   * that has missed a method
+   * @param body is parsed as well while the state is suspect. Its requirements may come from a quick search
+   * for method names, which can miss one.
    */
   isSuspect(head: HeadContext, { part }: Requirements, body?: Uint8Array): boolean {
     if (!this.#deps.coverage.isSuspect(head)) return false
@@ -190,12 +194,15 @@ export class Router {
     return bound
   }
 
-  /** Opens the replicas as sources of one request. */
+  /** Creates the object that lists the replicas for the planner, and sends one request to them. */
   replicasFor(needs: Requirements, silences: readonly Silence[] = []): ReplicaSources {
     return new ReplicaSources(needs, silences, this.#replicas)
   }
 
-  /** Steers a body to the complete replicas if on-demand replicas have recently handed over most of its kind. */
+  /**
+   * Steers a body to the complete replicas if on-demand replicas have recently lacked the state for most
+   * bodies of its `kind`, which is its method, contract and function.
+   */
   #avoidOnDemandIfCold(options: RouteOptions, kind: string | undefined): RouteOptions {
     const { needs } = options
     if (needs === undefined || kind === undefined || this.#coldCalls.suitsOnDemand(kind)) return options
@@ -230,8 +237,8 @@ export class Router {
       const at = head.bind(arrivedMs, binding.minBlock, binding.burst)
       if (at === undefined) return this.#withoutHead(binding.minBlock, arrivedMs)
 
-      // Wait for a later head if a replica has asked for one. If that replica no longer has this head, try the other
-      // replicas instead.
+      // A replica may reply that it needs a later head, as while it catches up. Wait for that head as long as
+      // the replica is among those that have the served one. Otherwise try the other replicas.
       const isTooEarly =
         headId(at) === binding.tooEarly && head.holders().includes(binding.unfinished?.from.address ?? '')
       if (isTooEarly) return { sources: [], awaited: { what: 'unknownBlock', sinceMs: arrivedMs } as const }
@@ -252,7 +259,8 @@ export class Router {
     const { body, needs, caller, replicas, binding, attempts } = planned
     const part = this.#replicas.balancer.partFor(needs.part)
 
-    // Only the first attempt is hedged, and only that one waits for a nearer replica.
+    // Only the first attempt is hedged with a second replica if it is slow, and only that one waits for a
+    // nearer replica.
     const isFirst = attempts.length === 0
     const how = isFirst ? 'hedged' : 'unhedged'
     const connected = replicas.list(at, part).map(({ holder, ...source }): Server<Routed> => {
@@ -328,10 +336,14 @@ export class Router {
 /** Tracks which heads a body may be bound to, given the replicas' replies at earlier heads. */
 class Binding {
   minBlock: number
+  /** Ties the body to the head of the WebSocket messages that arrived together with it. */
   burst: Caller['burst']
   /** The `headId` of a head at which a replica has replied that the calls need a later head. */
   tooEarly: number | undefined
-  /** The last response with `retry` items. Its other items are still good if no better head comes. */
+  /**
+   * The last response in which the replica has asked for some calls to be retried. Its other responses are
+   * still good if no better head comes.
+   */
   unfinished: ReplicaResponse | undefined
 
   constructor({ minBlock, caller }: RouteOptions) {
@@ -341,7 +353,7 @@ class Binding {
 
   /**
    * Records a replica's reply, and returns its outcome for the body as a whole. If any call must be retried,
-   * that outcome is `left`, so that the body is sent again.
+   * that outcome is `left`, as if the replica no longer had the head, so that the whole body is sent again.
    */
   readonly note = (reply: Reply<ReplicaResponse>): Reply<Routed> => {
     const { kind, value } = reply

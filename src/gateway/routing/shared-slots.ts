@@ -1,8 +1,8 @@
 /**
- * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's workers
- * (docs/reference/gateway-processes.md). Each worker can always use an equal share, without asking. At each
- * heartbeat, the primary grants a busy worker what the others leave unused, so that a single connection can
- * reach the whole limit.
+ * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's worker processes
+ * (docs/reference/gateway-processes.md). A *slot* is the right to have one request in flight. Each worker can
+ * always use an equal share, without asking. At each heartbeat, the primary process grants a busy worker what
+ * the others leave unused, so that a single connection can reach the whole limit.
  *
  * A grant does not reduce the other workers' shares. If they start to use those, the limit is exceeded by
  * that much until the next heartbeats have reduced the grant, and the busy worker's requests have finished.
@@ -34,7 +34,10 @@ export class SlotAllocator {
     this.#workers.set(worker, { ...this.#workers.get(worker), demand })
   }
 
-  /** Returns the grants that replace a worker's previous ones. */
+  /**
+   * Returns the grants that replace a worker's previous ones. A worker gets a grant for each limit of which
+   * it wants more than half its share, provided that the other workers leave more than a share unused.
+   */
   grant(worker: number): SlotGrants {
     const { processes, requestsInFlightMax, callerRequestsMax } = this.#limits
     const grants = new Map<string | undefined, number>()

@@ -1,7 +1,8 @@
 /**
- * Distinguishes busy replicas from stalled ones. A burst of requests can delay a replica's status too, and
- * that load must not move to the node. So replicas that fall silent with many requests in flight count as
- * busy for a few seconds.
+ * Distinguishes busy replicas from stalled ones. A replica is *silent* once its periodic status is overdue,
+ * and the gateway then abandons its requests and soon turns to the node. But a burst of requests can delay a
+ * status too, and that load must not move to the node. So replicas that fall silent with many requests in
+ * flight count as busy for a few seconds, during which requests wait for them.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Link } from '#cluster/link/client.ts'
@@ -20,7 +21,7 @@ export class SilentLoad {
     this.#clock = clock
   }
 
-  /** Counts the requests in flight at a silent replica, and abandons them, so that they are planned again. */
+  /** Counts the requests in flight at a silent replica, and abandons them, so that they are routed again. */
   abandon(link: Link | undefined): void {
     if (link?.member.role === 'replica' && link.inFlight() > 0) {
       if (!this.#isRecent()) {

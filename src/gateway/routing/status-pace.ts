@@ -1,7 +1,8 @@
 /**
- * Chooses how often the members repeat their status (docs/decisions/0099). A fast heartbeat detects a frozen member
- * sooner, which matters only while something waits. So the gateway requests it as soon as any request is slow or the
- * cluster is degraded, and from all members at once, because several may have frozen together.
+ * Chooses how often the members repeat their status, which is their heartbeat (docs/decisions/0099). A fast
+ * heartbeat detects a frozen member sooner, which matters only while something waits. So the gateway requests
+ * it as soon as any request is slow or the cluster is degraded, and from all members at once, because several
+ * may have frozen together.
  *
  * Invariant: a request waits no longer for a frozen member than it would if heartbeats were always fast.
  */

@@ -1,7 +1,8 @@
 /**
- * Compares what replicas store. They differ in their part of the chain, in their history window, and in whether they
- * keep a trie. A call is first sent to any replica, and only then to one that may have more, so the gateway never
- * parses the many calls that all of them can serve.
+ * Compares what replicas store. They differ in how many blocks they keep, in whether they have a trie, and in
+ * their *part* of the chain: the `state`, the `index` of transactions, receipts and logs, or `all`. A call is
+ * first sent to any replica, and only then to one that may have more, so the gateway never parses the many
+ * calls that all of them can serve.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Link } from '#cluster/link/client.ts'
@@ -17,7 +18,10 @@ import { feedOf } from './links.ts'
  */
 const PRUNING_SKEW_BLOCKS = 8
 
-/** A replica that could not serve a call, with the details from its `ForwardItem`. */
+/**
+ * A replica that could not serve a call, with its reason, and its oldest block at that time if it prunes
+ * blocks.
+ */
 interface Lacking {
   readonly from: Link
   readonly reason?: ForwardReason
@@ -26,7 +30,8 @@ interface Lacking {
 
 /**
  * Returns true if the replica at `link`, which stores the part that a call reads, may have data that another
- * one lacked.
+ * one lacked. That is so if it is a different replica of the same feed, and has something that the call needs
+ * and the other has not: the part itself, a trie, older blocks or state, or the full state.
  */
 export function mayHaveMore(
   link: Link,
@@ -48,15 +53,20 @@ export function mayHaveMore(
 
   // Ignore the block of a fee history, because that is the newest block that it reads, and not the oldest.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
-  // Allow for pruning skew in a lookup, or each poll for a receipt could visit every replica whose status is a
-  // block old.
+  // For the lookup of a transaction, ignore a difference of a few blocks. A replica whose last status is a
+  // block old seems to have one block more, so each poll for a receipt could otherwise visit every such
+  // replica.
   const chainSkew = prunedBelow !== undefined && hasTrait(method, 'lookup') ? PRUNING_SKEW_BLOCKS : 0
   return reachesFurther(other, own, { part, block, chainSkew })
 }
 
 type Coverage = ReturnType<typeof coverageOf>
 
-/** Returns true if `other` has blocks or state that `own` lacks, at `block` if that is known. */
+/**
+ * Returns true if `other` has blocks or state that `own` lacks. If the call's `block` is known, `other` must
+ * have that block. Otherwise its history must only be longer, by more than `chainSkew` blocks for the block
+ * history.
+ */
 function reachesFurther(
   other: Coverage,
   own: Coverage,
@@ -91,7 +101,12 @@ export function storesMore(link: Link, { from: lacking, prunedBelow }: Lacking):
   return isLonger('historyFrom') || isOtherKind || hasOlderBlocks
 }
 
-/** Returns the oldest block whose logs one of these replicas has, or Infinity. */
+/**
+ * Returns the oldest block whose logs one of these replicas has, or Infinity.
+ *
+ * @param lacking the replicas that have been asked, whose replies are more recent than their statuses
+ * @param others further replicas, which may include those
+ */
 export function oldestLogsAmong(lacking: readonly Lacking[], others: readonly Link[]): number {
   const unasked = others.filter((link) => !lacking.some(({ from }) => from.group === link.group))
   return Math.min(
