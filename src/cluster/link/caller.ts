@@ -1,9 +1,12 @@
 /**
  * Server side of one link connection: serves a caller's requests from the end of the handshake until the
- * connection closes.
+ * connection closes. The caller is the process at the other end, normally a gateway. Besides responses, it
+ * receives this member's periodic status, and can subscribe to head moves: the blocks that each change of the
+ * cluster's head removes and adds.
  *
- * Responses are split into pieces and interleaved, so a large response never delays small ones. Every request
- * has a deadline and can be cancelled, and the number of requests in flight is limited.
+ * Responses wait in a queue, the outbox, from which they are sent in interleaved pieces, so a large response
+ * never delays small ones. Every request has a deadline and can be cancelled, and the number of requests in
+ * flight is limited.
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -44,8 +47,8 @@ import { InFlightRequest } from './in-flight-request.ts'
  */
 export const REQUESTS_PER_LINK_MAX = 1_024
 /**
- * Limit on the queued responses of one link, above which long ones are rejected. It is below the amount that
- * the caller can buffer (`COLLECTED_BYTES_MAX`).
+ * Limit on the bytes of one link's queued responses. Above it, a response that is longer than one piece is
+ * rejected. It is below the amount that the caller can buffer (`COLLECTED_BYTES_MAX`).
  */
 export const OUTBOX_BYTES_MAX = 48 * 1024 * 1024
 /**
@@ -64,13 +67,17 @@ const NOTIFIED_UNREAD_BYTES_MAX = UNREAD_BYTES_MAX - 1024 * 1024
 type CallerDeps = LinkServerDeps & {
   readonly isDraining: () => boolean
   readonly onClose: () => void
-  /** Called when the caller requests the fast pace of statuses. */
+  /**
+   * Called when the caller asks to receive statuses at the fast pace, which is the shorter of two intervals.
+   */
   readonly onFast: () => void
 }
 
 /** Serves the requests of one caller, on a connection whose handshake is complete. */
 export class LinkCaller {
-  /** The pace at which the caller wants to receive statuses. */
+  /**
+   * Whether the caller wants to receive statuses at the short or the long interval (`STATUS_INTERVAL_MS`).
+   */
   pace: Pace = 'fast'
 
   readonly #connection: Connection
@@ -244,8 +251,8 @@ export class LinkCaller {
   /** Returns why an encoded response of `length` bytes must be replaced by a rejection, or undefined to send it. */
   #reasonNotToSend(response: RpcResponse, length: number): RejectReason | undefined {
     // Reject a response that exceeds the caller's buffer limit, because it would close the connection and
-    // fail every response on it. The caller buffers batches, and also the responses of masters, which carry
-    // no block.
+    // fail every response on it. The limit applies to the responses that the caller cannot stream: batches,
+    // and those of masters, which are recognized here by having no `block`.
     const isCollected = response.items.length > 1 || response.block === undefined
     if (isCollected && length > COLLECTED_BYTES_MAX) return 'failed'
 
@@ -277,7 +284,10 @@ export class LinkCaller {
     this.#sendMessage({ kind: 'rejected', id, reason })
   }
 
-  /** Starts or stops sending the node's pending transactions to the caller, or changes their form. */
+  /**
+   * Starts or stops sending the node's pending transactions to the caller, or switches between hashes and
+   * full transactions.
+   */
   #followPending(form: PendingForm | 'none'): void {
     const onTransactions: PendingReader['onTransactions'] = (batch) => {
       if (this.#connection.queuedBytes() > PENDING_UNREAD_BYTES_MAX) return false

@@ -13,7 +13,10 @@ import type { ClientStatus } from './codec/master-status.ts'
  */
 export const SKEW_BLOCKS = 8
 
-/** The data that a call reads. */
+/**
+ * The data that a call reads: its kind (`resource`), and the numbers of its blocks (`range`) or the block or
+ * transaction hash that selects it (`named`), if those are known.
+ */
 export type Read = Pick<Need, 'range' | 'named' | 'resource'>
 
 /** Returns true if a node has reached the height of `head`, and is not known to have a different block there. */
@@ -49,9 +52,9 @@ export function lookupOf({ named }: Read): Read {
 }
 
 /**
- * Returns true if the node `other` is known to keep the data for a read that the node `lacking` has pruned. A
- * node that has older data only because it lags does not count, since it prunes that data as soon as it
- * catches up.
+ * Returns true if the node `other` is known to keep the data for a read that the node `lacking` has pruned.
+ * The number of blocks that `other` keeps must be larger by more than `SKEW_BLOCKS`. A node that has older
+ * data only because it lags does not count, since it prunes that data as soon as it catches up.
  */
 export function keepsMore(
   other: ClientStatus | undefined,

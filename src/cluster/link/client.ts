@@ -3,6 +3,9 @@
  *
  * Requests are multiplexed by id. If the connection is lost or the member stops responding, every pending
  * request resolves with an outcome that reports which of the two happened.
+ *
+ * The member also sends its status periodically, which serves as its heartbeat. This end chooses the pace of
+ * those statuses: fast to detect a failure sooner, or else slow.
  */
 import { dial, type DialDeps, type Target } from '#cluster/net/dial.ts'
 import type { PeerConnection } from '#cluster/net/heartbeat.ts'
@@ -37,7 +40,10 @@ export type Status = ReplicaStatus | MasterStatus
 /** One open connection to a replica or master. */
 export interface Link {
   readonly address: string
-  /** Address of the member's first connection, which identifies the member. */
+  /**
+   * The member's main address, which identifies it. A replica accepts a link at a further address for each of
+   * its other RPC threads.
+   */
   readonly group: string
   readonly member: Member
   readonly roundTrip: RoundTripView
@@ -49,7 +55,8 @@ export interface Link {
   /**
    * Sets the pace of the member's heartbeats. A member whose release has only the fast pace keeps that.
    *
-   * @param waitedMs how long the request that prompts the fast pace has already waited
+   * @param waitedMs if the fast pace is set because a request is slow, how long that request has already
+   *   waited
    */
   setPace?(pace: Pace, waitedMs?: number): void
   /**
@@ -64,7 +71,10 @@ export interface Link {
   readonly request: SendRequest
   /** Requests the end of the feed from a replica. The response arrives at `onFeedEnd`, with the same `nonce`. */
   requestFeedEnd(nonce: number): void
-  /** Subscribes to a master's pending transactions, changes their form, or unsubscribes. */
+  /**
+   * Subscribes to a master's pending transactions, switches between hashes and full transactions, or
+   * unsubscribes.
+   */
   wantPending(form: PendingForm | 'none'): void
   /** Opens a subscription at a master's node. It ends with the connection. */
   readonly subscribe: Subscribe
@@ -86,7 +96,10 @@ export interface LinkEvents {
   readonly onOpen: (link: Link) => void
   readonly onStatus: (link: Link, status: Status) => void
   readonly onFeedEnd: (nonce: number, next: number, link: Link) => void
-  /** If set, the link subscribes to moves of the cluster's head. */
+  /**
+   * If set, the link subscribes to the changes of the cluster's head, each with the blocks that it removes
+   * and adds.
+   */
   readonly onMove?: (move: HeadMove, link: Link) => void
   readonly onPending?: (link: Link, batch: PendingBatch) => void
 }
@@ -126,7 +139,7 @@ export function openLink(
   return dial(linkTarget(options), { ...deps, take }, signal)
 }
 
-/** Describes the `link` service of a member for the connection manager. */
+/** Describes the `link` service of a member, as the target that `dial` connects to. */
 export function linkTarget({ role = 'gateway', ...options }: LinkOptions): Target {
   return { ...options, role, service: 'link', versions: LINK_VERSIONS }
 }
@@ -253,7 +266,7 @@ function trackSubscriptions(connection: Connection) {
         case 'started':
           return readers.get(id)?.onStarted()
         case 'notified':
-          // Copy the result, because the message is borrowed.
+          // Copy the result, because the connection reuses the message's buffer after this call.
           return readers.get(id)?.onNotification(new Uint8Array(json))
         case 'ended':
           return end(id, JSON.parse(fromUtf8(json)) as RpcError)

@@ -1,9 +1,9 @@
 /**
  * Messages between gateways and members about polled filters (`eth_newFilter` and its siblings).
  *
- * A filter's id never changes, so its read position is kept in a small record. Replicas store these records, or
- * masters while no replica responds, because a gateway may stop between two polls.
- * The records are sent as JSON in requests without a head.
+ * A filter's id never changes, so its read position is kept in a small record. A gateway may stop between two
+ * polls, so replicas store these records, or masters while no replica responds. The records are sent as JSON,
+ * in link requests that are not bound to a head.
  */
 import type { LimitTable } from '#base/lib/limit.ts'
 import type { ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
@@ -27,7 +27,10 @@ export interface FilterRecord {
   readonly ageMs: number
 }
 
-/** A position among pending transactions: the offset of the next one in the stream of each master. */
+/**
+ * A position among pending transactions. Each master numbers the ones that its node announces, as a stream
+ * with a random id. The position has the offset of the next transaction in each stream.
+ */
 export type StreamOffsets = readonly (readonly [stream: number, offset: number])[]
 
 /** A gateway's request: `find` reads a filter's record, `keep` stores it, and `end` uninstalls the filter. */

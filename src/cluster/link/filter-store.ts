@@ -1,6 +1,7 @@
 /**
- * In-memory store for the records of polling filters, which gateways share through replicas and masters
- * (filter-records.ts). Filters that are not polled expire, least recently polled first.
+ * In-memory store for the records of polling filters (`eth_newFilter` and its siblings). A record has a
+ * filter's criteria and read position. Gateways keep it on replicas and masters, so that any gateway can
+ * serve the next poll (filter-records.ts). Filters that are not polled expire, least recently polled first.
  */
 import { equalBytes, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'

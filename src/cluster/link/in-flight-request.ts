@@ -13,8 +13,8 @@ export class InFlightRequest<Head> {
   readonly untilMs: number
   isAborted = false
   /**
-   * Reports the cost of a state fetch to the caller. It is set once the request has turned out to be
-   * asynchronous.
+   * Reports to the caller the cost of a state fetch, in the units in which API keys are charged. It is set
+   * once the request has turned out to be asynchronous.
    */
   onFetch?: (units: number) => void
 
@@ -33,12 +33,19 @@ export class InFlightRequest<Head> {
     return this.#controller.signal
   }
 
-  /** Holds the permit of a large body until its response has been sent, and then calls `release`. */
+  /**
+   * Keeps a handler's permit until the response has been sent, and then calls `release`. A permit is a share
+   * of a limited resource: a replica's capacity for long batches, or the memory that a master has reserved
+   * for its node's response.
+   */
   holdPermit(release: () => void): void {
     this.#release = release
   }
 
-  /** Transfers the permit: returns its release function, which the caller must then call. */
+  /**
+   * Transfers the permit to the code that sends the response: returns its release function, which that code
+   * must then call.
+   */
   takePermit(): (() => void) | undefined {
     const release = this.#release
     this.#release = undefined

@@ -1,4 +1,7 @@
-/** Sends the moves of the cluster's head to one subscribed caller, in order and exactly once. */
+/**
+ * Sends the moves of the cluster's head to one subscribed gateway, in order and exactly once. A move lists
+ * the blocks that one change of the head has removed and added.
+ */
 import type { Connection } from '#base/io/net/transport.ts'
 import { encodeToCaller } from '#cluster/link/codec/link.ts'
 import type { LinkServerDeps } from './server-deps.ts'
@@ -8,8 +11,8 @@ export interface MoveSender {
   /** Starts the subscription and sends the moves that the server still retains. */
   start(): void
   /**
-   * Sends any new moves. Call it before each status, so that the caller has the path to every head reported
-   * to it.
+   * Sends any new moves. Call it before each of the replica's status messages, so that the gateway knows the
+   * blocks that lead to every head that is reported to it.
    */
   flush(): void
 }
@@ -24,8 +27,8 @@ export function createMoveSender(
   const flush = (): void => {
     if (!isStarted) return
 
-    // Find the last sent move by identity instead of by position, because a feed that has lost its tail reuses
-    // positions. If that move is no longer retained, all moves are sent.
+    // Find the last sent move by object identity instead of by feed position, because a feed that has lost
+    // its newest records reuses positions. If that move is no longer retained, all moves are sent.
     const retained = moves()
     const firstUnsent = retained.findLastIndex((move) => move === lastSent) + 1
     for (const move of retained.slice(firstUnsent)) {

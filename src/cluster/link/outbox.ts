@@ -1,8 +1,9 @@
 /**
- * Send queue for the responses to one caller.
+ * Send queue for the responses on one link connection.
  *
- * Pieces are sent round-robin while the socket has capacity, so a small response overtakes a large one. Flow
- * control keeps a long response at most one window ahead of the bytes that the caller has acknowledged.
+ * A response is sent in pieces of at most 64 KiB. The pieces of all responses are sent round-robin while the
+ * socket has capacity, so a small response overtakes a large one. Flow control keeps a long response at most
+ * one window (`WINDOW_BYTES`) ahead of the bytes that the caller has acknowledged.
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'

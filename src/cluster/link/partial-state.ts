@@ -1,7 +1,10 @@
 /** Determines from a replica's status whether it still depends on a node for state. */
 import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
 
-/** Returns true if the replica started with partial state and has not finished state sync. */
+/**
+ * Returns true if the replica's store started empty on an attached feed, and state sync has not yet copied
+ * the rest of the state.
+ */
 export function lacksState({
   hasPartialState,
   syncProgress = [],

@@ -3,6 +3,10 @@
  *
  * Every request resolves with exactly one outcome, even if its deadline passes, its caller aborts or the
  * connection is lost.
+ *
+ * A request with a head can go to any replica, so it is rejected at once if the link is full. A request
+ * without one is meant for this particular member, usually a master, and waits for a permit of a semaphore
+ * instead. A response arrives in one or more pieces.
  */
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
@@ -49,7 +53,7 @@ export const SLOW_REQUEST_MS = 20
 export const OUTAGE_WAIT_MS = 5_000
 /**
  * The number of requests in flight, or the size of one body, at which a link counts as backlogged. The member
- * may then take long to read a later message, such as a change of pace.
+ * may then take long to read a later message, such as the one that asks it for faster heartbeats.
  */
 const BACKLOG = { requests: 8, bodyBytes: 65_536 }
 
@@ -71,6 +75,7 @@ export type Outcome =
  * slow.
  */
 export interface Caller {
+  /** The requests that were read from the caller's connection together with this one, and that share its head. */
   readonly burst?: Burst | undefined
   readonly signal: AbortSignal
   /** Set if the request is traced. */
@@ -349,8 +354,8 @@ export class PendingRequests {
 
   /** Buffers a piece, and returns the response if it is now complete. */
   #collect(piece: Piece, { isShared }: Caller): RpcResponse | undefined {
-    // Drop a response of several pieces if memory is short. The last piece may need as much again as is buffered,
-    // because the whole response may then be copied.
+    // Drop a response of several pieces if memory is short. When the last piece arrives, all buffered bytes
+    // may be copied into one array, so it needs as much memory again as is already buffered.
     const bufferedBytes = this.#collector.bytesOf(piece.id)
     const neededBytes = piece.last ? bufferedBytes : piece.bytes.length
     if (bufferedBytes > 0 && !isShared && this.#deps.memory?.isLowOnMemory(neededBytes)) {
@@ -360,8 +365,8 @@ export class PendingRequests {
     }
 
     const response = this.#collector.add(piece)
-    // Acknowledge pieces once half a window is buffered, because the sender stops when it is one window
-    // ahead. A shorter response needs no acknowledgement.
+    // Acknowledge pieces once half of `WINDOW_BYTES` is buffered, because the sender stops when that window
+    // is unacknowledged. A shorter response needs no acknowledgement.
     if (response === undefined && this.#collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
       this.#connection.send(encodeToServer({ kind: 'consumed', id: piece.id, bytes: piece.bytes.length }))
     return response

@@ -1,6 +1,6 @@
 /**
- * The report on its self-check that a gateway includes in its status
- * (docs/production/move-traffic.md#when-drover-differs-from-the-node).
+ * The report on its self-check that a gateway includes in its status. The self-check compares some of the
+ * replicas' responses with a node's (docs/production/move-traffic.md#when-drover-differs-from-the-node).
  */
 
 export interface SelfCheckReport {
@@ -13,7 +13,9 @@ export interface SelfCheckReport {
 export interface DifferenceReport {
   /** The method and its tracer, as in `debug_traceCall:callTracer`. */
   readonly name: string
-  /** The names of further calls that differ, and have the same remedy. */
+  /**
+   * The names of further calls that differ, and for which the advice to the operator (`remedy`) is the same.
+   */
   readonly others?: readonly string[]
   readonly request: string
   /** The first field that differs, as in `result.logs[2].data`. */
@@ -30,7 +32,7 @@ export interface DifferenceReport {
   readonly remedy: string
 }
 
-/** Adds up the reports of several gateways or workers. */
+/** Adds up the reports of several gateways, or of one gateway's workers. */
 export function sumSelfChecks(
   statuses: readonly { readonly selfCheck?: SelfCheckReport }[],
 ): SelfCheckReport {

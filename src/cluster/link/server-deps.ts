@@ -16,8 +16,9 @@ import type { MasterStatus, PendingBatch, PendingForm } from '#cluster/link/code
 import type { Subscribe } from './shared-subscriptions.ts'
 
 /**
- * Called after a change of status. `position` means that only the feed position has changed, which callers at
- * the slow pace then get with their next heartbeat.
+ * Called after a change of the status that the member reports to its callers. `position` means that only the
+ * feed position has changed. Callers that have asked for slow heartbeats then learn of it only with the next
+ * one.
  */
 export type StatusListener = (change?: 'position') => void
 
@@ -30,7 +31,10 @@ export interface LinkServerOptions {
 }
 
 export type LinkHandlerResult = RpcResponse | { readonly kind: 'notHeld' | 'overloaded' }
-/** Handles one request. `body` is borrowed and must be read before the function returns. */
+/**
+ * Handles one request. `body` must be read before the function returns, because the connection then reuses
+ * its buffer.
+ */
 export type LinkHandler<Head> = (
   body: Uint8Array,
   context: {
@@ -39,17 +43,20 @@ export type LinkHandler<Head> = (
     readonly signal: AbortSignal
     /** The caller's deadline, on this member's clock. */
     readonly untilMs?: number
-    /** Holds the permit of a large body until the response has been sent, and then calls `release`. */
+    /**
+     * Keeps a share of a limited resource, such as the memory for a large response, until the response has
+     * been sent, and then calls `release`.
+     */
     holdPermit(release: () => void): void
-    /** Charges the user for a call to a node. */
+    /** Charges the user's API key this many cost units for a state fetch. */
     onFetch?(units: number): void
   },
 ) => LinkHandlerResult | Promise<LinkHandlerResult>
 
 export interface PendingSource {
   /**
-   * Reports the recent transactions, then each new one. An empty batch confirms that the master is listening
-   * to its node for this form.
+   * Reports the node's recent pending transactions, then each new one. `form` selects hashes or full
+   * transactions. An empty batch confirms that the master is listening to its node for this form.
    */
   follow(reader: PendingReader, form: PendingForm): PendingFollower
 }
@@ -78,7 +85,10 @@ export interface LinkServerDeps {
   readonly log: Logger
   /** Replicas only: serves a request at exactly `head`, or reports `notHeld` if that head is not readable. */
   readonly handle?: LinkHandler<HeadContext>
-  /** Serves a request without a head: a master forwards it to its node, and a replica uses its filter records. */
+  /**
+   * Serves a request without a head. A master forwards it to its node. On a replica, it reads or stores the
+   * position of a polling filter for a gateway.
+   */
   readonly forward?: LinkHandler<undefined>
   /** Serves the `state` service (cluster/link/codec/state-sync.ts). */
   readonly state?: Exchange | undefined
@@ -88,7 +98,10 @@ export interface LinkServerDeps {
   readonly onChange: (changed: StatusListener) => () => void
   /** Replicas only: returns one past the last feed position, as read from the feed after this call. */
   readonly feedEnd?: (() => Promise<number>) | undefined
-  /** Replicas only: returns the most recent moves of the cluster's head, oldest first. */
+  /**
+   * Replicas only: returns the most recent changes of the cluster's head, oldest first, each with the blocks
+   * that it removed and added.
+   */
   readonly moves?: (() => readonly HeadMove[]) | undefined
   /** Masters only: the pending transactions of the node. */
   readonly pending?: PendingSource | undefined
@@ -98,6 +111,6 @@ export interface LinkServerDeps {
   readonly tracer?: Tracer | undefined
   /** Returns true under memory pressure, when new requests are rejected. */
   readonly isLowOnMemory?: () => boolean
-  /** Returns `Member.clientAgeMs` for a handshake. Only a master has it. */
+  /** Masters only: returns for how long the node has been available, which the handshake reports. */
   readonly clientAgeMs?: (() => number) | undefined
 }

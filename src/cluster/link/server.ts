@@ -2,7 +2,8 @@
  * Link server: the responding end of the link, run by a replica or master.
  *
  * It accepts connections, passes their requests to the role's handlers, and sends the member's status to
- * every caller on each change and heartbeat. `caller.ts` handles a single connection.
+ * every caller (normally a gateway) whenever it changes. The status is also repeated as a heartbeat, at the
+ * fast or the slow pace, whichever that caller has chosen. `caller.ts` handles a single connection.
  */
 import { serveExchange } from '#cluster/net/exchange.ts'
 import type { Caller, ServerIdentity } from '#cluster/net/handshake-machine.ts'
@@ -17,10 +18,14 @@ import { LinkCaller } from './caller.ts'
 import { linkServerLimits } from './limits.ts'
 import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
-/** Maximum number of connections to the `state` service. A replica that fetches keys holds up to four. */
+/**
+ * Maximum number of connections to the `state` service, over which other members fetch state, blocks and
+ * snapshots. A replica that fetches keys holds up to four.
+ */
 const STATE_CONNECTIONS_MAX = 512
 /**
- * How late a heartbeat must be to count as a stall. A short stall between two slow heartbeats goes unnoticed.
+ * How late a heartbeat must be to count as a stall of this thread. The status reports the number of stalls. A
+ * short stall between two slow heartbeats goes unnoticed.
  */
 const STALL_MS = 2 * STATUS_INTERVAL_MS.fast
 const LINKS_MAX = linkServerLimits.linksMax.value

@@ -34,7 +34,7 @@ export function traced<Head>(
   const span = traceparent === undefined ? undefined : tracer?.begin(traceparent)
   if (span === undefined) return handler
 
-  // Read the name now, because the body is borrowed.
+  // Read the name now, because the connection reuses the body's buffer once the handler has returned.
   const name = spanNameOf(requestBody)
   const end = (failure?: string): void => span.end({ name, failure, attributes: { 'rpc.system': 'jsonrpc' } })
   const onResult = (result: LinkHandlerResult): LinkHandlerResult => {

@@ -2,8 +2,10 @@
  * Wire protocol between a feed host and its clients, after the handshake.
  *
  * A message starts with one byte for its kind and an id that pairs responses with requests. Integers are
- * big-endian. A tail is pushed under window-based flow control: the client acknowledges the bytes that it has
- * consumed.
+ * big-endian.
+ *
+ * A `tail` request subscribes to all records from a position on. The host then pushes them under window-based
+ * flow control, and the client acknowledges the bytes that it has consumed.
  */
 import { assert } from '#base/lib/assert.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
@@ -16,7 +18,9 @@ export const TAIL_WINDOW_BYTES = 4 * 1024 * 1024
 
 /** Size of the header of every message: one byte for the kind, and four for the id. */
 const HEAD_BYTES = 5
-/** Encoded size of one segment in a response. */
+/**
+ * Encoded size of the description of one segment, which is a file of the host's log: four 64-bit integers.
+ */
 const SEGMENT_BYTES = 32
 const TWO_TO_32 = 4_294_967_296
 

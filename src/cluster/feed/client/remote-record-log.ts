@@ -1,5 +1,5 @@
 /**
- * Feed host client: a `RecordLog` that accesses the embedded log over a connection to its host.
+ * Feed host client: a `RecordLog` that accesses the log on a feed host's disk over a connection to that host.
  *
  * A lost connection closes the log, and the caller opens a new one. An append whose response was lost may
  * have been written: it fails with `feed/append-unknown`, and the caller reads the feed back to find out.
@@ -23,7 +23,8 @@ import { MESSAGE_BYTES_MAX } from '#base/io/net/transport.ts'
 export const FEED_HOST_TIMEOUT_MS = 30_000
 
 /**
- * What a caller presents in the handshake. The `trim` service allows `trim` in addition to all other calls.
+ * What a caller presents in the handshake, including the service that it asks for. The `feed` service allows
+ * appends and reads. The `trim` service also allows `trim`, which deletes the oldest records.
  */
 export type FeedCredentials = Omit<ServiceRequest, 'versions'>
 
@@ -68,7 +69,7 @@ interface Pending {
   fail(error: unknown): void
 }
 
-/** The client's side of a running `tail` call. */
+/** The client's side of a running `tail` call, for which the host pushes records as they are appended. */
 interface Tail {
   /** Batches that have arrived, and that the caller has not consumed yet. */
   readonly queue: (readonly LogRecord[])[]
@@ -183,7 +184,7 @@ class RemoteRecordLog implements TrimmableLog {
 
   /** Starts the response timeout if a request is pending, unless the timeout is running already. */
   #armTimeout(): void {
-    // Do not time out a trim, because deleting thousands of segments takes minutes.
+    // Do not time out a trim, because deleting thousands of the log's segment files takes minutes.
     if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
 
     const timeout = { clock: this.#clock, delayMs: FEED_HOST_TIMEOUT_MS }

@@ -1,5 +1,8 @@
 /**
- * Encodes and decodes the delta section of a frame. It carries the plain keys if the delta has them, because they
+ * Encodes and decodes the delta section of a frame. Each field is a column: one byte array with a fixed-width
+ * value for every changed account or slot.
+ *
+ * The section carries the plain keys (addresses and slot numbers) if the delta has them, because they
  * compress better than their hashes and are of more use to other readers. The decoder then hashes them.
  */
 import { checkDelta } from '#ethereum/chain/delta/delta-builder.ts'

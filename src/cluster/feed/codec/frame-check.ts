@@ -1,4 +1,8 @@
-/** Verifies a complete frame against its feed records and against the commitments in its block header. */
+/**
+ * Verifies a complete frame against the commitments in its block header, and against the feed records that
+ * carried it. Each of those records declares the frame's block, its parent, the hash of its delta, and its
+ * digest, which is the hash of the whole encoded frame.
+ */
 import type { BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
 import {
   hasUnknownParts,
@@ -12,10 +16,13 @@ import type { CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
 import { decodeFrame, frameDigestOf } from './frame.ts'
 import type { Compressor } from './section.ts'
 
-/** `digest` checks hashes, links and digests. `strict` also checks all roots of the header. */
+/**
+ * `digest` compares a frame with what its feed records declare. `strict` also checks its body and receipts
+ * against the roots in its header.
+ */
 export type VerifyMode = 'digest' | 'strict'
 
-/** The frame's identity from its feed records. */
+/** What the feed records of a frame declare about it. */
 type ExpectedFrame = Omit<CompleteFrame, 'producer'>
 
 /** The result of `checkFrame`. */
@@ -65,8 +72,9 @@ function findIdentityMismatch(
 }
 
 /**
- * Checks a frame's body and receipts against the roots in its header. Gas and the bloom are compared too, unless
- * the block is without rules or has parts that this release does not know.
+ * Checks a frame's body and receipts against the roots in its header. The header's gas and bloom are compared
+ * too, unless the master had no trusted rules for the block (`withoutRules`), or the block has a field,
+ * transaction or receipt whose layout this release does not know.
  *
  * @returns a description of the first mismatch, or undefined if all match.
  */

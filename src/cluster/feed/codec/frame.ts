@@ -1,7 +1,9 @@
 /**
- * Encodes and decodes frames. A frame is one protobuf message with separately compressed and hashed sections;
- * long frames are split into parts. Decoding checks all digests, the header hash, the transaction hashes, and
- * the form and hash of the delta.
+ * Encodes and decodes frames. A frame is one protobuf message. Its transactions, receipts and delta are each
+ * a section, which is compressed separately and has its own digest (hash). A long frame is split into parts,
+ * each of which is one feed record.
+ *
+ * Decoding checks all digests, the header hash, the transaction hashes, and the form and hash of the delta.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { beforeProblem } from '#ethereum/chain/delta/delta-check.ts'
@@ -208,7 +210,9 @@ function decodeTransactions(
     const hash = section.hashes.subarray(32 * i, 32 * i + 32)
     if (equalBytes(transaction.hash, hash)) continue
 
-    // Adopt the hash in the frame only for a type whose hash a chain may compute differently.
+    // The hash in the frame is not the hash of the transaction's bytes. That is an error for a type that is
+    // known to be hashed that way. For any other type the chain may define the hash differently, so adopt the
+    // one in the frame.
     const isHashKnown = message.withoutRules ? hasMessage(transaction) : !isOpaque(transaction)
     if (isHashKnown) throw malformed(`transaction ${i} does not have the hash in the frame`)
     transactions[i] = { ...transaction, hash }

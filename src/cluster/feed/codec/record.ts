@@ -1,7 +1,9 @@
 /**
- * Encodes and decodes feed records (proto/drover/feed/v1). Readers accept every schema up to the newest that
- * they support, and reject a newer schema or an unknown kind: a reader that skipped such a record would
- * diverge from the rest of its cluster.
+ * Encodes and decodes feed records (proto/drover/feed/v1). Each record names its kind and its schema, which
+ * is the version of its encoding.
+ *
+ * Readers accept every schema up to the newest that they support. They reject a newer schema or an unknown
+ * kind, because a reader that skipped such a record would diverge from the rest of its cluster.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { LEVELS } from '#ethereum/chain/block/frame.ts'
@@ -55,13 +57,17 @@ const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
   fields.map(({ localName }) => localName),
 )
 
-/** Maximum number of parts in one frame. At 900 KB each, they hold three full sections. */
+/**
+ * Maximum number of parts (records) into which one frame may be split. 4,096 parts of 900 KB are 3.7 GB,
+ * enough for a frame whose transactions, receipts and delta each reach their limit of 1 GiB.
+ */
 const PARTS_MAX = 4_096
 /** Maximum number of ancestor hashes with a start block, which is as far back as BLOCKHASH reads. */
 const HASHES_BELOW_MAX = 256
 /**
- * Number of the reserved field of `ClusterSettings` that held the master quorum. Release 0.2.0 writes 1 in it
- * to mean that there is no quorum.
+ * Number of the protobuf field of `ClusterSettings` that held the master quorum, a feature that has been
+ * removed. Release 0.2.0 writes 1 in it to mean that there is no quorum, and a feed with any other value is
+ * rejected.
  */
 const QUORUM_FIELD = 1
 

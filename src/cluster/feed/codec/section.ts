@@ -1,6 +1,6 @@
 /**
- * Packs and unpacks the sections of a frame. Each section is compressed and hashed separately, so a reader
- * decompresses only the sections that it needs.
+ * Packs and unpacks the sections of a frame, such as its transactions, its receipts and its delta. Each
+ * section is compressed and hashed separately, so a reader decompresses only the sections that it needs.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
@@ -19,8 +19,9 @@ export interface Compressor {
 }
 
 /**
- * Maximum size of a decompressed section, which takes over four gigagas to fill. It is not configurable,
- * because every reader of a feed must accept the same frames.
+ * Maximum size of a decompressed section. At 4 gas for the cheapest byte of calldata, 1 GiB takes over four
+ * billion gas to fill. The limit is not configurable, because every reader of a feed must accept the same
+ * frames.
  */
 export const SECTION_BYTES_MAX = 1024 * 1024 * 1024
 

@@ -1,6 +1,7 @@
 /**
- * Detects that a feed has lost its newest records, and decides when readers save the checkpoints from which
- * they recover (docs/decisions/0094).
+ * Detects that a feed has lost its newest records, as it can in a power cut, and decides when readers save
+ * checkpoints (docs/decisions/0094). A checkpoint is a reader's saved progress after one record. After a
+ * loss, the reader goes back to its newest checkpoint whose record is still on the feed.
  *
  * After such a loss, new records reuse the positions of the lost ones. No two records have the same bytes, so
  * if the last record that a reader has read is still at its position, the feed also has all the earlier ones.
@@ -9,11 +10,12 @@ import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 
-/** The number of records between two checkpoints in slot 0. The interval doubles with each further slot. */
+/** The number of records between two consecutive checkpoints. */
 const CHECKPOINT_RECORDS = 128
 /**
- * The slots in which a reader keeps its checkpoints. With 11 of them, the oldest checkpoint is at least
- * 65,536 records back, which is about eight hours with two masters.
+ * The numbered slots in which a reader keeps its checkpoints. Each slot holds one, and is overwritten half as
+ * often as the slot before it. With slots 0 to 10, the oldest checkpoint is at least 128 × 2^9 = 65,536
+ * records back, which is about eight hours with two masters.
  */
 export const CHECKPOINT_SLOTS: readonly number[] = Array.from({ length: 11 }, (_, slot) => slot)
 

@@ -1,7 +1,10 @@
 /**
- * The base block of a feed, which is the parent of its first frame. The base is set when the feed is created.
- * An attached feed is rebased onto a newer block after a gap that no node can fill. Positions and
- * producers carry over, and the head, safe and finalized blocks never move back.
+ * The base block of a feed, which is the parent of its first frame. The feed's first record, the generation
+ * record, sets the base.
+ *
+ * After a gap that no node can fill, a master appends a rebase record, which moves the base of an attached
+ * feed to a newer block. Feed positions and the list of producers (the masters that write records) carry
+ * over, and the head, safe and finalized blocks never move back.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
@@ -40,16 +43,20 @@ export function initialState(
 }
 
 /**
- * Checks whether `producer` may skip blocks with a rebase. The feed must be attached, and no other master may
- * be serving, because a master that is merely behind the others must use their frames.
+ * Checks whether the master `producer` may skip blocks with a rebase. The feed must be attached, and no other
+ * live master may report the phase `serving`. If one does, `producer` is merely behind, and must use that
+ * master's frames.
  */
 export function mayRebase(state: FeedState, producer: string): boolean {
   return state.startBlockNumber !== null && !othersServe(state, producer)
 }
 
 /**
- * Applies a rebase record, or returns no effects if the record does not qualify. Several masters may write
- * one for the same gap. The first moves the head, so the later ones no longer match it and are ignored.
+ * Applies a rebase record if its producer may rebase, the record names the current head as the block before
+ * the gap, and the new base is higher than any head so far. Otherwise it returns no effects.
+ *
+ * Several masters may write a record for the same gap. The first moves the head, so the later ones no longer
+ * name the current head and are ignored.
  */
 export function applyRebase({ state, tree }: MachineState, producer: string, rebase: Rebase): FeedEffect[] {
   const { after, base, startBlock } = rebase
@@ -62,7 +69,7 @@ export function applyRebase({ state, tree }: MachineState, producer: string, reb
   state.highest = base.number
   state.leader = undefined
 
-  // Discard what is known about the frames and head events before the gap.
+  // Discard what is known about the frames and the masters' reported heads from before the gap.
   state.firstFrames = []
   delete state.healingTo
   for (const each of state.producers.values())

@@ -1,7 +1,13 @@
 /**
- * Claims decide which master publishes a block: the one whose claim is first on the feed
- * (docs/internals/fork-choice.md#publishing-once). They only reorder the ranking for that block, and never affect the
- * head. A lost or forgotten claim costs a grace period or a duplicate frame, so checkpoints omit them.
+ * Claims decide which master publishes a block (docs/internals/fork-choice.md#publishing-once).
+ *
+ * Masters take turns by rank. The master of rank 0 publishes a block's frame at once. One of rank r waits for
+ * r grace periods, each long enough for an append to be read back, and publishes the frame only if it is
+ * still missing. A claim is a master's announcement on the feed that it is about to publish a block. The
+ * first master to claim a block gets rank 0 for it.
+ *
+ * Claims never affect the head. A lost or forgotten claim costs only a grace period or a duplicate frame, so
+ * a master does not save claims across a restart.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { isHealFrame } from '#ethereum/chain/block/frame.ts'
@@ -10,8 +16,8 @@ import type { FeedMachine } from './machine.ts'
 import { type Candidate, FRAMES_MAX, type Turn } from './publish-queue.ts'
 
 /**
- * Maximum number of remembered claims, which is enough for the full queues of several masters. The oldest is
- * forgotten first.
+ * Maximum number of remembered claims, which is enough for four masters that each have the maximum number of
+ * frames waiting to be published. The oldest claim is forgotten first.
  */
 const CLAIMS_MAX = 4 * FRAMES_MAX
 
@@ -24,13 +30,16 @@ export class Claims {
   /** The masters whose latest heartbeat has `usesClaims`. */
   readonly #supporters = new Set<string>()
 
-  /** @param hasRules returns whether a master has trusted rules */
+  /**
+   * @param hasRules returns whether a master has trusted rules, which means that it can execute the chain's
+   *   current blocks with a rule set that is known to be right
+   */
   constructor(self: string, hasRules: (id: string) => boolean) {
     this.#self = self
     this.#hasRules = hasRules
   }
 
-  /** Processes a record from a master's current incarnation. */
+  /** Processes a record. The caller must leave out the records of a master's earlier runs. */
   step({ producer, body }: FeedRecord): void {
     if (body.kind === 'heartbeat') {
       if (body.usesClaims) this.#supporters.add(producer)
@@ -51,8 +60,11 @@ export class Claims {
   }
 
   /**
-   * Returns this master's rank for a frame and whether it may claim the block, or undefined while it has no
-   * rank.
+   * Returns this master's rank for a frame and whether it may claim the block, or undefined until the feed
+   * has a record from this master.
+   *
+   * The rank is the master's place in the publishing order, after the block's first claimant has been moved
+   * to the front. A master is serving if its latest heartbeat has that phase.
    */
   turn({ block, level, withoutRules }: Candidate, machine: FeedMachine): Turn | undefined {
     const self = this.#self
@@ -74,11 +86,13 @@ export class Claims {
     if (claimant !== undefined && claimant !== self && eligible.includes(claimant))
       return { rank: order.indexOf(claimant) > rank ? rank + 1 : rank }
 
-    // Keep the plain rank if no other master could claim the block, or if this master's claim would not count.
+    // Keep the rank from the publishing order if no other master could claim the block, or if this master's
+    // claim would not count.
     if (eligible.length < 2 || !eligible.includes(self)) return { rank }
 
-    // A frame without rules gains nothing from a claim, because it must not overtake a frame with rules. If this master
-    // has claimed the block already, the masters ranked ahead of it wait one grace period longer, so it does too.
+    // Do not claim a frame that was derived without trusted rules, because it must not overtake a frame with
+    // them. If this master has claimed the block already, the masters ranked ahead of it wait one grace
+    // period longer, so it does too.
     if (withoutRules && trusted.length > 0) return { rank: claimant === self && rank > 0 ? rank + 1 : rank }
 
     if (claimant === self) return { rank: 0 }

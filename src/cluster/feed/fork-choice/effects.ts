@@ -1,4 +1,9 @@
-/** The output of fork choice: effects that a feed reader must execute, in order, after each record. */
+/**
+ * The output of fork choice: effects that a feed reader must execute, in order, after each record.
+ *
+ * A producer is the master that wrote a record. It publishes a frame in one or more parts, each of which is a
+ * record, and the frame is complete once its last part is on the feed.
+ */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Level } from '#ethereum/chain/block/frame.ts'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -17,13 +22,13 @@ export interface CompleteFrame {
 export type FeedEffect =
   /** The feed's first generation record. It defines the feed. */
   | { readonly kind: 'adopted'; readonly cluster: string; readonly generation: Generation }
-  /** This record's part belongs to the unfinished frame of its producer: keep its bytes. */
+  /** This record is the next part of the frame that its producer is publishing: keep its bytes. */
   | { readonly kind: 'partKept'; readonly producer: string; readonly index: number }
   /** Drop the kept parts of a producer. */
   | { readonly kind: 'partsDropped'; readonly producer: string }
   /**
-   * The producer's kept parts form the first complete frame of a block. Store the frame in the side-chain
-   * store and drop the parts.
+   * The producer's kept parts form the first complete frame of a block. Drop the parts, and store the frame
+   * among the non-canonical blocks, because only a later `headMoved` makes it canonical.
    */
   | { readonly kind: 'frameComplete'; readonly frame: CompleteFrame }
   /**
@@ -50,8 +55,8 @@ export type FeedEffect =
   /** These non-canonical frames can no longer become canonical. */
   | { readonly kind: 'sideDropped'; readonly blocks: readonly BlockRef[] }
   /**
-   * The feed continues at a newer base after a gap. All earlier blocks, frames and parts are void, and all
-   * local state is stale.
+   * The feed has skipped a gap, and continues from a newer block. All earlier blocks, frames and parts are
+   * void, and all local state is stale.
    */
   | { readonly kind: 'rebased'; readonly rebase: Rebase }
   /** Something is wrong that an operator should investigate. */

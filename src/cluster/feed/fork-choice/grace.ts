@@ -1,13 +1,16 @@
 /**
- * The publishing grace period: how long a master waits for each master ranked before it. It is derived from
- * the master's own read-back times (docs/internals/fork-choice.md).
+ * The grace period: how long a master waits for each master that is ahead of it in the publishing order,
+ * before it publishes a block itself (docs/internals/fork-choice.md).
+ *
+ * The period is derived from the master's own read-back times. A read-back time is how long it takes from the
+ * start of an append until the master reads those records from the feed.
  */
 
 /** The minimum grace period. It also applies before the first read-back. */
 export const GRACE_MS_MIN = 50
 /**
- * The maximum grace period, in block times. It bounds the delay after the master that claimed a block has
- * failed. A claimant that takes longer than this is not waited for.
+ * The maximum grace period, in block times. It bounds the delay of a block if the master that has claimed the
+ * right to publish it fails. A master that takes longer than this is not waited for.
  */
 const BLOCK_TIMES_MAX = 0.5
 /** Number of recent appends whose read-back times are sampled. */
@@ -37,8 +40,7 @@ export class ReadBackTimes {
   }
 
   /**
-   * Returns the grace period g of docs/internals/fork-choice.md: twice the p99, capped at half a block time, and at
-   * least `GRACE_MS_MIN`.
+   * Returns the grace period: twice the p99, capped at half a block time, and at least `GRACE_MS_MIN`.
    *
    * @param blockTimeMs undefined while the block time is unknown
    */

@@ -1,9 +1,16 @@
 /**
- * The fork choice rule: decides whether a producer's latest head event moves the cluster's head. The result
+ * The fork choice rule: decides whether a producer's latest head event moves the cluster's head. A producer
+ * is a master, and a head event is a record with the head, safe and finalized blocks of its node. The result
  * depends only on the records and their order, so every reader reaches the same decision.
  *
- * Numbers in comments refer to the rules in docs/internals/fork-choice.md, where H is the cluster's head, F the floor
- * and X the event's head.
+ * In the comments, H is the cluster's head and X the event's head. F is the floor, at or below which no block
+ * is ever undone: the finalized block, or the feed's first block (its base) if that is higher. The rules are
+ * numbered as in docs/internals/fork-choice.md, and the first that matches applies:
+ *
+ * 1. If X conflicts with F, H stays.
+ * 2. If X is H or one of its ancestors, H stays, unless a dev node was rewound.
+ * 3. If X descends from H, H moves to X.
+ * 4. If X is on another branch, H moves to X only in the four cases that `wins` lists.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Alarm, FeedEffect } from './effects.ts'
@@ -22,8 +29,8 @@ export const DOWN_AFTER_HEARTBEATS = 3
 const CLEARLY_AHEAD = 2
 
 /**
- * Evaluates a head event and returns its effects. Returns undefined while frames between the event's head
- * and the canonical chain are missing; the event then stays parked.
+ * Evaluates a head event and returns its effects. Returns undefined while frames between the event's head and
+ * the canonical chain are missing. The event is then parked, and is evaluated again when a frame arrives.
  */
 export function evaluateHeadEvent(
   state: FeedState,
@@ -67,7 +74,10 @@ export function isLeaderDown({ leader: id, producers }: FeedState): boolean {
   )
 }
 
-/** Lists the masters whose phase is `serving` and that are not silent. */
+/**
+ * Lists the masters whose latest heartbeat has the phase `serving`, except those that have fallen silent (see
+ * `isSilent`).
+ */
 export function servingProducers(state: FeedState): [string, ProducerState][] {
   return [...state.producers].filter(
     ([id, producer]) => producer.phase === 'serving' && !isSilent(state, id, producer),
@@ -90,8 +100,10 @@ function isCutOffByFloor(state: FeedState, missing: BlockRef): boolean {
 }
 
 /**
- * Raises the alarm for a head that conflicts with F, unless the event may simply be late. A master that was cut off
- * from the feed publishes its queued heads afterwards, including those that a reorg has replaced since.
+ * Raises the alarm for a head that conflicts with F, unless the event may simply be late. A master that was
+ * cut off from the feed publishes its queued heads afterwards, including those that a reorg has replaced
+ * since. An event counts as late if X is no higher than the highest head so far, and the event finalizes no
+ * block outside the canonical chain.
  */
 function conflict(
   state: FeedState,
@@ -124,7 +136,14 @@ function isRewind(state: FeedState, id: string, { head }: StoredHeadEvent): bool
   )
 }
 
-/** Rules 3 and 4: checks whether H moves to X, which is not canonical. */
+/**
+ * Rules 3 and 4: checks whether H moves to X, which is not canonical. It does if X descends from H (3), or if
+ * any of these holds:
+ * - 4a: the event finalizes a block that is on X's branch but not on H's.
+ * - 4b: the event is from the leader.
+ * - 4c: X is higher than H, and the leader is down.
+ * - 4d: X is at least `CLEARLY_AHEAD` blocks above the highest head so far.
+ */
 function wins(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent, path: Joined): boolean {
   const { head } = event
   if (sameBlock(path.at, state.head)) return true // 3
@@ -215,15 +234,19 @@ function updateFinality(state: FeedState, tree: BlockTree, id: string, event: St
   return [{ kind: 'finalityMoved', safe: state.safe, finalized: state.finalized }]
 }
 
-/** Checks whether the canonical safe block that a producer reports with `head` replaces the cluster's. */
+/**
+ * Checks whether the canonical block `safe`, which the master `id` reports together with `head`, replaces the
+ * cluster's safe block. A serving master may always raise the safe block. It may lower it only if no serving
+ * master reports a higher one.
+ */
 function movesSafe(state: FeedState, id: string, head: BlockRef, safe: BlockRef): boolean {
   if (safe.number === state.safe.number) return false
 
   const serving = new Map(servingProducers(state))
   if (safe.number > state.safe.number) {
     // Accept a higher safe block from a master that is not serving only if no master is serving and its head
-    // is H. Each of its heartbeats re-evaluates its last event, whose safe block may have been withdrawn
-    // since.
+    // is H. Its last event is evaluated again at each of its heartbeats, and may name a safe block that the
+    // other nodes have withdrawn since.
     const { phase = 'serving' } = state.producers.get(id) ?? {}
     return phase === 'serving' || (serving.size === 0 && sameBlock(head, state.head))
   }

@@ -1,5 +1,6 @@
 /**
- * Maintenance leases decide which node may stall (docs/internals/fork-choice.md; P6 in docs/internals/promises.md).
+ * A maintenance lease permits one node to stall, for example while it compacts its database. This file
+ * decides which node gets one (docs/internals/fork-choice.md; P6 in docs/internals/promises.md).
  *
  * A master requests a lease with a feed record, and every reader derives the same decision at that record,
  * without clocks or messages between masters. Leases count nodes, not masters, because all masters of one
@@ -18,8 +19,9 @@ const BEHIND_MAX = 3
 /** Maximum number of tracked masters, and of remembered lease decisions. The oldest are evicted first. */
 const KEPT_MAX = 64
 /**
- * A master is forgotten once it has been silent for this many heartbeats of the others, which is a day, or
- * less if blocks are under two seconds apart. Time without any master, or without the feed, does not count.
+ * A master is forgotten once it has been silent while another has sent this many heartbeats. At one heartbeat
+ * per second, that is a day. It is less if blocks are under two seconds apart, because a master then sends
+ * two heartbeats per block. Time without any master, or without the feed, does not count.
  */
 export const FORGOTTEN_AFTER_HEARTBEATS = 86_400
 
@@ -55,7 +57,9 @@ interface Master {
   lastPosition: number
   /** Positions of its last three heartbeats, ascending. */
   lastHeartbeats: number[]
-  /** Logical time of its latest record. It advances with the heartbeats of the fastest master. */
+  /**
+   * Logical time of its latest record. That time counts the heartbeats of the master that sends them fastest.
+   */
   seenAt: number
 }
 
@@ -98,7 +102,7 @@ export class Leases {
   }
 
   /**
-   * Processes a record from a master's current incarnation.
+   * Processes a record. The caller must leave out the records of a master's earlier runs.
    *
    * @param highest number of the cluster's head
    */

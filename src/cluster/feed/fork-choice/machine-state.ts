@@ -2,6 +2,9 @@
  * The state of the fork choice machine and its encoding, which is stored with every block and included in
  * snapshots. The bytes are versioned and deterministic. They are small, because they contain no frames and
  * the canonical chain comes from the store.
+ *
+ * A producer is a master that writes to the feed, and a head event is its record of its node's head, safe and
+ * finalized blocks. The base is the block from which the feed starts.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Level } from '#ethereum/chain/block/frame.ts'
@@ -18,7 +21,9 @@ const VERSION = 1
 export type StoredHeadEvent = Omit<HeadEvent, 'kind'>
 
 export interface ProducerState {
+  /** Increases each time that the master restarts. */
   epoch: number
+  /** A random number that distinguishes two processes with the same id and epoch. */
   incarnation: bigint
   /** True once the alarm `duplicateId` has been raised for a second incarnation in this epoch. */
   twinReported: boolean
@@ -33,7 +38,10 @@ export interface ProducerState {
    * evaluated.
    */
   event: { readonly position: number; readonly event: StoredHeadEvent; judged: boolean } | undefined
-  /** The frame that it is in the middle of publishing, with the number of parts received. */
+  /**
+   * The frame that it is in the middle of publishing, with the number of its parts (records) that have been
+   * read.
+   */
   unfinished: (Omit<FramePart, 'kind' | 'index' | 'bytes'> & { received: number }) | undefined
 }
 
@@ -51,7 +59,9 @@ export interface FeedState {
   startBlockNumber: number | null
   /** True if the head may be rewound, as configured in the feed's settings. */
   allowRewind: boolean
-  /** The highest schema of all records so far, which is the one that masters write. */
+  /**
+   * The highest schema (version of the encoding) of all records so far, which is the one that masters write.
+   */
   schema: number
   head: BlockRef
   /** The safe and finalized heads reported by the nodes. They may be below the base of the feed. */
@@ -81,7 +91,9 @@ export interface StoredState {
   readonly side: readonly SideBlock[]
 }
 
-/** Serialises the fork-choice state and its side blocks. */
+/**
+ * Serialises the fork-choice state and its side blocks, which are the non-canonical blocks that have a frame.
+ */
 export function encodeState({ state, side }: StoredState): Uint8Array {
   // List the fields explicitly, so that the order of the keys does not depend on the order in which they were
   // set.
@@ -132,7 +144,8 @@ export function decodeState(bytes: Uint8Array): StoredState {
   try {
     const { version, producers, side, agree, fenced, ...rest } = JSON.parse(fromUtf8(bytes))
 
-    // Reject other versions, and the fields `agree` and `fenced` of features that have been removed.
+    // Reject other versions. Also reject a state that uses a removed feature: a quorum of masters (`agree`),
+    // or `drover fence` (`fenced`).
     if (version !== VERSION)
       throw new Error(`it has version ${version}, but this release reads version ${VERSION}`)
     if (agree > 1 || fenced?.length > 0)

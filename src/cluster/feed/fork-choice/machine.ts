@@ -3,6 +3,11 @@
  * the effects that the reader must execute; it never reads a frame's content. Its decisions depend only on
  * the records and their order, so all readers agree, even those that start from a stored state.
  * docs/internals/fork-choice.md is the specification.
+ *
+ * The first record of a feed is its generation record, which names the base: the block from which the feed
+ * starts. Masters, here called producers, then append frames, heartbeats and head events. A frame may take
+ * several records, its parts, and is complete once the last is read. A head event reports the head, safe and
+ * finalized blocks of the producer's node.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -58,28 +63,34 @@ export interface FeedMachine {
   rollbacks(): Rollbacks
   /** Returns the producer whose head event last moved the head, if any. */
   leader(): string | undefined
-  /** The schema that masters write: the highest on the feed. Undefined until the generation record. */
+  /**
+   * Returns the schema (version of the encoding) that masters write: the highest on the feed. Undefined until
+   * the generation record.
+   */
   schema(): number | undefined
   /**
-   * Returns the masters by rank, from the viewpoint of master `id`. That master is not listed until the feed
-   * has a record from it.
+   * Returns the masters in the order in which they take turns to publish a block, from the viewpoint of
+   * master `id`. That master is not listed until the feed has a record from it.
    *
    * @param hasRules returns whether a master has trusted rules
    */
   publishingOrder(id: string, hasRules: (id: string) => boolean): readonly string[]
   /**
-   * The master that ranks first, from the viewpoint of master `id`. Undefined until the feed has a
-   * master.
+   * Returns the master that is first in the publishing order if trusted rules are disregarded, from the
+   * viewpoint of master `id`. Undefined until the feed has a master.
    */
   first(id: string): string | undefined
   /**
-   * True if a rebase by this master would be accepted now: the feed is attached, and no other master is
-   * serving.
+   * Returns true if this master may skip a gap by moving the base to a newer block (a rebase): the feed is
+   * attached, and no other master is serving.
    */
   mayRebase(id: string): boolean
   /** The block in a master's latest head event, which need not be the cluster's head. */
   headOf(id: string): BlockRef | undefined
-  /** The position of a master's latest accepted record. Undefined once the master is evicted. */
+  /**
+   * Returns the position of a master's latest accepted record. Undefined once the master is evicted (see
+   * `PRODUCERS_MAX`).
+   */
   positionOf(id: string): number | undefined
   /** True if the master's latest heartbeat has the phase `serving`. */
   isServing(id: string): boolean
@@ -257,8 +268,9 @@ function applyRecord({ state, tree }: MachineState, position: number, record: Fe
 }
 
 /**
- * Finds or adds the producer of a record. `producer` is undefined if the record is from an older epoch or
- * from a second process with the same id.
+ * Finds or adds the producer of a record. Each restart of a master raises its epoch, and each process has a
+ * random incarnation. `producer` is undefined if the record is from an older epoch, or from a second
+ * incarnation in the current one, which means that two processes use the same id.
  */
 function resolveProducer(
   state: FeedState,
@@ -319,7 +331,10 @@ function alarm(what: Alarm): FeedEffect {
   return { kind: 'alarm', alarm: what }
 }
 
-/** Evaluates a producer's latest head event, if it has one. The event stays parked while frames are missing. */
+/**
+ * Evaluates a producer's latest head event, if it has one. While frames between its head and the canonical
+ * chain are missing, the event is parked until `evaluateParked` retries it.
+ */
 function evaluateLatest(
   state: FeedState,
   tree: BlockTree,

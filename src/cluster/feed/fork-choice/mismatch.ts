@@ -1,7 +1,7 @@
 /**
  * Detects that two masters have derived different changes for one block (decision 103). Correct masters
- * derive the same delta, whatever their nodes and sources are. A master whose delta differs from those on the
- * feed publishes its own frame too, which exposes the mismatch.
+ * derive the same delta, whichever nodes and change sources they use. A master whose delta differs from those
+ * on the feed publishes its own frame too, which exposes the mismatch.
  *
  * A mismatch does not affect fork choice, because the first complete frame wins. It is kept in the fork
  * choice state so that every reader of the feed reports it, even after a restart, until a new generation

@@ -1,12 +1,16 @@
 /**
  * A master's queue of frames and head events, and the rules that let masters publish each block only once
- * (docs/internals/fork-choice.md).
+ * (docs/internals/fork-choice.md). A head event is a record with the head, safe and finalized blocks of the
+ * master's node.
  *
- * Every master proves every block, and claims it shortly before the proof is due. The first claimant has rank
- * 0 for that block (`claims.ts`) and publishes immediately. A master of rank r publishes after r grace
- * periods. A master skips a frame only after reading back a complete frame of the same block with the same
- * delta, so no block is lost if a master dies mid-frame. The queue's order is the feed's order: parents
- * precede children, and a head follows its frame. Time, rank and the set of complete frames are passed in as
+ * Every master proves every block. Shortly before it expects the proof, it claims the block, by announcing on
+ * the feed that it will publish it. The first claimant has rank 0 for that block (`claims.ts`) and publishes
+ * immediately. A master of rank r waits for r grace periods, each long enough for an append to be read back
+ * from the feed.
+ *
+ * A master skips a frame only after reading back a complete frame of the same block with the same delta, so
+ * no block is lost if a master dies mid-frame. The queue's order is the feed's order: parents precede
+ * children, and a head follows its frame. Time, rank and the set of complete frames are passed in as
  * arguments.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
@@ -131,8 +135,8 @@ export class PublishQueue<F extends ProvenFrame> {
   #proving: { readonly block: BlockRef; readonly sinceMs: number } | undefined
   #provingTimesMs: number[] = []
   /**
-   * The properties of the last proven frame. A block that is claimed before its proof is assumed to have the
-   * same.
+   * The level of the last proven frame, and whether it was derived without trusted rules. A block that is
+   * claimed before its proof is assumed to be alike in both.
    */
   #lastKind: Omit<Candidate, 'block'> = { level: 'root' }
   /**
@@ -279,7 +283,11 @@ export class PublishQueue<F extends ProvenFrame> {
     return frames >= FRAMES_MAX || this.#items.length >= ITEMS_MAX
   }
 
-  /** Sets `#resumedMs` if the time since the last decision shows that the process was suspended. */
+  /**
+   * Sets `#resumedMs` if the time since the last decision shows that the process was suspended. If
+   * `SLOW_READS_MAX` long pauses in a row were spent reading the feed, the feed is slow, and the pause does
+   * not count as a suspension.
+   */
   #detectSuspension({ nowMs, openSinceMs }: PublishContext): void {
     const isLate = nowMs - (this.#polledMs ?? openSinceMs) > SUSPENDED_AFTER_MS
     const wasReading = this.#caughtUpMs === this.#polledMs
@@ -289,7 +297,13 @@ export class PublishQueue<F extends ProvenFrame> {
     this.#polledMs = nowMs
   }
 
-  /** Returns the action that must precede publishing a frame, or undefined if it may be published now. */
+  /**
+   * Returns the action that must precede publishing a frame, or undefined if it may be published now.
+   *
+   * Rank 0 publishes at once. Rank r waits for r grace periods, counted from the latest of the proof, the
+   * append of its own claim, and the opening of the connection. It then reads the feed to its end, to see
+   * whether the frame is still missing.
+   */
   #hold(frame: F, provenMs: number, context: PublishContext): PublishAction<F> | undefined {
     const { nowMs, graceMs, openSinceMs } = context
     const turn = context.turn(frame)

@@ -1,7 +1,11 @@
 /**
- * Ranks masters in the order in which they publish an unclaimed block (docs/internals/fork-choice.md). The
- * ranking depends only on the feed, so masters that have read the same records agree. If one master has read
- * further than another, both may publish; readers then use the first frame.
+ * Ranks masters in the order in which they take turns to publish a block, unless one of them has claimed that
+ * block on the feed (docs/internals/fork-choice.md). The ranking depends only on the feed, so masters that
+ * have read the same records agree. If one master has read further than another, both may publish; readers
+ * then use the first frame.
+ *
+ * A master is serving if its latest heartbeat has that phase. It is silent once another master has sent three
+ * heartbeats since its last record. The leader is down if it is silent or not serving.
  */
 import type { FeedState } from './machine-state.ts'
 import { isLeaderDown, isSilent, servingProducers } from './head-selection.ts'
@@ -25,8 +29,10 @@ export function ranking(state: FeedState, self: string): string[] {
 }
 
 /**
- * Returns the order in which masters publish frames. The first frame of a block decides whether replicas run calls
- * at it, so serving masters with trusted rules come before the others, even before the leader.
+ * Returns the order in which masters publish frames. Replicas execute calls at a block only if its first
+ * frame came from a master with trusted rules, one whose rule set is known to be right for the chain. So if
+ * the first master in the ranking has none, the serving masters that have them move to the front, even ahead
+ * of the leader.
  */
 export function publishingOrder(state: FeedState, self: string, hasRules: (id: string) => boolean): string[] {
   const ranked = ranking(state, self)

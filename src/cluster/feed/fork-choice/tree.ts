@@ -1,7 +1,10 @@
 /**
- * The block tree of fork choice. It holds all blocks with a complete frame, namely the retained part of the
- * canonical chain and the side blocks above the floor, and finds paths between them. It contains no fork
- * choice rules.
+ * The block tree of fork choice. It holds the blocks whose whole frame is on the feed, and finds paths
+ * between them. It contains no fork choice rules.
+ *
+ * Those blocks are the retained part of the canonical chain, and the non-canonical (side) blocks above the
+ * floor. The floor is the block at or below which nothing is ever undone, which is normally the finalized
+ * block.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -22,7 +25,10 @@ export function sideBlocksRetainedAbove(floorNumber: number, highest: number): n
   return Math.max(floorNumber, highest - RETAINED_BLOCKS)
 }
 
-/** Returns the number of the lowest canonical block that the tree retains. */
+/**
+ * Returns the number of the lowest canonical block that the tree retains. The tree reaches down to the floor,
+ * but at least `RETAINED_BLOCKS` and at most `REMEMBERED_BLOCKS_MAX` below the highest head so far.
+ */
 export function canonicalRetainedFrom(floorNumber: number, highest: number): number {
   return Math.min(highest - RETAINED_BLOCKS, Math.max(floorNumber, highest - REMEMBERED_BLOCKS_MAX))
 }

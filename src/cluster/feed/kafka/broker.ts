@@ -1,6 +1,8 @@
 /**
- * A Kafka broker at one address. Its main request fetches the broker's view of a topic. That request doubles
- * as a heartbeat, which measures the round trip and keeps the broker's row in the table of peers up to date.
+ * A Kafka broker at one address. Its main request fetches the broker's view of a topic, which is the topic's
+ * metadata as that broker knows it. That request doubles as a heartbeat. It measures the round trip, and
+ * updates the broker's row in the table of peers, from which the cluster's status lists this process's
+ * connections.
  */
 import { createResolver, type Resolve } from '#base/io/node/net/resolver.ts'
 import type { PeerId, PeerTable } from '#cluster/net/peers.ts'

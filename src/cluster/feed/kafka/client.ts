@@ -1,7 +1,9 @@
 /**
  * The brokers of a Kafka cluster, and the requests that find and manage a topic. The client depends on no
- * single broker. It queries all addresses at once, and if their views of a partition differ, it uses the one
- * with the highest leader epoch.
+ * single broker. It asks all addresses at once for their view, which is the topic's metadata as that broker
+ * knows it. If the views differ, it uses the one with the highest leader epoch.
+ *
+ * In this file, a replica is a broker's copy of the topic's partition.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { KafkaSecurity } from './address.ts'

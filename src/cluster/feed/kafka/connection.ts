@@ -21,8 +21,9 @@ import { kafkaLimits } from './limits.ts'
 const CHECK_MS = 250
 const SILENT_MS_MIN = kafkaLimits.kafkaSilenceTimeoutMs.value
 /**
- * How many round-trip timeouts of silence are tolerated on a slow path. Connecting takes several round trips
- * before the first byte of a response.
+ * On a slow path, silence is tolerated for this many round-trip timeouts, each of which is the time after
+ * which an immediate response is overdue. Connecting takes several round trips before the first byte of a
+ * response.
  */
 const SILENT_TIMEOUTS = 4
 /**

@@ -1,5 +1,6 @@
 /**
- * The one partition of a feed's topic: sends requests to its leader, and follows that leader from broker to broker.
+ * The one partition of a feed's topic: sends requests to its leader, and follows that leader from broker to
+ * broker. In this file, leader and replica are Kafka's terms for the brokers that hold the partition.
  *
  * A leader that is cut off from the other brokers does not know that it was replaced, and keeps responding
  * with a log that no longer grows. Every replica of the partition is therefore probed. As soon as one reports
@@ -85,10 +86,10 @@ export class KafkaPartition {
   /**
    * Returns the first retained position, and a position after every record that was readable when this call began.
    *
-   * Two things keep the end from being stale. A new leader refuses to report one until it has caught up with
-   * its predecessor's (KIP-207). A leader that has been replaced is detected by querying the followers: a
-   * record of a later epoch is on at least `min.insync.replicas` brokers, and enough followers are queried to
-   * include one of them.
+   * Two things keep the end from being stale. First, a new leader refuses to report an end until it has
+   * caught up with the end that its predecessor had reported (KIP-207). Second, this call asks followers
+   * whether the leader has been replaced. A record of a later leader epoch is on at least
+   * `min.insync.replicas` brokers, and enough followers are asked to include one of them.
    */
   async offsets(): Promise<LogBounds> {
     const { leader, leaderEpoch, replicas } = this.#topic

@@ -141,8 +141,9 @@ class KafkaLog implements TrimmableLog {
   }
 
   /**
-   * Checks, before a channel connects, that the newest record read so far is still on the feed. A broker may
-   * have restarted since the last request, and lost its newest records.
+   * Checks that the newest record read so far is still on the feed. It runs before a channel, which is one of
+   * the named connections to the partition's leader, connects. A broker may have restarted since the last
+   * request, and lost its newest records.
    *
    * @throws Fault feed/lost, upon which the caller opens a new log and compares it with what it has read
    */

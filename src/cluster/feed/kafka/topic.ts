@@ -1,6 +1,6 @@
 /**
  * Creates a feed's Kafka topic with the required settings, or validates an existing topic and reports the
- * command that corrects its settings.
+ * command that corrects its settings. In this file, the replicas of a topic are the brokers' copies of it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode } from '#base/lib/fault.ts'
@@ -175,8 +175,11 @@ export async function inspectTopic(
 
 /**
  * Creates the topic with as many replicas as the cluster allows, up to three, and waits until the brokers
- * list it. Returns undefined if they do not in time. The number of replicas is found by trying, because
- * brokers do not list one that is down, and only the controller knows how many there are.
+ * list it. Returns undefined if they do not in time. With three or more bootstrap addresses, it accepts no
+ * fewer than three replicas.
+ *
+ * The number of replicas is found by trying, because brokers do not list one that is down, and only the
+ * controller knows how many there are.
  */
 async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopic | undefined> {
   const fewest = client.bootstrap.length >= REPLICAS_WANTED ? REPLICAS_WANTED : 1

@@ -1,6 +1,7 @@
 /**
- * Assembles frames from their parts. Each producer has at most one unfinished frame, and the first complete
- * frame of a block wins.
+ * Assembles frames from their parts, each of which is one feed record. Each producer (master) has at most one
+ * unfinished frame. The first complete frame of a block wins, and joins the tree of blocks from which fork
+ * choice selects the head.
  */
 import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import { detectMismatch, recordFirstFrame } from '#cluster/feed/fork-choice/mismatch.ts'
@@ -10,7 +11,10 @@ import type { FramePart } from './records.ts'
 import { type BlockTree, sideBlocksRetainedAbove } from '#cluster/feed/fork-choice/tree.ts'
 import { fitsParent } from '#cluster/feed/fork-choice/healing.ts'
 
-/** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
+/**
+ * Processes one part, and returns the effects that the feed's reader must execute. If they contain
+ * `frameComplete`, the frame is already in the tree.
+ */
 export function addPart(
   state: FeedState,
   tree: BlockTree,
@@ -57,7 +61,11 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
   )
 }
 
-/** Checks whether the tree would accept a frame: its block is recent, has no frame yet, and fits its parent. */
+/**
+ * Checks whether the tree would accept a frame: its block is recent enough to become canonical, it has no
+ * frame yet, and its level may follow that of its parent, which is restricted only around a gap that is being
+ * healed.
+ */
 function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 'producer'>): boolean {
   const { block } = frame
   return (
@@ -75,8 +83,8 @@ function complete(
   producer: ProducerState,
   unfinished: NonNullable<ProducerState['unfinished']>,
 ): FeedEffect[] {
-  // Check again, because another producer may have completed its frame since the first part, or the floor may
-  // have risen.
+  // Check again, because since the first part another producer may have completed its frame, or a block at
+  // this height may have been finalized.
   if (!isWanted(state, tree, unfinished))
     return [...detectMismatch(state, id, unfinished), ...dropUnfinished(id, producer)]
 

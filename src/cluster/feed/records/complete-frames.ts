@@ -1,8 +1,10 @@
 /**
  * Tracks which blocks have a complete frame on the feed, and with which deltas, so that a master can check
- * whether it still has to publish a frame. All deltas of a block count, not only the first, because a master
- * with a different delta publishes its own frame too. Recent blocks are tracked individually; older ones need
- * no frame.
+ * whether it still has to publish a frame. A frame is complete once its producer, the master that publishes
+ * it, has appended all of its parts (records).
+ *
+ * All deltas of a block count, not only the first, because a master with a different delta publishes its own
+ * frame too. Recent blocks are tracked individually; older ones need no frame.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -14,7 +16,10 @@ import type { FeedRecord, FramePart } from './records.ts'
  */
 const REMEMBERED_BLOCKS = 1_024
 
-/** The latest incarnation (process run) of a producer. */
+/**
+ * The latest run of a producer. `epoch` increases with each restart, and `incarnation` is a random number
+ * that distinguishes two processes with the same id and epoch.
+ */
 export interface ProducerIncarnation {
   readonly epoch: number
   readonly incarnation: bigint
@@ -74,7 +79,9 @@ export class CompleteFrames {
     return true
   }
 
-  /** Forgets all frames, complete or not, because the feed continues at a newer base. */
+  /**
+   * Forgets all frames, complete or not, because the feed has skipped a gap and continues from a newer block.
+   */
   restart(): void {
     this.#complete.clear()
     for (const current of this.#incarnations.values()) current.unfinished = undefined

@@ -13,8 +13,8 @@ import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 export type FeedRecord = Envelope & { readonly body: RecordBody }
 
 /**
- * The origin of a record. A producer is identified by its id, and each of its restarts begins a new epoch.
- * The incarnation distinguishes two processes with the same id.
+ * The origin of a record. Its producer is the master that wrote it. A producer is identified by its id, and
+ * each of its restarts begins a new epoch. The incarnation distinguishes two processes with the same id.
  */
 export interface Envelope {
   /** Version of the record's bytes. Masters write the highest one that is on their feed. */
@@ -134,10 +134,17 @@ export interface HeadEvent {
   readonly previousHead?: BlockHash
   /** The priority fee that the node suggests at this head, in wei per gas. */
   readonly suggestedTip?: number
-  /** Blocks that the producer is about to publish, unless another has claimed them first. Never empty. */
+  /**
+   * Blocks that the producer announces it is about to publish, so that other masters wait for it. Only the
+   * first claim of a block counts. Never empty.
+   */
   readonly claims?: readonly BlockHash[]
 }
 
+/**
+ * The phases of a master. It is `serving` while it keeps up with its node and can lead the cluster, and `syncing`
+ * while it cannot. It is `maintaining` during maintenance of its node, and `draining` while it shuts down.
+ */
 export const PHASES = ['syncing', 'serving', 'maintaining', 'draining'] as const
 export type Phase = (typeof PHASES)[number]
 
@@ -155,8 +162,8 @@ export interface Heartbeat {
     readonly enode?: string
   }
   /**
-   * The forks that the node has scheduled after the feed's first block, and all unknown or untested ones. The
-   * field is absent rather than empty.
+   * The forks that the node has scheduled after the feed's first block, and all that this release does not
+   * know or has not been tested on. The field is absent rather than empty.
    */
   readonly forks?: readonly ScheduledFork[]
   /** The number of a block that this master can neither execute nor prove in another way. */
@@ -171,6 +178,7 @@ export interface Heartbeat {
   readonly settings?: ClientSettings
   /** The format of the node's trace_*, if it has those methods. */
   readonly traceFormat?: TraceFormat
+  /** What the master has learned about its rule set by executing blocks, including whether it can be trusted. */
   readonly rules?: RulesRecord
   /** Set if the producer claims blocks, and respects the claims of others. */
   readonly usesClaims?: true
@@ -209,8 +217,8 @@ export interface MaintenanceRelease {
 }
 
 /**
- * Raises the feed's schema to that of this record. It is appended by an operator's command, so its producer
- * is not a master.
+ * Raises the feed's schema, the version in which masters encode their records, to that of this record. It is
+ * appended by an operator's command, so its producer is not a master.
  */
 export interface SchemaRaise {
   readonly kind: 'schemaRaise'

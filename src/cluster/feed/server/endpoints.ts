@@ -5,8 +5,8 @@ import { createMetricsHandler } from '#base/telemetry/metrics/endpoints.ts'
 import type { SegmentedLog } from '#base/io/record-log/segmented-log.ts'
 
 /**
- * Creates the handler for /live and /metrics. The log's bounds, size and segment count are sampled at each
- * scrape.
+ * Creates the handler for /live and /metrics. The log's first and next positions, its size and the number of
+ * its segment files are sampled at each scrape.
  */
 export function createFeedHostEndpoints(log: SegmentedLog, meter: ScrapableMeter): HttpHandler {
   const first = meter.gauge('drover_feed_host_first_position', 'Oldest retained position.')

@@ -1,7 +1,10 @@
 /**
- * The feed host: the only process that writes the embedded log. Other processes append and read through it,
- * over authenticated connections. It applies backpressure: a connection is sent more records only after its
- * reader has consumed most of the previous ones, so a slow reader costs no memory.
+ * The feed host: the only process that writes the feed's log on its disk. Other processes append and read
+ * through it, over authenticated connections.
+ *
+ * A client can also open a tail, for which the host pushes records as they are appended. The host applies
+ * backpressure: it sends at most one window (`TAIL_WINDOW_BYTES`) more than the client has acknowledged, so a
+ * slow reader costs no memory.
  */
 import { assert } from '#base/lib/assert.ts'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -45,7 +48,10 @@ export interface FeedHostOptions {
   readonly listen: ListenAt
   /** The secret of callers that append and read; undefined if all are on this machine. */
   readonly secret: string | undefined
-  /** The secret of callers that may also trim. Without it no caller may trim. */
+  /**
+   * The secret of callers that may also trim, which deletes the oldest records. Without it no caller may
+   * trim.
+   */
   readonly trimSecret: string | undefined
 }
 
@@ -311,8 +317,8 @@ class Client {
   }
 
   /**
-   * Runs sends one at a time, each after the socket has drained most of the earlier ones. At most one window
-   * and one response are buffered.
+   * Runs sends one at a time. Each waits while more than `QUEUED_BYTES_MAX` is queued on the socket, so at
+   * most that much and one further response are buffered.
    */
   #enqueue(send: () => Promise<void>): Promise<void> {
     const queued = this.#sendQueue.then(async () => {

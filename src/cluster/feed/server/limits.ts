@@ -10,7 +10,10 @@ export const feedHostLimits = {
   },
 } as const satisfies LimitTable
 
-/** Size of the first segments of a feed that can be trimmed. Later ones grow with the feed. */
+/**
+ * Size of the first segments (files) of a feed whose oldest records can be deleted. Later segments grow with
+ * the feed.
+ */
 export const SEGMENT_BYTES_MIN = 64 * 1024
 /** Maximum size of a segment. It bounds the time to open the log, which reads its last segment. */
 export const SEGMENT_BYTES_MAX = 64 * 1024 * 1024

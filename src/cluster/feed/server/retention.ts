@@ -1,5 +1,5 @@
 /**
- * Retention for the embedded log: drops the oldest segments when the log exceeds a size or an age.
+ * Retention for a feed host's log: drops the oldest segments (files) when the log exceeds a size or an age.
  *
  * It is off by default and needs a second option that accepts the risk, because unlike `drover snapshot
  * retain` it does not check that a snapshot can replace the records. Age is measured by the segments' start
@@ -37,8 +37,8 @@ export function checkRetention(options: RetentionOptions & { readonly acceptHist
 }
 
 /**
- * Returns why the oldest segment should be dropped, or undefined if it stays. The active segment always
- * stays.
+ * Returns why the oldest segment should be dropped, or undefined if it stays. The active segment, to which
+ * records are being appended, always stays.
  */
 export function dropReason(
   segments: readonly LogSegment[],

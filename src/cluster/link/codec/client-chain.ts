@@ -1,4 +1,7 @@
-/** Codec for the part of a master's status from which gateways can follow its node without the feed. */
+/**
+ * Codec for the part of a master's status that lists its node's recent blocks. With it, gateways can serve
+ * the node's head while the feed or the replicas are stalled.
+ */
 import type { ClientChain } from '#ethereum/chain/block/client-chain.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 

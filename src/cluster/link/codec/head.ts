@@ -1,6 +1,6 @@
 /**
- * Codec for heads on the link. A head appears in every status, and in every request that must be served at a
- * specific head.
+ * Codec for heads on the link. A head appears in every status that a member reports to a gateway, and in
+ * every request that must be served at a specific head.
  */
 import { type HeadMove, MOVE_BLOCKS_MAX } from '#ethereum/chain/block/head-move.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -71,7 +71,10 @@ export function readHead(reader: LinkReader): LinkHead {
   return { position, head, safe, finalized }
 }
 
-/** Maximum number of intermediate heads that a status lists in addition to the current one. */
+/**
+ * Maximum number of passed heads in a status. Those are the heads that were decided shortly before the
+ * current one.
+ */
 export const PASSED_HEADS_MAX = 8
 
 export function writePassedHeads(out: LinkWriter, heads: readonly LinkHead[]): void {
@@ -85,7 +88,11 @@ export function readPassedHeads(reader: LinkReader): readonly LinkHead[] {
   return Array.from({ length: count }, () => readHead(reader))
 }
 
-/** Writes a head move. Block numbers follow from the common ancestor, so only hashes are written. */
+/**
+ * Writes a head move: the blocks that one change of the head has removed and added. Block numbers follow from
+ * the common ancestor, so only hashes are written. A move with too many blocks to list is marked as `cut`,
+ * and has only its position.
+ */
 export function writeMove(out: LinkWriter, { position, change, isDirect }: HeadMove): void {
   out.u64(position).flag(change === 'cut')
   if (change === 'cut') return

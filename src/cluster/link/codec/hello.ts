@@ -26,7 +26,8 @@ export interface Member {
   /** Newest feed record version that the member can read. */
   readonly recordVersion: number
   /**
-   * The part of the chain that a replica stores; undefined means `all`. This field and the following ones are
+   * The part of the chain that a replica stores: `state` (accounts, storage and code), `index` (transactions,
+   * receipts and logs) or `all`, which is also what undefined means. This field and the following ones are
    * encoded as named options, so that a reader can skip the ones that it does not know.
    */
   readonly holds?: Part | undefined

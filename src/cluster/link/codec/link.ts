@@ -2,9 +2,10 @@
  * Link protocol: the messages between a gateway (the caller) and a replica or master (the server), over one
  * message-framed connection.
  *
- * After the handshake for the `link` service (`cluster/net/`), the caller sends requests, and the server sends
- * response pieces and statuses. A message is a one-byte kind followed by a flat little-endian body. Decoders
- * reject any message that the encoder would not produce.
+ * After the handshake for the `link` service (`cluster/net/`), the caller sends requests. The server sends
+ * each response in one or more pieces, and periodically its status, which also serves as its heartbeat. A
+ * message is a one-byte kind followed by a flat little-endian body. Decoders reject any message that the
+ * encoder would not produce.
  */
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { concatBytes } from '#base/lib/bytes.ts'
@@ -48,7 +49,10 @@ export type ToServer =
    */
   | { readonly kind: 'consumed'; readonly id: number; readonly bytes: number }
   | { readonly kind: 'requestFeedEnd'; readonly nonce: number }
-  /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
+  /**
+   * Subscribes to the moves of the cluster's head, each with the blocks that it removes and adds. The recent
+   * moves are sent first.
+   */
   | { readonly kind: 'wantMoves' }
   /**
    * Subscribes to the pending transactions of a master's node, starting with the recent ones. `none`
@@ -86,8 +90,8 @@ export type ToCaller =
    */
   | { readonly kind: 'notHeld'; readonly id: number }
   /**
-   * Reports the cost of a state fetch. It precedes the response, so that a user who disconnects is still
-   * charged.
+   * Reports the cost of a state fetch that the request has caused, in the units in which API keys are
+   * charged. It precedes the response, so that a user who disconnects is still charged.
    */
   | { readonly kind: 'fetching'; readonly id: number; readonly units: number }
   | { readonly kind: 'rejected'; readonly id: number; readonly reason: RejectReason }
@@ -125,13 +129,15 @@ export interface ReplicaStatus {
   readonly kind: 'status'
   readonly phase: LinkPhase
   /**
-   * The feed position before which every decided head is applied. It is one past the last applied position,
-   * but never past a head that is held back.
+   * The feed position before which every change of the head has been applied. It is normally one past the
+   * last applied position. While the replica delays a reorg to a lower head, it does not advance past that
+   * reorg.
    */
   readonly applied: number
   readonly head: LinkHead
   /** Highest block number that any master announced. */
   readonly announcedNumber: number | undefined
+  /** The highest block up to which all blocks are proven at the cluster's level or above. */
   readonly verifiedNumber: number | undefined
   /** Requests running now. */
   readonly inFlight: number
@@ -167,11 +173,15 @@ export interface ReplicaStatus {
    * to distinguish a stall from statuses that the network delayed.
    */
   readonly stalls?: number | undefined
-  /** True if the store has partial state, because it started empty next to a running node. */
+  /**
+   * True if the store started empty next to a running node, so that its own rows have only the keys that have
+   * changed since.
+   */
   readonly hasPartialState?: boolean | undefined
   /**
-   * Oldest backfilled block, below `chainFrom`. Backfill does not lower `chainFrom`, because a gateway
-   * assumes that a response covers all blocks from `chainFrom` on, even if the response predates this status.
+   * The oldest block that backfill, the download of blocks from before the feed, has stored below
+   * `chainFrom`. Backfill does not lower `chainFrom`, because a gateway assumes that a response covers all
+   * blocks from `chainFrom` on, even if the response predates this status.
    */
   readonly backfilledFrom?: number | undefined
   readonly syncProgress?: readonly SyncProgress[] | undefined
@@ -213,7 +223,10 @@ const HAS_HEAD = 1
 const IS_TRACED = 2
 const HAS_CALLER = 4
 
-/** Capacity for all fields except the body. A request contains three block references. */
+/**
+ * Capacity for all fields except the body. It fits a request with a head, which has three block references of
+ * 40 bytes each.
+ */
 const ENVELOPE_BYTES = 160
 /** Size of a piece's envelope: its kind, the request id, the `last` flag and the length. */
 const PIECE_ENVELOPE_BYTES = 10

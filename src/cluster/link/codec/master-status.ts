@@ -61,7 +61,10 @@ export interface StopReport {
   readonly isDisproved?: true
 }
 
-/** Describes, for operators, why a master has no trusted rules for its node's head. */
+/**
+ * Describes, for operators, why a master has no trusted rules for its node's head: no rule set that is known
+ * to execute that block correctly.
+ */
 export interface UntrustedRules {
   readonly reason: string
   /** The number of blocks in a row that the nearest rules have matched, if the operator can trust them. */
@@ -74,8 +77,9 @@ export interface UntrustedRules {
 }
 
 /**
- * The states of portable calls. `suspended` means that several samples have differed from the node's results,
- * so nodes serve all calls until the fingerprint of the rules changes (docs/internals/portable-calls.md).
+ * The states of portable calls. A master repeats some served calls at its node, as samples. `suspended` means
+ * that several samples have differed from the node's results. Nodes then serve all calls until the call
+ * profile changes, for example at a fork or an upgrade of the node (docs/internals/portable-calls.md).
  */
 const PORTABLE_STATES = ['on', 'off', 'suspended'] as const
 
@@ -244,9 +248,9 @@ function readClientSummary(reader: LinkReader): ClientSummary {
 
 /** Maximum number of pending transactions per message. */
 export const PENDING_BATCH_MAX = 1_024
-/** The encoded size of a pending transaction without its text: its hash and its age. */
+/** The encoded size of a pending transaction without its JSON text: its hash and its age. */
 const ENTRY_BYTES = 32 + 4
-/** Added to the count of pending transactions if their texts follow. */
+/** Added to the count of pending transactions if their JSON texts follow. */
 const HAS_TEXTS = 0x1_0000
 
 /** What a subscriber receives of a pending transaction. `full` is the object of `eth_getTransactionByHash`. */
@@ -260,7 +264,10 @@ export interface PendingTransaction {
   readonly json?: string
 }
 
-/** Consecutive transactions of a master's stream, which has the same order at every gateway. */
+/**
+ * Consecutive transactions of a master's stream: the sequence of all pending transactions that its node has
+ * announced. Every gateway receives them in the same order.
+ */
 export interface PendingBatch {
   /** The random id of the stream, which is new after each start of the master. */
   readonly stream: number
@@ -304,7 +311,8 @@ function readTransactions(reader: LinkReader): readonly PendingTransaction[] {
 /**
  * The `history` field of a master's response to a read of old blocks.
  *
- * - `fetched`: the blocks are finalized, and the node has responded without a check of its head.
+ * - `fetched`: the blocks are finalized, so the master has passed on the node's response without checking the
+ *   node's head.
  * - `cached`: the blocks are finalized, and the master has responded from its cache.
  * - `incomplete`: the node may have pruned the data, which its result does not show.
  */

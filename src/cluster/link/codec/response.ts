@@ -1,10 +1,12 @@
 /**
- * Codec for responses on the link.
+ * Codec for responses on the link. A response has one item for each call of the request. An item is a
+ * JSON-RPC response, as text (`responded`), bytes (`encoded`) or a stream. It can also ask the gateway to
+ * `forward` the call or to `retry` it, or be `silent` because the call was a notification.
  *
  * A response is split into pieces so that a large one does not delay small ones on the same connection. The
  * sender interleaves the pieces of all pending responses, and the receiver reassembles them by request id.
  * Neither end concatenates long data: sent pieces are views of the encoded bytes, and received pieces are
- * held in pooled chunks.
+ * held in buffers from a pool, which this file calls chunks.
  */
 import { concatBytes, fromUtf8, joinParts, type ByteParts, shortLivedUtf8 } from '#base/lib/bytes.ts'
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
@@ -47,7 +49,10 @@ export function responseText({ items: [item], free }: RpcResponse): string | und
 
 /** The kinds of items on the wire. An item starts with a tag byte, which is the index of its kind plus flag bits. */
 const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
-/** The bits of an item's tag for `usedClient` and `isPortable`. */
+/**
+ * The bits of an item's tag for `usedClient` (the replica has queried a node) and `isPortable` (it is a
+ * portable call).
+ */
 const USED_CLIENT = 0x80
 const IS_PORTABLE = 0x40
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
@@ -147,7 +152,8 @@ function expectedBytes({ items }: RpcResponse): number {
 /**
  * Decodes a complete response.
  *
- * @param keep copies an encoded item's bytes if `bytes` is borrowed
+ * @param keep copies an encoded item's bytes. It is needed if the connection will reuse the buffer of
+ *   `bytes`.
  * @throws Fault link/malformed
  */
 function decodeResponse(
@@ -340,7 +346,10 @@ export function createResponseCollector(chunks: BufferPool): ResponseCollector {
     return [keptItems.add(item)]
   }
 
-  /** Decodes a response that fits one piece. Its long items are copied, because the piece is borrowed. */
+  /**
+   * Decodes a response that fits one piece. Its long items are copied, because the connection reuses the
+   * piece's buffer.
+   */
   const decodeOnePiece = (bytes: Uint8Array): RpcResponse => {
     const response = decodeResponse(bytes, memo, keep)
     if (keptItems === undefined) return response
@@ -388,7 +397,7 @@ function withFree(response: RpcResponse, buffer: ChunkBuffer): RpcResponse {
   return Object.assign(response, { free: () => buffer.free() })
 }
 
-/** Holds the bytes of one response, copied from borrowed buffers into pooled chunks. */
+/** Holds the bytes of one response, copied into pooled chunks from buffers that the connection will reuse. */
 export class ChunkBuffer {
   readonly parts: Uint8Array[] = []
   length = 0

@@ -1,6 +1,8 @@
 /**
  * The calls with which gateways use the masters' record of sent transactions
- * (docs/develop/consistency.md#receipt-polls). A master serves them itself, without its node.
+ * (docs/develop/consistency.md#receipt-polls). From the sender and nonce in that record, a master can prove
+ * that a transaction is in none of the blocks that are too old for a replica. A poll for its receipt then
+ * need not reach the node. A master serves these calls itself.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -44,7 +46,8 @@ export const RECORD_TRANSACTION = 'drover_recordTransaction'
 export const PROVE_ABSENCE = 'drover_proveAbsence'
 
 /**
- * Asks whether a transaction is absent from all blocks below `chainFrom`, on the chain that ends in `head`.
+ * Asks whether a transaction is absent from all blocks below `chainFrom`, the oldest block that a replica has
+ * searched, on the chain that ends in `head`.
  */
 export interface AbsenceQuery {
   /** The transaction's hash, in lower case. */

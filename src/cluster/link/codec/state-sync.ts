@@ -40,7 +40,10 @@ const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Arra
   read: rlpPairs,
 }
 
-/** A replica's part in the election of the replica that backfills from the node. */
+/**
+ * A replica's part in the election of the one replica that backfills, which means that it fetches the blocks
+ * from before the feed from the node.
+ */
 const CLAIMS = ['none', 'candidate', 'fetching'] as const
 const claim: Field<(typeof CLAIMS)[number]> = {
   write: (value) => rlpOf(CLAIMS.indexOf(value)),
@@ -56,13 +59,15 @@ const listed: Field<readonly Values<typeof LISTED>[]> = {
 
 const MESSAGES = {
   /**
-   * Served by a replica: packs of its synced state from a hashed key on, and the range of blocks during which
-   * they were read.
+   * Served by a replica: the state that its state sync has copied, from the hashed key `from` up to `to`.
+   * `packs` has the entries in the store's compact encoding. Each entry was read at some block from `since`
+   * to `readAt`.
    */
   range: { request: { from: bytes }, response: { since: block, readAt: block, packs: bytes, to: bytes } },
   /**
-   * Served by a replica: the keys that changed after its block `first`, from a tagged plain key on, with
-   * their values at `readAt`. `next` is empty on the last page.
+   * Served by a replica: one page of the keys that changed after its block `first`, with their values at
+   * `readAt`. The page starts at `from`, a hashed key with a leading byte for its kind (account or slot).
+   * `next` is where the next page starts, and is empty on the last one.
    */
   rows: { request: { from: bytes }, response: { first: number, readAt: block, rows, next: bytes } },
   /** Served by a replica: the requested contract codes that it has. */
@@ -77,7 +82,11 @@ const MESSAGES = {
     request: { feed: text, block, keys: list },
     response: { head: number, values: list, codes: list },
   },
-  /** Served by a replica: see store/trie/read-nodes.ts. `root` is empty if the replica has no trie. */
+  /**
+   * Served by a replica, for a master that heals a gap: nodes of its state trie after `block`. Each row of
+   * `wanted` has a hashed key whose path passes through a trie node, and that trie node's hash. `root` is
+   * empty if the replica has no trie.
+   */
   trieNodes: {
     request: { block, wanted: rows },
     response: { root: bytes, nodes: list, head: number },
@@ -94,23 +103,36 @@ const MESSAGES = {
     request: { newest: number, count: number },
     response: { frames: list, from: number, to: number, rank: number, claim },
   },
-  /** Served by a replica: see store/base-state/join-point.ts. */
+  /**
+   * Served by a replica: the join point that it offers to new replicas, encoded as in
+   * store/base-state/join-point.ts.
+   */
   joinPoint: { request: {}, response: { point: bytes } },
-  /** Served by a replica: the join point at its head, which a reorg may still remove, and its verified head. */
+  /**
+   * Served by a replica: the join point at its head, which a reorg may still remove. `verified` is the
+   * highest block up to which all are proven, and `isWithoutRules` is set if the head has no trusted rules.
+   */
   headPoint: { request: {}, response: { point: bytes, verified: block, isWithoutRules: flag } },
   /**
-   * Served by a replica: the state that a block reads (ethereum/evm/stateless/prestate.ts). `rows` is empty if the
-   * replica cannot help to cross the gap.
+   * Served by a replica, for a master whose node has pruned the state before a block: the accounts, slots and
+   * code that the block reads (ethereum/evm/stateless/prestate.ts). `rows` is empty if the replica cannot
+   * provide them.
    */
   prestate: {
     request: { rlp: bytes, senders: list, chainConfig: text },
     response: { rows },
   },
-  /** Served by a replica: see base/io/storage/object-store.ts. A missing object is returned as empty. */
+  /**
+   * Served by a replica: the name, size and time of each snapshot object in a folder, such as `manifests` or
+   * `chunks`.
+   */
   listObjects: { request: { folder: text }, response: { listed } },
   /**
-   * Served by a replica: a piece of a snapshot object, from `offset` on. A caller that sets `callerName`
-   * needs a slot to download a long chunk. If none is free, it receives only `isBusy`.
+   * Served by a replica: a piece of a snapshot object, from `offset` on. A missing object is returned as
+   * empty.
+   *
+   * Only a few replicas, identified by `callerName`, may download chunks of more than one piece at the same
+   * time. A further one receives only `isBusy`. A request with an empty `callerName` is not limited.
    */
   getObject: {
     request: { name: text, offset: number, callerName: text },
@@ -191,7 +213,10 @@ function read(fields: Fields, item: RlpItem | undefined): unknown {
   )
 }
 
-/** Backfill's source of old blocks other than the node: snapshots and other replicas. */
+/**
+ * A source of the blocks from before the feed, which a replica downloads (backfills), other than the node:
+ * snapshots and other replicas.
+ */
 export interface BlockSource {
   /**
    * Fetches encoded frames, newest first and possibly fewer than requested. They are not verified.

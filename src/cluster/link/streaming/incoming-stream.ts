@@ -1,9 +1,9 @@
 /**
  * Receives one streamed response over a link, with backpressure.
  *
- * The bytes are held in pooled chunks and acknowledged once consumed, and the sender stays at most one window
- * ahead. A response that is never read is cancelled, because it would otherwise stay in the sender's outbox
- * until the link closes.
+ * The response arrives in pieces. Their bytes are held in pooled buffers and acknowledged once consumed, and
+ * the sender stays at most one flow-control window ahead. A response that is never read is cancelled, because
+ * it would otherwise stay in the sender's queue until the link closes.
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import type { ByteParts } from '#base/lib/bytes.ts'

@@ -1,6 +1,6 @@
 /**
- * Demultiplexes the streamed responses of one link connection: routes each piece to the reader of its
- * response.
+ * Demultiplexes the streamed responses of one link connection. A long response arrives in pieces, interleaved
+ * with those of other responses. This file routes each piece to the reader of its response.
  */
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
 import type { Clock } from '#base/io/clock.ts'

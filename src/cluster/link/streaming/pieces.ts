@@ -1,4 +1,7 @@
-/** Splits buffered and streamed responses into the pieces that a link sends. */
+/**
+ * Splits buffered and streamed responses into pieces: the messages of at most 64 KiB in which a link sends
+ * them.
+ */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import { type ByteParts, utf8 } from '#base/lib/bytes.ts'
 import { type OutgoingPiece, piecesOf } from '#cluster/link/codec/response.ts'

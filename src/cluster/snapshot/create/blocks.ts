@@ -1,6 +1,6 @@
 /**
- * Writes the blocks of a snapshot. They are encoded as frames without a delta, because every release can read
- * all frame versions.
+ * Writes the blocks of a snapshot as a run, which is a list of chunks in ascending order. Each row maps a
+ * block number to a frame without a delta. Frames are used because every release can read all their versions.
  */
 import { CHUNK_BYTES_MAX } from '#cluster/snapshot/limits.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
@@ -21,10 +21,12 @@ const SMALL_BYTES = CHUNK_BYTES_MAX / 4
 
 /**
  * Writes the store's blocks that the chunks of an earlier snapshot of the same chain lack, and returns the
- * combined run. Chunks below a gap that the store cannot fill are left out.
+ * combined run. If the store does not have the blocks that are missing above an earlier chunk, that chunk and
+ * all older ones are left out.
  *
+ * @param pinned the block of the new snapshot, with access to the store
  * @param before the block chunks of the earlier snapshot
- * @param start the feed's start block. The blocks up to it are history (history.ts).
+ * @param start the feed's start block. The blocks up to it are written separately, by history.ts.
  */
 export async function writeBlocks(
   pinned: PinnedBlock,

@@ -1,6 +1,10 @@
 /**
- * The full check of a new snapshot, which recomputes its state root, and the rule for when it may be skipped.
- * A layer without the full check relies on the masters' proofs of its blocks (docs/internals/snapshots.md).
+ * The full check of a new snapshot, and the rule for when it may be skipped (docs/internals/snapshots.md).
+ * The full check reads the snapshot back, recomputes its state root, and compares that with the block's
+ * header.
+ *
+ * A snapshot normally only adds a layer, a set of changed rows, on top of the previous one. If the check is
+ * skipped, that layer relies on the masters' proofs of its blocks.
  */
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
@@ -21,18 +25,23 @@ const FAILED = 'trials/failed'
 interface CheckDeps extends VerifyDeps {
   readonly retry: Retry
   readonly record: ProgressRecord
-  /** Set if the new snapshot can start a master. */
+  /** Set if the new snapshot includes a checkpoint of the feed, from which a new master can start. */
   readonly checkpointAt?: unknown
 }
 
-/** What the repository already contains. */
+/** What the repository, the storage of all snapshots, already contains. */
 export interface Existing {
   /** The snapshots of the same feed, newest first. */
   readonly earlier: readonly Manifest[]
   readonly isStored: (blob: Blob) => boolean
 }
 
-/** Reports whether a snapshot of the pinned block, in a layer on top of the first of `earlier`, needs the full check. */
+/**
+ * Reports whether a snapshot of the block `pinned`, in a layer on top of the first of `earlier`, needs the
+ * full check. It may skip the check only if an earlier snapshot that is still usable has passed it within
+ * `checkEveryMs`, none has failed it in that time, and the store has applied only proven blocks since the
+ * last snapshot.
+ */
 export async function needsCheck(
   {
     pinned: { point, read },
@@ -46,7 +55,8 @@ export async function needsCheck(
   const checked = earlier.find(isChecked)
   if (!last || !checked) return true
 
-  // Replicas and masters fall back on the last checked snapshot if later ones are withdrawn, so it must be usable.
+  // The last checked snapshot must be usable, because replicas and masters fall back on it if later ones turn
+  // out to be wrong and are withdrawn.
   if (!blobsOf(checked).every(isStored)) return true
   if (checkpointAt && !checked.checkpoint) return true
 
@@ -70,10 +80,12 @@ export async function needsCheck(
 }
 
 /**
- * Runs the full check on a new snapshot. If it fails, and the previous snapshot turns out to be wrong too,
- * withdraws all snapshots since the last checked one.
+ * Runs the full check on a new snapshot whose manifest has not been published yet. If it fails, and the
+ * previous snapshot turns out to be wrong too, it withdraws (deletes and hides) all snapshots since the last
+ * checked one.
  *
  * @param earlier the snapshots of the same feed, newest first
+ * @param saved the progress of an interrupted check, from which this one continues
  * @throws Fault snapshot/*
  */
 export async function checkDraft(

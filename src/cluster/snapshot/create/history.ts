@@ -3,6 +3,9 @@
  * the chain and not to a feed, so a snapshot inherits the history of all earlier snapshots without reading
  * it, even across a gap or a new generation. Only the store's blocks that are still missing are then written
  * and verified.
+ *
+ * The history is divided into segments. A segment is a range of consecutive blocks, with an index that lists
+ * their chunks. The blocks after the start block are called ordinary here, and blocks.ts writes them.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -20,14 +23,14 @@ import type { PinnedBlock } from './pinned-block.ts'
 
 /**
  * The number of blocks in a full segment. Segments are aligned to multiples of it, like era files, so that a
- * run after a kill produces the same chunks again.
+ * job that was killed produces the same chunks when it starts again.
  */
 const SEGMENT_BLOCKS = 8_192
 
 interface HistoryPlan {
   /** The feed's start block. */
   readonly upTo: number
-  /** The repository's snapshots, newest first. */
+  /** The existing snapshots, newest first. */
   readonly earlier: readonly Manifest[]
   /** Leaves out the segments that end below the store's oldest block. */
   readonly dropsBlocks: boolean
@@ -38,7 +41,7 @@ interface HistoryPlan {
 }
 
 interface HistoryDeps extends VerifyDeps {
-  /** Tests whether the repository had a chunk when the run began. */
+  /** Tests whether a chunk was already stored when this job began. */
   readonly isStored: (blob: Blob) => boolean
   readonly clock: Pick<Clock, 'nowMs'>
   readonly log: Logger
@@ -131,7 +134,8 @@ async function writeSegment(pinned: PinnedBlock, range: Range, deps: HistoryDeps
     return putSegment(blocks, block, target)
   }
 
-  // First reuse the chunks that a killed run has left behind. If one of them is damaged, write them all again.
+  // First reuse the chunks that a killed job has left behind. If one of them is damaged, write them all
+  // again.
   return writeTo(deps.repository.skipping(deps.isStored)).catch((error: unknown) => {
     if (faultCode(error) !== 'snapshot/damaged') throw error
     return writeTo(deps.repository)

@@ -1,6 +1,10 @@
 /**
- * Writes the state of a snapshot as an incremental layer on top of the previous snapshot. A layer that grows
- * beyond half the size of the one below is merged into it.
+ * Writes the state of a snapshot incrementally. The state consists of a base, which has all rows as of some
+ * earlier snapshot, and of layers above it, which have the rows that changed since. Each of them is a run: a
+ * list of chunks in key order.
+ *
+ * A new snapshot adds one layer to those of the previous snapshot. A layer that grows beyond half the size of
+ * the one below is merged into it.
  */
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -91,7 +95,10 @@ export async function verifyLayers(
       throw new Fault('snapshot/damaged', `the new layer differs from the store at row ${toHex(wrong.key)}`)
 }
 
-/** Derives the trie from `state`, and writes each of its parts in layers on top of the previous snapshot's. */
+/**
+ * Derives the trie from `state`. Writes each of its two parts, the storage tries and the account trie, in
+ * layers on top of the previous snapshot's.
+ */
 export function writeTrie(
   state: SnapshotState,
   before: Manifest['trie'],

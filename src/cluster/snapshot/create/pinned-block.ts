@@ -34,13 +34,16 @@ export function pinHead(store: Pick<Store, 'view'>): PinnedBlock {
     point,
     read: (read) =>
       withView(store, (view) => {
-        // Allow reads during a large reorg, which has a commit plan, but not during a catch-up. Each
-        // transaction of such a reorg leaves complete blocks, so the blocks below its fork point can be read.
+        // Allow reads during a reorg that takes several transactions, which the store records in a commit
+        // plan. Each of those transactions leaves complete blocks, so the blocks below the fork point can be
+        // read. Refuse reads while the replica catches up in several transactions, for which there is no
+        // plan.
         const plan = readPlan(view)
         if (view.catchingUpTo !== undefined && plan === undefined)
           throw storeMoved('replica is in the middle of a catch-up batch')
 
-        // Abort even if the block was reorged out only briefly, because a restored store cannot undo its first block.
+        // Abort even if the block was reorged out only briefly. A store that is restored from the snapshot
+        // would replay that reorg, and it cannot undo the block at which it starts.
         const willBeUndone = plan !== undefined && commonAncestorNumber(plan) < number
         if (willBeUndone || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
           throw storeMoved(`block ${describeBlock(point.header)} was reorged out`)

@@ -1,6 +1,9 @@
 /**
- * Reads the full state of a running store at one block, ordered by hashed key. The store's own rows are
- * first copied to a scratch database, so that only that step needs the block's state history.
+ * Reads the full state of a running store at one block, ordered by hashed key.
+ *
+ * That state is the store's own rows (its local layer), which blocks have written, on top of its base state.
+ * The base state comes from a snapshot or from state sync, and a store that started at genesis has none. The
+ * own rows are first copied to a scratch database, so that only that step needs the block's state history.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
@@ -37,7 +40,10 @@ import { Tag } from '#store/rows/rows.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { storeMoved, type PinnedBlock } from './pinned-block.ts'
 
-/** How many rows, packs of synced state, codes and pages of a chunk are read at a time. */
+/**
+ * How much is read at a time: rows, packs (groups of entries that state sync has copied), codes, and pages of
+ * a chunk.
+ */
 const ROWS_MAX = 4_096
 const PACKS_MAX = 128
 const CODES_MAX = 64
@@ -65,8 +71,8 @@ export interface StoreState {
   /** The snapshot on which the store is based. */
   readonly baseId: string | undefined
   /**
-   * A block number such that every key that has changed since then is in `ownRows`. Infinity if there is
-   * none.
+   * A block number such that every key that has changed since that block is in `ownRows`. Infinity if there
+   * is no such block.
    */
   readonly unchangedSince: number
   /** Streams the full state, from above the key `after`. */
@@ -121,7 +127,7 @@ export async function readState(
 
   return {
     baseId: mark?.id,
-    // For a store with the full state there is no such block, because it keeps no row for a deleted key.
+    // A store that started at genesis has no such block, because it keeps no row for a deleted key.
     unchangedSince: readKept((view) =>
       hasPartialState
         ? Math.max(view.baseMarker()?.sweptAt ?? view.first().number, view.lastClearedAt, view.repairedAt)
@@ -161,8 +167,9 @@ async function copyLocalLayer(
   /** The later blocks whose changed keys have been copied. */
   const seen = new Set<BlockHash | undefined>()
   const nextRows = (view: StoreView, from: Uint8Array): ReturnType<StoreView['localRows']> => {
-    // A store with the full state drops the row of a key that a later block deletes. To find such keys, first copy all
-    // keys that later blocks have changed, starting at the oldest block that has not been seen yet.
+    // A store that started at genesis drops the row of a key that a block after `number` deletes. To find
+    // such keys, first copy all keys that those blocks have changed, starting at the oldest block that has
+    // not been seen yet.
     let later = view.heads.head.number + 1
     if (!hasPartialState) {
       while (later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
@@ -199,7 +206,10 @@ function progressAt(key: Uint8Array): number {
   return key[0] === Tag.slot ? ACCOUNTS_SHARE + (1 - ACCOUNTS_SHARE) * share : ACCOUNTS_SHARE * share
 }
 
-/** Puts the plain key in front of each slot's value, where the store has it. */
+/**
+ * Puts each slot's plain (unhashed) key in front of its value in the scratch database, where the store has
+ * that key.
+ */
 async function addPreimages(
   read: PinnedBlock['read'],
   { scratch, step, rowsMax = ROWS_MAX }: StateDeps,

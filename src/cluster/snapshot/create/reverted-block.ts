@@ -1,8 +1,10 @@
 /**
  * Finds out whether the feed has ever reverted a snapshot's block. Such a snapshot is unusable even if the
- * block came back, because a restored store cannot undo its first block. The store that the snapshot is taken
- * from does not always know, because a replica that reads a reorg and its reversal in one batch undoes
- * nothing.
+ * block came back. A store that is restored from it would replay the reorg, and it cannot undo the block at
+ * which it starts.
+ *
+ * The store that the snapshot is taken from does not always know of the reorg, because a replica that reads a
+ * reorg and its reversal in one batch undoes nothing.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'

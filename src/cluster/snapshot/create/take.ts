@@ -1,7 +1,13 @@
 /**
  * Takes a snapshot of a running store. It reads the store's own rows at the head, waits until that block is
- * finalized, writes what differs from the previous snapshot, and reads that back. If the full check is due (check.ts),
- * it reads everything back. Only then does it publish the manifest.
+ * finalized, writes what differs from the previous snapshot, and reads that back. From time to time it also
+ * runs the full check, which reads everything back and recomputes the state root (check.ts). Only then does
+ * it publish the manifest, the list of chunks that makes the snapshot visible. Until then the snapshot is a
+ * draft.
+ *
+ * A snapshot's state is a base, which has all rows, with layers of changed rows on top. Snapshots share
+ * chunks in one storage, the repository. A prune is the job that deletes old snapshots and unreferenced
+ * chunks from there.
  */
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -47,7 +53,10 @@ const ATTEMPTS_MAX = 20
 const LONG_ATTEMPTS_MAX = 5
 const LONG_ATTEMPT_MS = 600_000
 const POLL_INTERVAL_MS = 200
-/** The number of recent blocks from whose writes the most used chunks are determined. */
+/**
+ * The number of recent blocks whose changed keys decide which chunks are hot, so that a restore fetches them
+ * first.
+ */
 const HOT_BLOCKS = 32
 const HOT_CHUNKS_MAX = 1_024
 /**
@@ -56,8 +65,8 @@ const HOT_CHUNKS_MAX = 1_024
  */
 const LARGE_STATE_BYTES = 16 << 20
 /**
- * Matches the codes of Faults after which the next run may continue the unfinished snapshot. After any other
- * Fault the progress is discarded, because its chunks may be the cause.
+ * Matches the codes of Faults after which the next call may continue the unfinished snapshot from its saved
+ * progress. After any other Fault the progress is discarded, because its chunks may be the cause.
  */
 const INTERRUPTIONS = /^(snapshot\/(stopped|not-ready|busy)|feed\/|net\/)/
 
@@ -69,7 +78,10 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
    * Requests that the replica keep the state of this block and all later ones. Undefined releases the hold.
    */
   readonly holdHistory: (from: number | undefined) => Promise<void>
-  /** Returns a master's checkpoint of the feed at the join point. */
+  /**
+   * Returns a checkpoint of the feed at the join point, from which a new master can start without the older
+   * records.
+   */
   readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
   /** The store's feed. Without it, a reorg that the replica has skipped goes unnoticed. */
   readonly feed?: RecordLog | undefined
@@ -95,9 +107,11 @@ interface TakeOptions {
 }
 
 /**
- * Takes, verifies and publishes a snapshot of the store's head, and returns its manifest. If an earlier run was
- * interrupted during its full check, it finishes that snapshot instead. Starts over, a limited number of times, if a
- * reorg or pruning invalidates the block, or a prune deletes its chunks.
+ * Takes, verifies and publishes a snapshot of the store's head, and returns its manifest. If an earlier call
+ * was interrupted during its full check, it finishes that snapshot instead.
+ *
+ * It starts over, a limited number of times, if a reorg removes the block, the replica discards the block's
+ * state, or a prune deletes the snapshot's chunks.
  *
  * @throws Fault snapshot/*
  */
@@ -140,8 +154,8 @@ async function finishCheck(options: TakeOptions, deps: RunDeps): Promise<Manifes
   const { found } = await repository.list()
   const earlier = found.filter(({ feed }) => feed === draft.feed)
 
-  // Give up on the draft if it lacks a part that is now required, is from another feed, is outdated, or has
-  // lost chunks.
+  // Give up on the draft if it lacks a trie or a checkpoint that is now required, is from another feed, is
+  // older than the newest snapshot or the feed's start block, or has lost chunks.
   const { point, read } = pinHead(deps.store)
   const oldest = Math.max(earlier[0]?.block.number ?? 0, read(readForkChoiceState).startBlockNumber ?? 0)
   const isWanted = (draft.trie || !options.trie) && (draft.checkpoint || !deps.checkpointAt)
@@ -225,7 +239,8 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   // List the stored chunks, because a killed run may have left some that need not be written again.
   const isStored = await repository.inventory()
 
-  // Write the block history. If the replica prunes old blocks, the snapshot drops them too.
+  // Write the blocks up to the feed's start block. If the replica prunes old blocks, the snapshot drops them
+  // too.
   const start = pinned.read(readForkChoiceState).startBlockNumber ?? -1
   const prunedBelow = pinned.read((view) => view.prunedBelow)
   const plan = {
@@ -296,8 +311,12 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
 }
 
 /**
- * Writes the state in the cheapest way that applies: as the rest of an unfinished base, as the store's own rows on top
- * of the previous snapshot, or else by comparing all of it with that snapshot.
+ * Writes the state in the first of three ways that applies:
+ * 1. It completes a base that an interrupted call has begun.
+ * 2. It adds the store's own rows as a layer, if the store is based on the previous snapshot and the state is
+ *    large.
+ * 3. It reads the whole state, and writes what differs from the previous snapshot, or a new base if there is
+ *    none.
  *
  * @returns the layers, with the time of the last full check unless they need one now
  */
@@ -324,8 +343,8 @@ async function writeState(
     log.info('continuing an unfinished base', { chunks: newBase.length })
     const base = await writeLayers(state.rows(newBase.at(-1)?.last), [], { ...deps, newBase })
 
-    // Add the store's own rows as a layer, which brings the first chunks up to date from the older block that
-    // they have.
+    // The chunks of the interrupted call have the state of older blocks. Add the store's own rows as a layer,
+    // which brings those chunks up to date.
     const changes = await deps.repository.writeRun(
       withProgress('writing the changes', state.ownRows(), step),
       'filters',
@@ -376,7 +395,10 @@ function publish(
   )
 }
 
-/** Lists a draft's chunks, except those of inherited history, which is kept even if some are missing (history.ts). */
+/**
+ * Lists the chunks that must still exist when a draft is published. It leaves out the old blocks that the
+ * draft inherits from earlier snapshots, because those are kept even if some chunks are missing (history.ts).
+ */
 async function* blobsToConfirm(
   draft: Draft,
   earlier: readonly Manifest[],
@@ -409,7 +431,7 @@ function newBlocks(blocks: Run, before: Run): Run {
   return blocks.slice(first < 0 ? -1 : Math.max(0, first - 1))
 }
 
-/** Returns the chunks of a run that can be read and are intact. */
+/** Returns those of the given chunks that can be read and are intact. */
 async function readable(run: Run, { repository, step }: TakeDeps): Promise<Run> {
   const good: Chunk[] = []
   for (const [i, chunk] of run.entries()) {

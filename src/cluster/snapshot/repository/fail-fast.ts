@@ -4,8 +4,8 @@ import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { Fault } from '#base/lib/fault.ts'
 
 /**
- * Timeout of the probe, which lists the storage's manifests. Without a probe, a request may take minutes to
- * fail.
+ * Timeout of the health probe, which lists the snapshots' manifests in the storage. Without a probe, a
+ * request may take minutes to fail.
  */
 const PROBE_TIMEOUT_MS = 10_000
 /**
@@ -37,7 +37,7 @@ export function failingFast(objects: ObjectStore, clock: Pick<Clock, 'nowMs' | '
     await health
     const result = await request()
 
-    // Count the success as a probe, because a real one could time out while downloads fill the link.
+    // Count the success as a probe, because a real one could time out while downloads saturate the network.
     health = Promise.resolve()
     knownUntilMs = clock.nowMs() + KNOWN_MS
     return result

@@ -1,6 +1,9 @@
 /**
- * Checks whether a process can join the feed at a snapshot, and converts
- * between feed positions and time.
+ * Checks whether a process that starts from a snapshot can continue on the feed from the snapshot's position,
+ * and converts between feed positions and time.
+ *
+ * In this file, a gap is a range of blocks that the feed has skipped with a `rebase` record. That record sets
+ * a newer start block, and makes the state of all earlier snapshots useless.
  */
 import { readRange } from '#base/io/record-log/read-range.ts'
 import type { LogRecord, RecordLog } from '#base/io/record-log/record-log.ts'
@@ -18,8 +21,9 @@ const RECENT_RECORDS = 64
 export type JoinCheck = (snapshot: Manifest) => string | undefined
 
 /**
- * Creates a join check for `snapshots` from the feed's identity and bounds, and from the last record that
- * each snapshot has applied. It does not detect a gap.
+ * Creates a join check for `snapshots`. A snapshot passes if it belongs to this feed, the feed has not been
+ * trimmed past its position, and the feed has not lost the last record that it has applied. The check does
+ * not detect a gap.
  */
 export async function joinCheckFromBounds(
   feed: RecordLog,
@@ -69,9 +73,10 @@ export async function hasGapAfter(feed: RecordLog, snapshot: Manifest): Promise<
  * Creates a function that tests whether the feed has a gap after a snapshot, whose position must be `from` or
  * later.
  *
- * Recent heartbeats name the start block as of the records that their masters had read, which saves reading
- * days of records. Only the records after those are scanned. Any `rebase` among them counts as a gap, even
- * one that fork choice will ignore.
+ * There is a gap if the feed's start block is above the snapshot's block. Each heartbeat names the start
+ * block, and the position up to which its master had read. Using recent heartbeats saves reading days of
+ * records, because only the records after that position are scanned. Any `rebase` among them counts as a gap,
+ * even one that fork choice will ignore.
  */
 async function gapCheckFrom(feed: RecordLog, from: number): Promise<(snapshot: Manifest) => boolean> {
   const { next } = await feed.bounds()

@@ -1,6 +1,7 @@
 /**
- * Reads the history of a snapshot: its blocks up to the start block of its feed. The manifest lists them in
- * segments, each of which points to a list of chunks, so it stays small however long the history is.
+ * Reads the history of a snapshot: its blocks up to the start block of its feed. The snapshot's manifest, its
+ * table of contents, lists them in segments of consecutive blocks. A segment only points to its run, the
+ * ordered list of its chunks, so the manifest stays small however long the history is.
  */
 import { Fault } from '#base/lib/fault.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'

@@ -1,7 +1,10 @@
 /**
- * The repository lock, which stops a prune from deleting the chunks of a snapshot that has no manifest yet.
- * Each side writes its lock object first and then lists the others, so at least one of them backs off. Lock
- * ages are measured by the storage's clock alone.
+ * The lock on a repository, the storage that holds snapshots. A prune is the job that deletes the chunks that
+ * no snapshot's manifest lists. The lock stops it from deleting those of a snapshot that is still being
+ * written, and has no manifest yet.
+ *
+ * The prune and the writer each store a lock object first, and then list all lock objects, so at least one of
+ * them sees the conflict and backs off. Lock ages are measured by the storage's clock alone.
  *
  * A writer needs the lock only when it publishes. If its lock has expired in the meantime, it keeps working,
  * takes a new lock at the end, and checks that no prune has deleted its chunks.
@@ -20,12 +23,18 @@ import type { Retry } from './retry.ts'
 
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
 const RENEW_EVERY_MS = TTL_MS / 12
-/** The owner of a lock gives it up as lost after this long without a renewal, well before others may remove it. */
+/**
+ * The owner of a lock gives it up as lost after this long without a renewal, well before another process may
+ * remove it.
+ */
 const HELD_MS = 0.75 * TTL_MS
 /** For each kind of lock, the names of the locks that it conflicts with. */
 const EXCLUDES = { write: /^prune/, prune: /^(prune|write)/, create: /^create/, retain: /^retain/ }
 
-/** The scheduled jobs, each of which runs on one machine at a time. */
+/**
+ * The scheduled jobs, each of which runs on one machine at a time. `create` takes a snapshot, and `retain`
+ * deletes the feed's records that a snapshot has made unnecessary.
+ */
 export type Job = 'create' | 'retain'
 
 export interface Lock extends AsyncDisposable {

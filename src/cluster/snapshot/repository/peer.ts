@@ -1,7 +1,9 @@
 /**
- * Server and client for transferring snapshot objects between two members, over the `state` service. A server
- * admits only a few replicas at a time, so that twenty new ones do not share its disk and all finish late.
- * Each replica that finishes then serves the next.
+ * Server and client for transferring the files (objects) of snapshots between two members, over the `state`
+ * service. An object is sent in pieces of 1 MiB.
+ *
+ * A server has only a few download slots, each of which admits one replica, so that twenty new ones do not
+ * share its disk and all finish late. Each replica that finishes then serves the next.
  */
 import { concatBytes, releaseIfLong } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -18,7 +20,10 @@ import type {
 
 /** Largest chunk or manifest accepted from a peer. */
 const OBJECT_BYTES_MAX = 256 << 20
-/** Idle time after which a peer connection is closed, to free its slot for other replicas. */
+/**
+ * Idle time after which a peer connection is closed, because a peer accepts only a limited number of
+ * connections.
+ */
 const IDLE_TIMEOUT_MS = 5_000
 /** Replicas that may download chunks from this one at the same time. */
 export const PEER_DOWNLOADS_MAX = 4
@@ -26,7 +31,7 @@ export const PEER_DOWNLOADS_MAX = 4
 export const PIECE_BYTES = 1 << 20
 /** Matches the folders and objects that a peer may request. */
 const NAME = /^(chunks|manifests|locks|trials)(\/\w[\w.-]{0,127})?$/
-/** Download slots. Each piece that a replica fetches renews its slot. */
+/** The download slots. A replica keeps its slot until it has fetched no piece for `holdMs`. */
 const SLOTS = { count: PEER_DOWNLOADS_MAX, holdMs: 10_000 }
 const CALLER_NAME_LENGTH_MAX = 300
 /**
@@ -49,8 +54,8 @@ export function objectReadHandlers(
   const slots = new Slots<string>(SLOTS)
   let piece: Uint8Array | undefined
 
-  // Only chunks longer than one piece need a slot, so that a new replica always gets the manifest and the short chunk
-  // that it needs before it can serve.
+  // Only chunks longer than one piece need a slot. A new replica thus always gets what it needs before it can
+  // serve: the manifest, which lists the snapshot's chunks, and the short chunk with the join point.
   const isLongChunk = (name: string): boolean =>
     name.startsWith('chunks/') && files.read(name, PIECE_BYTES, new Uint8Array(1)) > 0
 

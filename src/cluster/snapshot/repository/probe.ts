@@ -1,9 +1,15 @@
-/** Tests that a repository is writable, before a job has spent hours on what it would write there. */
+/**
+ * Tests that the storage for snapshots is writable, before a job has spent hours on what it would write
+ * there.
+ */
 import type { Random } from '#base/io/random.ts'
 import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { toHex } from '#base/lib/bytes.ts'
 
-/** The folders in which the scheduled jobs create and delete objects. */
+/**
+ * The folders in which the jobs that take and delete snapshots write. `trials` has the results of checks, and
+ * the progress of an unfinished snapshot.
+ */
 const FOLDERS = ['locks', 'manifests', 'trials', 'chunks']
 
 /** Writes and removes a small object in each folder. Readers ignore its name. @throws Fault snapshot/storage */

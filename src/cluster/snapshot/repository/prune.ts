@@ -1,7 +1,10 @@
 /**
- * Prunes a repository: deletes old snapshots, and then the chunks that no manifest references. A feed that
- * can be joined at a snapshot can also be joined at every later one, so it is enough to keep the newest
- * complete snapshots of each feed, without querying the feed.
+ * Prunes a repository, the storage that holds snapshots. It deletes old snapshots, and then the chunks that
+ * no remaining snapshot lists in its manifest.
+ *
+ * A feed that can be joined at a snapshot can also be joined at every later one. It is therefore enough to
+ * keep the newest complete snapshots of each feed, without querying the feed. A snapshot is complete if all
+ * chunks that a restore needs are stored.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
@@ -26,10 +29,13 @@ export interface PruneOptions {
 }
 
 /**
- * Deletes all but the newest `keep` complete snapshots of each feed, along with
- * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too, as are the newest
- * one that had the full check, all later ones, and the chunks of an unfinished one. Deletes nothing
- * if any manifest, or the list of a kept snapshot's history, is unreadable.
+ * Deletes old snapshots and unreferenced chunks. Of each feed, it keeps:
+ * - the newest `keep` complete snapshots, and all later ones;
+ * - likewise the newest `keep` that have a checkpoint, from which a new master can start;
+ * - the newest complete one whose state root was recomputed and checked, and all later ones.
+ *
+ * It also keeps the chunks of an unfinished snapshot that a later job may continue. It deletes nothing if it
+ * cannot read a manifest, or an index of a kept snapshot's old blocks.
  *
  * @returns the numbers of snapshots removed and kept, and the bytes of chunks freed
  * @throws Fault snapshot/*
@@ -73,7 +79,9 @@ export async function prune(
   return { removed: old.length, kept: kept.length, freedBytes }
 }
 
-/** Lists the chunks of the snapshots' history, including the index of each segment. */
+/**
+ * Lists the chunks with the snapshots' blocks from before the feed, and the indexes that list those chunks.
+ */
 async function blobsOfHistory(snapshots: readonly Draft[], repository: Repository): Promise<Blob[]> {
   const segments = new Map(
     snapshots.flatMap(({ history = [] }) => history.map((one) => [one.index.hash, one])),

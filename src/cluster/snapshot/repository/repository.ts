@@ -1,7 +1,10 @@
 /**
  * The snapshot repository: content-addressed objects named `chunks/HASH` and `manifests/ID`, in one or more
- * storage locations. Each object is verified against its name when it is read. The manifest is written last,
- * so a snapshot appears atomically.
+ * storage locations, such as a directory, an S3 bucket or another replica (a peer). Each object is verified
+ * against its name when it is read.
+ *
+ * A manifest lists the chunks of one snapshot, in runs whose keys ascend from chunk to chunk. It is written
+ * last, so a snapshot appears atomically.
  */
 import type { Hex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -27,7 +30,9 @@ import { mergeLayers, rowsAfter, type SortedRows, withoutRemoved } from '#store/
 const FETCH_CONCURRENCY = 4
 /** Matches the name of a finished object. Other names belong to unfinished writes. */
 const HASH = /^[0-9a-f]{64}$/
-/** Suffix of the marker object that hides a withdrawn manifest. */
+/**
+ * Suffix of the marker object that hides a manifest which was withdrawn because its snapshot may be wrong.
+ */
 const WITHDRAWN = '.withdrawn'
 
 export interface Hashing {
@@ -37,8 +42,8 @@ export interface Hashing {
 }
 
 /**
- * A replica's storage locations, which change as gossip members join and leave. A peer may also have no free
- * slot.
+ * A replica's storage locations, which change as gossip members join and leave. A peer may also be busy,
+ * because it lets only a few replicas download at a time.
  */
 export interface DynamicLocations {
   readonly now: () => readonly ObjectStore[]
@@ -193,13 +198,19 @@ export class Repository {
     }
   }
 
-  /** Streams the state that results from merging a base with its layers, from above the key `after`. */
+  /**
+   * Streams the state of a snapshot, from above the key `after`. `layers` has the run with all rows first,
+   * and then the runs of later changes, which override it.
+   */
   state(layers: readonly Run[], after: Hex = '0x'): SortedRows {
     const streams = layers.map((run) => this.rows(run.filter(({ last }) => last > after)))
     return rowsAfter(after, withoutRemoved(mergeLayers(streams)))
   }
 
-  /** Writes sorted rows as chunks. Each is appended to `run` once it is stored. */
+  /**
+   * Writes sorted rows as chunks, with or without Bloom filters. Each chunk is appended to `run` once it is
+   * stored.
+   */
   async writeRun(stream: SortedRows, filters: 'filters' | 'none', run: Chunk[] = []): Promise<Run> {
     const { checksum, chunkBytesMax = CHUNK_BYTES_MAX } = this.#hashing
     let writer = new ChunkWriter(checksum, filters)

@@ -1,4 +1,7 @@
-/** Retries for jobs that take hours, and would have to start over if the repository or the feed were unavailable for a moment. */
+/**
+ * Retries for snapshot jobs. They take hours, and would have to start over if the feed or the repository, the
+ * storage that holds snapshots, were unavailable for a moment.
+ */
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { TrimmableLog } from '#base/io/record-log/record-log.ts'
@@ -7,8 +10,8 @@ import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 
 /**
- * Maximum number of retries, which take about 15 minutes in all. They are counted rather than timed, because
- * a deadline could pass while the process is stalled.
+ * Maximum number of retries. With their pauses they take about 60 × 15 s = 15 minutes. They are counted
+ * rather than timed, because a deadline could pass while the process is stalled.
  */
 const RETRIES_MAX = 60
 const PAUSE_MS = 15_000
@@ -46,9 +49,11 @@ export function createRetry(
 }
 
 /**
- * Retries the requests that read or write chunks. Every job begins with a lock or a manifest, so a wrong
- * address still fails at once. A deletion or the write of a manifest must not be retried here, because its
- * lock may have expired by then.
+ * Retries only the requests that list, read or write chunks. The first request of every job is for a lock or
+ * for a snapshot's manifest, so a wrong address still fails at once.
+ *
+ * A deletion or the write of a manifest must not be retried here. It is safe only while the job holds the
+ * repository's lock, which may have expired by the time of the retry.
  */
 export function withChunkRetries(objects: ObjectStore, retry: Retry): ObjectStore {
   const send = <T>(name: string, request: () => Promise<T>): Promise<T> =>

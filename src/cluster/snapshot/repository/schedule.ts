@@ -1,6 +1,7 @@
 /**
- * Lets several machines share a scheduled job, so that it survives the loss of any of them. Whichever finds the job due
- * takes its lock and runs it. A run that is done twice only wastes work.
+ * Lets several machines share a scheduled job, such as taking snapshots, so that it survives the loss of any
+ * of them. The first machine that finds the job due takes the job's lock in the snapshots' storage, and runs
+ * it. A run that is done twice only wastes work.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Random } from '#base/io/random.ts'

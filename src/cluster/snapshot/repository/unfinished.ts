@@ -1,7 +1,9 @@
 /**
- * The record of an unfinished snapshot, from which the next run continues. It is kept in the repository, so
- * that the next run may be on another machine. It is only a hint, because a run that continues from it always
- * ends with the full check.
+ * The saved progress of an unfinished snapshot, from which the next run of the snapshot job continues. It is
+ * kept in the repository, the storage that holds snapshots, so that the next run may be on another machine.
+ *
+ * Wrong progress cannot lead to a wrong snapshot. A run that continues from it always ends with the full
+ * check, which reads the snapshot back, recomputes its state root, and compares that with the block's header.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { decodeChecked, encodeChecked } from '#base/io/storage/checked-file.ts'
@@ -13,13 +15,17 @@ import { collectFault, type Repository } from './repository.ts'
 const NAME = 'trials/unfinished'
 const FORMAT = 'unfinished-snapshot 1'
 /**
- * The time between two saves. It grows, because saves get larger: late in the check, one has a hash for each
- * contract's code.
+ * The time between two saves. It grows, because saves get larger: late in the full check, a save lists the
+ * hash of every contract's code.
  */
 const SAVE_INTERVAL = { minMs: 10_000, maxMs: 600_000 }
 
 export type Unfinished =
-  /** The first chunks of a new base. Each has the state of some block in `from..to`. */
+  /**
+   * The chunks that have been written so far of a new base, the full copy of the state on which later
+   * snapshots add their changes. `run` lists them in key order. They may come from several interrupted runs,
+   * so each has the state of some block in `from..to`.
+   */
   | {
       readonly kind: 'base'
       readonly feed: string
@@ -27,7 +33,10 @@ export type Unfinished =
       readonly to: number
       readonly run: Run
     }
-  /** All chunks are written, and the full check is under way. */
+  /**
+   * All chunks are written, and the full check is under way. `draft` is the unpublished snapshot, and
+   * `prover` the progress of the check.
+   */
   | { readonly kind: 'check'; readonly draft: Draft; readonly prover: SavedProver }
 
 /** Reads the record. Returns undefined if it is missing, damaged or of another format. @throws Fault snapshot/storage */
@@ -67,7 +76,10 @@ export class ProgressRecord {
     await collectFault([], this.#repository.first.put(NAME, encodeChecked(JSON.stringify(progress), FORMAT)))
   }
 
-  /** Forgets all progress, so that the next prune deletes its chunks unless a snapshot has them. */
+  /**
+   * Forgets all progress. Its chunks are then deleted when the repository is next pruned, unless a snapshot
+   * has them.
+   */
   async discard(): Promise<void> {
     this.earlier = undefined
     this.current = undefined

@@ -1,6 +1,9 @@
 /**
  * Verifies a snapshot by reading all of it back: the hash of every chunk, the roots and parent hashes of its
  * blocks, the state root, and that any trie is the trie of that state.
+ *
+ * A snapshot's manifest lists its chunks and names its block. Its history is the blocks up to the feed's
+ * start block, in segments of consecutive blocks. The later blocks are called ordinary here.
  */
 import { type BlockHash, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -60,7 +63,10 @@ export async function verifySnapshot(
   return counts
 }
 
-/** Verifies a snapshot's join point, checkpoint and blocks, like `verifySnapshot`. */
+/**
+ * Verifies that a snapshot's join point matches its manifest, that any checkpoint for masters is intact, and
+ * that its ordinary blocks are valid. `proven` is as in `verifySnapshot`.
+ */
 export async function verifyChain(manifest: Draft, deps: VerifyDeps, proven: Run): Promise<void> {
   const { repository } = deps
   const { header, joined, identity } = decodeJoinPoint(await repository.get(manifest.joinPoint))

@@ -1,7 +1,10 @@
 /**
  * The chunk fetcher: maintains a replica's local directory of snapshot chunks. It completes and repairs the
- * store's base snapshot, downloads a newer one to rebase onto, and deletes the rest. The newer snapshot's
- * manifest is written last, which signals to the applier that it is complete (rebase.ts).
+ * base snapshot, from which the store reads its base state. It also downloads a newer snapshot to rebase
+ * onto, and deletes all other chunks.
+ *
+ * The newer snapshot's manifest, the list of its chunks, is written last. That signals to the applier that
+ * the snapshot is complete (rebase.ts).
  */
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { Backoff } from '#base/lib/backoff.ts'
@@ -47,7 +50,10 @@ export interface ChunkFetcherDeps {
 }
 
 interface RebaseState {
-  /** If set, a store that has completed state sync fetches no snapshot. */
+  /**
+   * If set, a store that has completed state sync keeps that copy of the state, and fetches no snapshot to
+   * replace it.
+   */
   readonly keepsCopy: boolean
   /**
    * A partly downloaded snapshot. Its chunks are kept while no location offers it, because its server may
@@ -188,12 +194,13 @@ async function prepareRebase(
   const storageFault = offered.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
   if (next === undefined && storageFault !== undefined) throw storageFault
 
-  // Change nothing while a rebase is under way. Until its sweep has ended, a power cut could still take the store back
-  // to the previous snapshot, whose chunks must therefore stay.
+  // Change nothing while a rebase is under way. A rebase ends with a sweep, which deletes the store's rows
+  // that the new snapshot covers. Until then, a power cut could still take the store back to the previous
+  // snapshot, whose chunks must therefore stay.
   if (!now.isUnchanged || now.isSweeping) return
 
-  // Delete all but the base and the snapshot that is being downloaded. Skip this if the base's manifest is missing,
-  // because its chunks cannot then be told from the others.
+  // Delete all but the base snapshot and the one that is being downloaded. Skip this if the base snapshot's
+  // manifest is missing, because its chunks cannot then be told from unused ones.
   rebaseState.partial = next ?? (now.isPartialUsable ? rebaseState.partial : undefined)
   const kept = rebaseState.partial ? [...current, rebaseState.partial] : current
   if (id === undefined || current.length > 0) await keepOnly(kept, base)

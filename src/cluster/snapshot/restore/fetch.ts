@@ -18,8 +18,8 @@ export interface FetchDeps {
 }
 
 /**
- * Downloads the snapshot's chunks that `base` lacks, several at a time. A damaged chunk does not block the
- * others: its Fault is thrown at the end.
+ * Downloads the snapshot's chunks that the local directory `base` lacks from `repository`, several at a time.
+ * A damaged chunk does not stop the remaining downloads: its Fault is thrown at the end.
  * @throws Fault snapshot/damaged, snapshot/storage, and store/disk-low if they do not fit
  */
 export async function fetchChunks(
@@ -61,7 +61,10 @@ export async function fetchChunks(
   if (damage !== undefined) throw damage
 }
 
-/** Orders the chunks by priority: the join point, the hot chunks, and the layers from newest to oldest. */
+/**
+ * Orders the chunks by priority. First comes the join point, and then the hot chunks, which recent blocks
+ * wrote to. The rest of the state follows, from the newest layer of changes down to the oldest rows.
+ */
 function inOrder(manifest: Manifest): Blob[] {
   const { hot, layers, joinPoint } = manifest
   const byHash = new Map(localBlobsOf(manifest).map((blob) => [blob.hash, blob]))

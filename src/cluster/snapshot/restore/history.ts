@@ -1,8 +1,10 @@
 /**
- * Restores the history of snapshots: the blocks from before the feed. A running replica reads it chunk by
- * chunk as a source of backfill. The replica therefore serves in the meantime, takes only what
- * `--block-history` asks for, and keeps no copy of the chunks. `drover snapshot restore` instead stores the
- * history before the replica starts.
+ * Restores the history of snapshots: the blocks from before the feed. A snapshot lists them in segments of
+ * consecutive blocks, each with an index of its chunks.
+ *
+ * A running replica reads the history chunk by chunk during backfill, its background download of old blocks.
+ * The replica therefore serves in the meantime, takes only what `--block-history` asks for, and keeps no copy
+ * of the chunks. `drover snapshot restore` instead stores the history before the replica starts.
  */
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -18,7 +20,7 @@ import { storeBlocks } from './rebase.ts'
 
 /** Interval at which the list of snapshots is read again, after which damaged chunks are tried again too. */
 const RELIST_MS = 600_000
-/** How long backfill waits for unreachable storage before it turns to its other sources. */
+/** How long backfill waits for unreachable storage before it turns to other replicas and the node. */
 const OUTAGE_MS = 300_000
 const RETRY_MS = 5_000
 
@@ -99,7 +101,8 @@ export class SnapshotBlocks {
 
     const hasBlock = ({ first, last }: Chunk): boolean => Number(first) <= number && number <= Number(last)
     for (const { blocks, history = [] } of this.#snapshots) {
-      // Search the matching segments of the snapshot's history, and then its ordinary blocks.
+      // Search the matching segments of the snapshot's history, and then its blocks from after the feed's
+      // start.
       const segments = history.filter((one) => one.first <= number && number <= one.last.number)
       for (const part of [...segments, blocks]) {
         const run = 'index' in part ? await this.#unlessDamaged(part.index, () => this.#chunksOf(part)) : part
@@ -157,8 +160,8 @@ export class SnapshotBlocks {
 }
 
 /**
- * Stores a snapshot's history below the store's oldest block, down to its first block or to a gap. Each
- * chunk is checked against its hash, and each block against its child.
+ * Stores a snapshot's history below the store's oldest block, down to its first block or to one that it
+ * lacks. Each chunk is checked against its hash, and each block against the parent hash of its child.
  *
  * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage, store/*
  */

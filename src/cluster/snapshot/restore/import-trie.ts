@@ -1,6 +1,7 @@
 /**
- * Imports the trie that came with a store's base snapshot, which saves hashing the snapshot's state. The chunks are
- * streamed into the store in short transactions between new blocks, and are not kept.
+ * Imports the trie that came with a store's base snapshot, the one from which it reads its base state. That
+ * saves hashing the snapshot's state. The chunks are streamed into the store in short transactions between
+ * new blocks, and are not kept.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Logger } from '#base/io/logger.ts'

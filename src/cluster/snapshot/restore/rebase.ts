@@ -1,7 +1,9 @@
 /**
- * Rebases the store onto a newer snapshot: makes the snapshot its base layer, drops the rows of the local
- * layer that the snapshot covers, and stores the snapshot's blocks. It runs on the applier's thread, in short
- * transactions between new blocks.
+ * Rebases the store onto a newer snapshot, in three steps. It makes the snapshot the store's base state. It
+ * then sweeps the local layer, the rows that blocks have written to the store, which means that it deletes
+ * those that the snapshot covers. Finally it stores the snapshot's blocks.
+ *
+ * It runs on the applier's thread, in short transactions between new blocks.
  */
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
@@ -51,8 +53,9 @@ export interface RebaseDeps extends BlockDeps {
   /** The replica's local directory of chunks. */
   readonly base: Repository
   /**
-   * Returns what must not change because a snapshot of this store is being taken. With `localLayer` the store
-   * may neither switch its base nor sweep. Later, with `base`, it may sweep again.
+   * Returns what must not change because a snapshot of this store is being taken. It is `localLayer` while
+   * the store's rows are being copied, when the store may neither switch its base nor sweep. Afterwards it is
+   * `base`, when the store may sweep again, but still not switch.
    */
   readonly held: () => 'localLayer' | 'base' | undefined
   readonly sharedStatus: Pick<SharedStatus, 'setBaseProgress'>
@@ -60,9 +63,11 @@ export interface RebaseDeps extends BlockDeps {
 }
 
 /**
- * Checks whether the store can rebase onto a snapshot. A block has only one state, so a snapshot from any
- * feed will do if its block is on this chain. A snapshot from before the store's last repair is refused,
- * because it may have the same error.
+ * Checks whether the store can rebase onto a snapshot. The cluster must be attached, and the snapshot's block
+ * must be finalized, on this chain, and newer than that of the current base. A block has only one state, so
+ * the snapshot may come from any feed.
+ *
+ * A snapshot from before the last repair of the store's state is refused, because it may have the same error.
  */
 export function canRebaseOnto(
   { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,
@@ -84,8 +89,9 @@ export function canRebaseOnto(
 }
 
 /**
- * Polls the local manifests, rebases the store whenever a suitable snapshot is complete, and stores its
- * blocks. Retries after a Fault. The store must have caught up.
+ * Polls the local manifests, each of which appears once all chunks of its snapshot are downloaded. Rebases
+ * the store onto a suitable snapshot, and stores its blocks. Retries after a Fault. The store must have
+ * caught up.
  * @throws the signal's reason when it is aborted
  */
 export async function runRebaseLoop(
@@ -147,8 +153,8 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
   const setBase = (manifest: Manifest): boolean =>
     commit((writer) => {
       writer.setBaseSnapshot(manifest)
-      // Report the new base as complete at once, or the replica would appear to have no state until the chunk
-      // fetcher notices it.
+      // Report the new base as complete at once. Otherwise the replica would appear to have no state until
+      // the task that downloads chunks (chunk-fetcher.ts) notices the switch.
       deps.sharedStatus.setBaseProgress({ permille: 1_000, secondsLeft: 0 })
     })
 

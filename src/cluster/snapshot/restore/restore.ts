@@ -1,7 +1,9 @@
 /**
- * Restores a store from a snapshot. In an attached cluster this is one transaction, which puts an empty local
- * layer on top of the chunks. A cluster that started at genesis imports all rows into its tables, because its
- * frames and tries need them there.
+ * Restores a store from a snapshot. In an attached cluster this is one transaction, which creates an empty
+ * store that reads its base state from the snapshot's chunks.
+ *
+ * A cluster that started at genesis imports all rows into its tables, because its frames and tries need them
+ * there. Its snapshots are recognized by having plain (unhashed) slot keys.
  */
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -45,9 +47,10 @@ export interface RestoreDeps {
 
 /**
  * Replaces the entire contents of the store with a snapshot. A snapshot with plain keys is imported in full;
- * any other becomes the store's base layer, and its chunks are fetched later.
+ * any other becomes the store's base state, and its chunks are fetched later.
  *
- * @param trie whether a full import includes the state trie. On a base layer, the running replica adds it.
+ * @param trie whether a full import includes the state trie. Without a full import, the running replica adds
+ *   it.
  * @throws Fault snapshot/*, store/*
  */
 export async function restoreStore(
@@ -60,7 +63,8 @@ export async function restoreStore(
   const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
   if (manifest.hasPlainKeys) return importInFull(manifest, { point, trie }, deps)
 
-  // Delete the local manifests of withdrawn snapshots, or the store would rebase onto one of them again.
+  // Delete the local manifests (chunk lists) of snapshots that were withdrawn because they may be wrong, or
+  // the store would rebase onto one of them again.
   for (const { id } of (await deps.base.list()).found)
     if (await repository.isWithdrawn(id)) await deps.base.first.remove(manifestName(id))
 
@@ -119,12 +123,13 @@ export interface RestoreTarget {
   /** Set if no option requests a snapshot. The process then starts normally even if none can be read. */
   readonly isOptional?: boolean
   /**
-   * What the process needs from a snapshot. A feed gap invalidates its state, but not a master's checkpoint.
+   * What the process needs from a snapshot. A replica needs the state, which is useless if the feed has
+   * skipped a gap since. A master needs the checkpoint of the feed, which a gap does not invalidate.
    */
   readonly needs: 'state' | 'checkpoint'
   /**
-   * A volume that may already contain a snapshot. Snapshots whose base layer is on it are preferred to newer
-   * ones.
+   * A volume that may already contain a snapshot. Snapshots whose bottom layer, the full copy of the state
+   * beneath their later changes, is on that volume are preferred to newer ones.
    */
   readonly local?: Repository | undefined
   readonly restore: (snapshot: Manifest) => Promise<void>
@@ -147,7 +152,8 @@ export async function restoreIfNeeded(
   const identity = await feed.identity()
   if (cursor && cursor.feed !== identity) return
 
-  // Refuse a volume with a snapshot of another feed, because the chunk fetcher would delete that snapshot.
+  // Refuse a volume with a snapshot of another feed, because the replica would later delete that snapshot as
+  // unused.
   const foreign = (await local?.list())?.found.find((one) => one.feed !== identity)
   if (foreign !== undefined)
     throw new Fault(
@@ -196,8 +202,8 @@ export async function restoreIfNeeded(
 }
 
 /**
- * Orders snapshots, given newest first, for a restore. Those that can reuse the base layer in `local` come
- * first, and then the other complete ones. Snapshots that lack a chunk come last, because a store that has
+ * Orders snapshots, given newest first, for a restore. First come those whose bottom layer is in `local`, and
+ * then all others that have all their chunks. Snapshots that lack a chunk come last, because a store that has
  * started on one never goes back to an older one.
  */
 async function byPreference(

@@ -1,17 +1,18 @@
 /**
  * A text notation for feed histories in tests. A block is written as its number and the name of its branch,
- * `5b`, or as `5` on the trunk. Each command produces one record, except `chain` (several) and `incarnation` (none):
+ * `5b`, or as `5` on the trunk. P is the id of the master that writes the record. Each command produces one
+ * record, except `chain` (several) and `incarnation` (none):
  * - `generation P [rewind] [base=B [safe=B] [finalized=B]]`: `base` makes it an attached feed, and `rewind`
  *   the feed of a dev node
  * - `rebase P after=B base=B [safe=B] [finalized=B]`
  * - `frame P BLOCK PARENT [PART/OF] [delta=D] [level=L]`
- * - `chain P FROM TO`
+ * - `chain P FROM TO`: the frames of the trunk's blocks FROM to TO
  * - `head P BLOCK [safe=B] [finalized=B] [claims=B,…]`
  * - `heartbeat P [PHASE] [head=B] [client=C] [claims]`
- * - `lease P ID [client=C]` and `release P ID`
- * - `raise P SCHEMA`: all other records have schema 2
+ * - `lease P ID [client=C]` and `release P ID`: request and end a maintenance lease for the node C
+ * - `raise P SCHEMA`: raises the version of the records' encoding, which is 2 in all other records
  * - `foreign P`: a record from another cluster
- * - `incarnation P EPOCH [INCARNATION]`: sets the epoch and incarnation of P's later records
+ * - `incarnation P EPOCH [INCARNATION]`: sets the two numbers that identify P's process in its later records
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -178,7 +179,10 @@ export function nameOf({ hash }: { readonly hash: BlockHash }): string {
   return fromUtf8(fromHex(hash)).replaceAll('\0', '')
 }
 
-/** Runs commands through a machine and returns the transcript. Each effect's line begins with its command. */
+/**
+ * Runs commands through a fork choice machine, and returns a transcript of the effects that it outputs. Each
+ * effect's line begins with its command.
+ */
 export function runHistory(commands: readonly string[], machine: FeedMachine = createFeedMachine()): string {
   const history = new History()
   const output: string[] = []

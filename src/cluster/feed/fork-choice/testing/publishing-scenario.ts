@@ -1,7 +1,9 @@
 /**
  * Runs text scenarios that test the publishing of one master, `self`. Other masters' records are written as
  * commands of history.ts, and the master reads them back immediately. Additional commands:
- * - `self ID`, `grace MS` and `untrusted ID…`, which lists the masters without trusted rules
+ * - `self ID`: names the master under test
+ * - `grace MS`: sets how long it waits for each master that is ahead of it in the publishing order
+ * - `untrusted ID…`: lists the masters without trusted rules
  * - `proving BLOCK`: the master begins to prove the node's head
  * - `at MS`: advances the time
  * - `proven BLOCK PARENT [delta=D] [level=L] [without-rules] [passed]`: the block also becomes the node's

@@ -1,7 +1,10 @@
 /**
  * Slow reference implementation of fork choice, for differential tests. At each record it rescans the whole
- * history and keeps only its decisions. It implements the rules of docs/internals/fork-choice.md, but no limits (1,024
- * blocks, 64 producers) and no effects.
+ * history and keeps only its decisions. It implements the rules of docs/internals/fork-choice.md, but neither
+ * the limits (1,024 blocks, 64 producers) nor the effects that tell a reader what to do.
+ *
+ * A producer is a master, and a head event is its record of its node's head, safe and finalized blocks. The
+ * base is the block from which the feed starts. The floor is the block at or below which nothing is undone.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { FeedRecord, FramePart, HeadEvent, Rebase } from '#cluster/feed/records/records.ts'
@@ -76,7 +79,8 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
 }
 
 /**
- * Returns the records that count: those of the producer's latest epoch at the time, from that epoch's first
+ * Returns the records that count. A producer raises its epoch at each restart, and each process has a random
+ * incarnation. A record counts if it has the producer's latest epoch at the time, and that epoch's first
  * incarnation.
  */
 function acceptedRecords(records: readonly FeedRecord[]): Positioned<FeedRecord['body']>[] {
@@ -91,7 +95,8 @@ function acceptedRecords(records: readonly FeedRecord[]): Positioned<FeedRecord[
 }
 
 /**
- * Checks that the head is still the one before the gap, and that no other master is serving and not silent.
+ * Checks whether the master `own` may move the base past a gap: the head is still the one before the gap, the
+ * new base is above every head so far, and every other master is either not serving or silent.
  */
 function isRebaseValid(
   { head, top }: ReferenceState,
@@ -139,7 +144,10 @@ function rebase(now: ReferenceState, { base, startBlock }: Rebase): void {
 
 type AcceptedRecords = readonly Positioned<FeedRecord['body']>[]
 
-/** Evaluates the head events that `record` makes due: itself, its producer's at a heartbeat, or those it unblocks. */
+/**
+ * Evaluates the head events that `record` makes due. A head event is due when it is read, at each heartbeat
+ * of its producer, and when the last missing frame between its head and the base arrives.
+ */
 function decide(
   now: ReferenceState,
   base: BlockRef,
@@ -152,7 +160,7 @@ function decide(
   const isReady = (event: Positioned<HeadEvent>): boolean => {
     if (event === record) return true
     if (record.body.kind === 'heartbeat') return event.producer === record.producer
-    // Select the events that were parked before this record, which may have supplied their missing frame.
+    // Select the events that lacked a frame before this record, which may have supplied it.
     return chainOf(event.body.head, base, framesBefore) === undefined
   }
 
