@@ -2,8 +2,11 @@
  * Typed calls in both directions between two threads or processes, over a `Mailbox`. Messages keep their order, and a
  * method that returns no promise replies before the next message is handled.
  *
- * An error of a method rejects the call: a Fault as the same Fault, and a bug as an Error with its original stack. The
- * channel has no timeout and no queue limit. Its owner bounds the open calls, and closes it when the other side exits.
+ * If a method throws, the call rejects. A Fault (an operational failure with a code, such as a full disk)
+ * arrives as the same Fault. Any other error is a bug, and arrives as an Error with its original stack.
+ *
+ * The channel has no timeout and no queue limit. The code that creates it must limit the number of open
+ * calls, and close it when the other side exits.
  */
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Mailbox } from './mailbox.ts'

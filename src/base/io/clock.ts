@@ -1,4 +1,7 @@
-/** The source of time and timers: the system clock in production, a virtual clock in the simulation. */
+/**
+ * The source of time and timers: the system clock in production, and a virtual clock in tests that simulate a
+ * cluster.
+ */
 export interface Clock {
   /** Wall-clock time in milliseconds since the Unix epoch. It may jump. */
   wallMs(): number

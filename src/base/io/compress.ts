@@ -1,4 +1,7 @@
-/** Compression of frame sections: zstd level 1 in production, no compression (`stored`) in the simulation. */
+/**
+ * Compresses the parts of a frame on the feed, and the block data in a store. Production uses zstd at level
+ * 1. Tests that simulate a cluster use the codec `stored`, which leaves the bytes uncompressed.
+ */
 export interface Compressor {
   readonly codec: 'zstd' | 'stored'
   compress(raw: Uint8Array): Uint8Array

@@ -1,9 +1,10 @@
 /**
  * Memory guard: sheds load before the kernel or V8 kills the process.
  *
- * Memory is low when the headroom under any limit falls below the reserve. New requests then wait,
- * caches are dropped and garbage is collected. To avoid flapping, the shortage lasts until 1.5 times the
- * reserve is free.
+ * A process has several memory limits, such as its cgroup's and that of V8's heap. Below each, the guard
+ * keeps a *reserve* free: 15 % of the limit, but at most 512 MiB. A *shortage* begins when less than the
+ * reserve is free under any limit. New requests then wait, caches are dropped and garbage is collected. To
+ * avoid flapping, the shortage lasts until 1.5 times the reserve is free.
  */
 import type { Clock } from './clock.ts'
 import { waitForTick } from './ticks.ts'
@@ -47,7 +48,9 @@ const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
 export const MEMORY_POLL_INTERVAL_MS = 100
 /** An upper bound on how fast a process can allocate and fill memory. */
 const GROWTH_BYTES_PER_MS = 2 * 1024 * 1024
-/** The guard samples early once callers have announced this many bytes since the last sample. */
+/**
+ * The guard samples early once the `wantedBytes` passed to `isLowOnMemory` since the last sample exceed this.
+ */
 const READ_EVERY_BYTES = 4 * 1024 * 1024
 /** A shortage ends when this multiple of the reserve is free. */
 const RECOVERY_FACTOR = 1.5
@@ -166,7 +169,11 @@ export function startMemoryGuard(
   }
 }
 
-/** Returns how soon memory must be sampled again, so that no limit can reach its reserve unnoticed. */
+/**
+ * Returns how soon memory must be sampled again: in 1,000, 500 or 100 ms. It picks the longest interval
+ * within which the process, growing at `GROWTH_BYTES_PER_MS`, cannot begin a shortage, and 100 ms if there is
+ * none.
+ */
 export function sampleIntervalMs(uses: readonly MemoryUse[]): number {
   const leftMs = freeBytes(uses) / GROWTH_BYTES_PER_MS
   return [1_000, 500].find((ms) => ms <= leftMs) ?? MEMORY_POLL_INTERVAL_MS

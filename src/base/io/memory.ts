@@ -1,13 +1,19 @@
 /**
- * The sources of memory limits. Use is measured as the kernel and V8 count it, because either one kills a
- * process that exceeds its limit.
+ * The sources of memory limits. `system` is the machine's memory, `option` is `--max-memory`, and `heap` is
+ * V8's limit for one thread. `process` stands in for `system` where /proc/meminfo is missing, and counts only
+ * this process.
+ *
+ * Use is measured as the kernel and V8 count it, because either one kills a process that exceeds its limit.
  */
 export const MEMORY_SOURCES = ['cgroup v2', 'cgroup v1', 'system', 'option', 'heap', 'process'] as const
 
 /** The current use under one memory limit. */
 export interface MemoryUse {
   readonly source: (typeof MEMORY_SOURCES)[number]
-  /** Excludes memory that the system can reclaim: file pages, including the store's map. */
+  /**
+   * Excludes the cached pages of files, such as a store's memory-mapped database, because the system can
+   * reclaim them.
+   */
   readonly usedBytes: number
   readonly limitBytes: number
 }

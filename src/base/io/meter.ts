@@ -46,7 +46,7 @@ export interface ScrapableMeter extends Meter {
   readonly render: RenderMetrics
 }
 
-/** Label values must come from closed sets, such as the method table, and never from user input. */
+/** Label values must come from fixed sets, such as the known JSON-RPC methods, and never from user input. */
 export type Labels = Readonly<Record<string, string>>
 
 /** All possible values of each label of a metric. */

@@ -25,8 +25,8 @@ export function afterGrace(clock: Clock, delayMs: number, callback: () => void):
 }
 
 /**
- * The longest plausible step of a call. A longer gap between two clock readings means that the thread was
- * paused.
+ * The longest plausible time between two clock readings of running work. A longer gap means that the thread
+ * was paused.
  */
 const STEP_MS_MAX = 1_000
 

@@ -1,6 +1,6 @@
 /**
- * The source of randomness for identifiers and jitter: the operating system in production, a seeded generator
- * in the simulation.
+ * The source of randomness for identifiers and jitter: the operating system in production, and a seeded
+ * generator in tests that simulate a cluster.
  */
 export interface Random {
   bytes(length: number): Uint8Array

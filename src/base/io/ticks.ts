@@ -1,10 +1,10 @@
 /**
- * Timer coalescing for periodic work. Waking a thread costs more than most periodic tasks do, so they run at multiples
- * of their interval in wall-clock time, and those that are due together share one timer. The heartbeats of different
- * peers then arrive together too.
+ * Timer coalescing for periodic work. Waking a thread costs more than most periodic tasks do. So each task
+ * runs at a *tick*, a multiple of its interval in wall-clock time, and the tasks that are due together share
+ * one timer. The heartbeats of different peers then arrive together too.
  *
- * Invariant: whatever the wall clock does, a tick is due after at least half of its interval, and at most all of it,
- * give or take the slack. Timeouts and rate limits need `Clock.after`, which is never that early.
+ * Invariant: whatever the wall clock does, a tick is due after at least half of its interval, and at most all
+ * of it, give or take `SLACK_MS`. Timeouts and rate limits need `Clock.after`, which is never that early.
  */
 import type { Clock, Timer } from './clock.ts'
 

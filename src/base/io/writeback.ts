@@ -1,6 +1,7 @@
 /**
- * Writes a store's dirty pages to disk before they cause a memory shortage. They count as used memory, and the kernel
- * may keep them for 30 s, during which the memory guard would hold every request.
+ * Writes a store's dirty pages to disk before they cause a memory shortage. They count as used memory, and
+ * the kernel may keep them for 30 s. A process that is low on memory delays all new requests, and would do so
+ * for all that time.
  */
 import type { Clock } from './clock.ts'
 import { waitForTick } from './ticks.ts'
@@ -8,13 +9,16 @@ import type { Memory } from './memory.ts'
 import { freeBytes, sampleIntervalMs } from './memory-guard.ts'
 
 /**
- * Flushing starts when less than this is free, which leaves space for the pages that a few large blocks
- * change meanwhile.
+ * Flushing starts this many bytes before the process would count as low on memory. That leaves space for the
+ * pages that a few large blocks change meanwhile.
  */
 const HEADROOM_BYTES = 64 * 1024 * 1024
 const INTERVAL_MS_MIN = 200
 
-/** Calls `flush`, one call at a time, whenever memory is close to its reserve. Runs until the signal aborts. */
+/**
+ * Calls `flush`, one call at a time, whenever a cgroup is within `HEADROOM_BYTES` of being low on memory.
+ * Runs until the signal aborts.
+ */
 export async function flushUnderPressure(
   flush: () => Promise<void>,
   { memory, clock }: { readonly memory: Pick<Memory, 'read'>; readonly clock: Clock },

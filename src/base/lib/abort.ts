@@ -5,7 +5,8 @@
  * one of them eventually, or the listeners leak.
  *
  * `AbortSignal.any` does not work here: if none of its sources ever aborts, Node keeps its signal and all
- * listeners alive, and the simulation's killed processes never abort theirs.
+ * listeners alive. That would leak memory in tests that simulate a cluster, whose killed processes never
+ * abort their signals.
  */
 export function anySignal(...signals: readonly AbortSignal[]): AbortSignal {
   const controller = new AbortController()

@@ -18,8 +18,8 @@ export function assert(condition: boolean, invariant: string): asserts condition
 }
 
 /**
- * The store that this thread read last, until that transaction ends. It is set by the store, because the code that
- * decodes a row does not know where the row came from.
+ * The store that this thread read last, until that transaction ends. `assertStored` reports damage to it. The
+ * store sets this itself, because the code that decodes a row does not know where the row came from.
  */
 export const lastRead: { store: { reportMismatch(invariant: string): void } | undefined } = {
   store: undefined,
@@ -29,7 +29,8 @@ export const lastRead: { store: { reportMismatch(invariant: string): void } | un
  * Asserts that rows which have just been read are well formed, or agree with other rows. If they do
  * not, their store counts as damaged and is rebuilt, so never use it for a condition that an argument can break.
  *
- * @throws Fault store/damaged, or AssertionFailed if there is no store on disk, or the store is not the cause
+ * @throws Fault store/damaged. It throws AssertionFailed instead if there is no store on disk, if the store
+ * was already rebuilt for the same violation, or if a trial has guessed one of the values.
  */
 export function assertStored(condition: boolean, invariant: string): asserts condition {
   if (condition) return

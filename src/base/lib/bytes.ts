@@ -316,14 +316,15 @@ export function release({ buffer, byteLength }: Uint8Array): void {
 }
 
 /**
- * The length from which `releaseIfLong` frees an array. It exceeds the slabs that short arrays share, so no
- * slab is freed.
+ * The length from which `releaseIfLong` frees an array. It exceeds the 32 KiB buffers that `shortLived`
+ * arrays share, so no shared buffer is freed.
  */
 const LONG_BYTES_MIN = 256 * 1024
 
 /**
  * Frees the whole buffer of an array of 256 KiB or more, and leaves a shorter array alone. The caller must
- * own the buffer. In a bulk transfer, V8 would otherwise mark its whole heap after every 64 MB.
+ * own the buffer. In a bulk transfer, V8 would otherwise start a full garbage collection after every 64 MB of
+ * such buffers.
  */
 export function releaseIfLong({ buffer, length }: Uint8Array): void {
   if (length >= LONG_BYTES_MIN) release(new Uint8Array(buffer))
@@ -336,8 +337,9 @@ let slab = new ArrayBuffer(0)
 let slabLeft = 0
 
 /**
- * Allocates a zeroed array from a shared slab, several times cheaper than `new Uint8Array(length)`. Do not
- * retain the array or send it to another thread, because the whole slab goes with it.
+ * Allocates a zeroed array within a *slab*, a larger buffer that many arrays share. That is several times
+ * cheaper than `new Uint8Array(length)`. Do not retain the array or send it to another thread, because the
+ * whole slab goes with it.
  */
 export function shortLived(length: number): Uint8Array {
   if (length <= HEAP_BYTES_MAX || length > SLAB_BYTES / 8) return new Uint8Array(length)

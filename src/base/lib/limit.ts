@@ -1,8 +1,8 @@
 /**
  * A fixed limit that an operator or a caller can reach and would look up. The code that enforces it reads `value`,
  * and `drover config show` and docs/reference/limits.md print the same object, so the docs cannot drift from the behaviour.
- * A limit that an operator should choose is an option instead (base/lib/options.ts, `over`). An internal bound is a
- * plain constant with a comment.
+ * A limit that an operator should choose is a command-line option instead (base/lib/options.ts). An internal
+ * bound is a plain constant with a comment.
  */
 export interface Limit {
   readonly value: number

@@ -42,7 +42,7 @@ export function isOriginPattern(text: string): boolean {
 }
 
 export interface AllowedOrigins extends Pick<OriginList, 'allowsAll' | 'allows'> {
-  /** Further origins that may open a WebSocket. */
+  /** Origins that may open a WebSocket, in addition to those that `allows` accepts. */
   readonly ofSockets?: OriginList | undefined
 }
 

@@ -1,6 +1,7 @@
 /**
- * The restart policy of supervised threads and processes. The pause before a restart doubles with each consecutive
- * failure, and a run that lasts long enough ends the series. Each supervisor decides what a long series means.
+ * The restart policy of supervised threads and processes. Consecutive failures form a *series*, in which the
+ * pause before each restart doubles. A run that lasts long enough ends the series. The policy sets no limit
+ * on its length: the supervisor decides whether and when to give up.
  */
 
 export interface RestartTimes {

@@ -17,7 +17,10 @@ export interface SemaphoreOptions {
    * caller's slow work. The share shrinks as other callers take theirs.
    */
   readonly fairShare?: boolean
-  /** Maximum number of waiters. Omit it only if they are bounded elsewhere, as admitted requests are. */
+  /**
+   * Maximum number of waiters. Omit it only if their number is bounded elsewhere, such as by a server's limit
+   * on concurrent requests.
+   */
   readonly waitingMax?: number
 }
 
@@ -118,7 +121,10 @@ export class Semaphore {
     return promise
   }
 
-  /** Takes permits even beyond the capacity, for admitted work that grows or resumes. */
+  /**
+   * Takes permits at once, even beyond the capacity. It is for work that has already begun, and now needs
+   * more permits or continues after a pause.
+   */
   forceAcquire(caller?: CallerKey, weight = 1): void {
     this.#charge(caller, weight)
   }
@@ -147,7 +153,10 @@ export class Semaphore {
     }
   }
 
-  /** Returns true if a waiter is within its caller's share. The queue skips the other waiters. */
+  /**
+   * Returns true unless `fairShare` forbids the waiter's caller to take its permits now. The queue skips a
+   * waiter for which it returns false.
+   */
   readonly #isEligible = ({ caller, weight }: Waiter): boolean => this.#isWithinShare(caller, weight)
 
   #fits(weight: number): boolean {

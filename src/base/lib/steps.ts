@@ -1,8 +1,8 @@
 /** Resumable work: a generator that yields whenever its time slice is over, so that its thread can do other work. */
 
 /**
- * Work that returns a `T`. Each yield reports the bytes that it holds while it is suspended, if they are more than
- * a few. To abandon it, call `return`, which runs its `finally` blocks.
+ * Work that returns a `T`. Each yield reports the bytes of memory that the work keeps while it is suspended,
+ * or undefined if they are negligible. To abandon the work, call `return`, which runs its `finally` blocks.
  */
 export type Steps<T> = Generator<number | undefined, T, void>
 

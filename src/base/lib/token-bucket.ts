@@ -1,4 +1,7 @@
-/** A token bucket whose tokens can also be earned, and reserved ahead of their refill. */
+/**
+ * A token bucket for rate limits. Besides the refill over time, its user can add tokens with `earn`, and can
+ * take tokens that are not there yet if it waits for their refill.
+ */
 
 export interface BucketRate {
   readonly perSecond: number

@@ -528,8 +528,8 @@ export function toConditionCode(received: string): ConditionCode {
 }
 
 /**
- * The codes in the order of their bits. Gateway conditions are left out, because only a replica's threads
- * share bit sets.
+ * The codes in the order of their bits in `conditionBits`. Gateway conditions are left out, because only a
+ * replica shares its conditions between threads in that form.
  */
 const CODES = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !code.startsWith('gateway/'))
 

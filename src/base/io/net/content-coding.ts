@@ -43,8 +43,8 @@ export function compressResponses(
 ): HttpHandler<HandlerResult> {
   let running = 0
 
-  // Add `Vary` to a response's headers, and reuse the result while the original is the same object. Responses
-  // for the same block share one headers object, and the server caches the rendered text by its identity.
+  // Add `Vary` to a response's headers, and reuse the result while the original is the same object. JSON-RPC
+  // responses for the same block share one headers object, so this rarely has to allocate a new one.
   let last: { readonly original: Headers; readonly withVary: Headers } | undefined
   const varying = (original: Headers): Headers => {
     if (last?.original !== original) last = { original, withVary: { ...original, vary: 'Accept-Encoding' } }
@@ -110,7 +110,10 @@ function compressed(
   return compressBuffered({ ...coded, body }, (source) => coder.encode(coding, source))
 }
 
-/** Compresses a whole body, and then releases the original. */
+/**
+ * Compresses a whole body, and then calls the response's `taken`, which lets its producer reuse the original
+ * bytes.
+ */
 async function compressBuffered(
   { body, taken, ...response }: HttpResponse<BufferedBody>,
   encode: (source: ByteStream) => ByteStream,

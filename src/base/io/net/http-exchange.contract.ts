@@ -1,4 +1,7 @@
-/** Contract tests for every HttpServer: streamed responses and protocol upgrades. */
+/**
+ * Contract tests for every HttpServer: streamed responses and protocol upgrades. After an upgrade, the server
+ * hands the connection to a *socket owner*, a set of callbacks that implements the new protocol.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ByteStream } from '#base/lib/byte-stream.ts'

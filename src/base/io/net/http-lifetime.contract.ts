@@ -1,6 +1,7 @@
 /**
- * Contract tests for every HttpServer: admission through the gate, release of response bodies, port binding
- * and shutdown.
+ * Contract tests for every HttpServer. They cover the gate (the admission control, which sees each request
+ * before its body is read), the callback `taken` that releases a response's body for reuse, port binding and
+ * shutdown.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,6 +1,9 @@
 /**
  * Interfaces and helpers for HTTP servers and clients. Request bodies are fully buffered, up to a limit.
  * Header names are lower case.
+ *
+ * A server may have a *gate*: admission control that sees a request's *head* (its method, target and headers)
+ * before the body is read, and admits the request, rejects it or makes it wait.
  */
 import { assert } from '#base/lib/assert.ts'
 import type { ByteStream } from '#base/lib/byte-stream.ts'
@@ -113,8 +116,8 @@ export interface HttpGate {
    */
   grown?(head: HttpHead, bodyBytes: number): HttpResponse<BufferedBody> | GateWait | undefined
   /**
-   * Called if the whole of a short body arrives while its request waits, so that the gate can end the wait
-   * early.
+   * Called if a request's whole body arrives while the request waits. The server reads only short bodies
+   * during a wait. The gate can then see what the request asks for, and admit a cheap one early.
    */
   arrived?(head: HttpHead, body: Uint8Array): void
   /**
@@ -126,7 +129,10 @@ export interface HttpGate {
    * has been sent or the caller has disconnected. It ends a wait that is still open.
    */
   left(head: HttpHead): void
-  /** Called when the server drops an unhandled request to free memory. Returns the body of its 503 response. */
+  /**
+   * Called when the server frees memory by dropping a request that no handler has received yet. Returns the
+   * body of its 503 response.
+   */
   shed?(): string | undefined
 }
 
@@ -154,9 +160,9 @@ export interface HttpResponse<Body = BufferedBody | ByteStream> {
 }
 
 /**
- * A response that switches protocols and hands the connection to a new owner. The connection still counts
- * towards the listener's limit. The request leaves the gate with this response, so the owner must limit the
- * traffic on the socket itself.
+ * A response that switches protocols, and hands the connection to a SocketOwner, which implements the new
+ * one. The connection still counts towards the listener's limit on connections. The gate no longer sees its
+ * traffic, so the owner must limit that itself.
  */
 export interface HttpUpgrade {
   readonly status: 101

@@ -1,5 +1,6 @@
 /**
- * The kinds of port that Drover listens on, with the flags that set their addresses.
+ * The kinds of port that Drover listens on, with the flags that set their addresses. An *internal* port
+ * carries Drover's own protocol between the processes of a cluster, and not HTTP.
  *
  * Every port responds to a malformed HTTP request with status 400 and a header that names its kind, even if it does not
  * serve HTTP. That lets a command report an address that points at the wrong port (service/options/check-addresses.ts).

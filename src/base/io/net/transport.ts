@@ -27,7 +27,10 @@ export interface Transport {
 export interface ConnectOptions {
   /** Time for the TCP handshake with one address. */
   readonly timeoutMs: number
-  /** The service that the handshake will request. The server uses it to choose the thread. */
+  /**
+   * The name of the service that the caller will ask for once it is connected, such as `head-switch`. Several
+   * services share a port, and the server uses the name to choose the thread that gets the connection.
+   */
   readonly service?: string | undefined
   /** Ends the attempt early. It has no effect on an established connection. */
   readonly signal?: AbortSignal | undefined

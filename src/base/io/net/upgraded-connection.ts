@@ -1,6 +1,6 @@
 /**
- * The adapter between a server's socket and the owner of an upgraded connection, shared by real and simulated
- * servers.
+ * The adapter between an HTTP server's socket and its *owner*: the callbacks that implement the new protocol
+ * after an HTTP upgrade, such as WebSocket. Real and simulated servers share it.
  */
 import type { ByteParts } from '#base/lib/bytes.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'

@@ -18,6 +18,13 @@ export interface WebSocketClient {
 /** A client connection. It carries text messages only. */
 export interface WebSocketConnection {
   send(text: string): void
+  /**
+   * Sets the handler for complete messages.
+   *
+   * @param throttle receives the size of each read, and can pause reading
+   * @param overflow opens a sink that receives a message over `messageBytesMax` piece by piece, instead of
+   *   `handler`
+   */
   onMessage(handler: (text: string) => void, throttle?: Throttle, overflow?: Overflow): void
   /** Sets a handler that is called once when the connection ends for any reason. */
   onLost(handler: (cause: unknown) => void): void
@@ -66,8 +73,9 @@ export interface ServedWebSocket {
    */
   onDraining(handler: () => void): void
   /**
-   * Reports the memory of the messages that were received but still wait to be handled. The server counts it
-   * towards its limit, and stops reading from the caller while it is large.
+   * Tells the server how much memory the application uses for messages that it has received but not handled
+   * yet. The server counts it towards its limit on the received data of all WebSockets, and stops reading
+   * from this caller while the amount is large.
    */
   setBacklog?(bytes: number): void
   /** Stops reading from the caller for this time. A few messages may still arrive. */

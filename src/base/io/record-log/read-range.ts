@@ -1,5 +1,6 @@
 /**
- * Reads a range of records that a log is known to have. The read fails if the log has since lost its tail.
+ * Reads a range of records that the feed has reported to have. The read fails if the feed has since lost its
+ * newest records.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { LogRecord, RecordLog } from './record-log.ts'

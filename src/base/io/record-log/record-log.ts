@@ -2,8 +2,9 @@
  * The storage interface of the feed: an append-only log of opaque records with consecutive positions. A
  * record becomes readable only once it is durable.
  *
- * The implementations are the embedded log (through its feed host), Kafka and the simulated log. All pass the
- * same contract tests.
+ * The implementations are Drover's own log on a feed host, Kafka, and a simulated log for tests. All pass the
+ * same contract tests. A log is stored in *segments*: runs of consecutive records, which are deleted as a
+ * whole.
  */
 export interface RecordLog {
   /** Appends the records contiguously and in order. Resolves to their positions once they are durable. */

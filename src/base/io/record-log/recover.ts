@@ -1,6 +1,8 @@
 /**
- * Indexes the records of a segment, and distinguishes a torn tail from corruption. Only the last segment can
- * be torn, so it is read completely. In a finished segment, the first reader scans only the record headers.
+ * Finds the records in a *segment*, one of the files of an append-only log, and distinguishes a torn tail
+ * from corruption. A *torn tail* is the incomplete write that a crash leaves at the end of a file. Only the
+ * last segment can have one, so it is read completely. The earlier, *finished* segments were fully synced, so
+ * the first read of one scans only its record headers.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Disk } from '#base/io/storage/disk.ts'
@@ -63,9 +65,11 @@ export function scanSegment(bytes: Uint8Array, first: number, checksum: Checksum
 }
 
 /**
- * Returns true if a later intact record shows that `position` had been synced. Such a record may start at any
- * byte. Computing a checksum at each offset would take quadratic time, so only offsets with plausible
- * positions are checked.
+ * Returns true if an intact record after the byte offset `from` shows that `position` had been synced. Each
+ * record states, in its field `durable`, up to which position the log had been synced when it was written.
+ *
+ * Such a record may start at any byte. Computing a checksum at each offset would take quadratic time, so only
+ * offsets with plausible positions are checked.
  */
 function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: Checksum): boolean {
   const positionMax = position + (bytes.length - from) / RECORD_HEAD_BYTES

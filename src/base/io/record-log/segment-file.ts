@@ -1,4 +1,8 @@
-/** Creates the segment files of the embedded log, and reopens them with crash recovery. */
+/**
+ * Creates the *segments* of an append-only log, which are files of consecutive records, and reopens them with
+ * crash recovery. Only the last segment receives appends, and the earlier ones are *finished*. A crash may
+ * leave a *torn tail*, an incomplete append at the end of the last segment, which is truncated.
+ */
 import { Fault } from '#base/lib/fault.ts'
 import type { Disk, DiskFile } from '#base/io/storage/disk.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -111,7 +115,10 @@ async function readHead(
   return undefined
 }
 
-/** Checks a segment that was fully synced before its successor was created against the successor's header. */
+/**
+ * Checks a finished segment against the header of its successor, which records this segment's first position
+ * and size. A mismatch means that a segment is missing, or that this one is damaged.
+ */
 function checkFinished({ name, head, size: end }: FoundSegment, { first, previous }: SegmentHead): Segment {
   if (previous?.first !== head.first)
     throw new Fault(
@@ -134,8 +141,10 @@ function checkFinished({ name, head, size: end }: FoundSegment, { first, previou
 
 /**
  * Loads the newest segment that has a header by verifying all its records, and truncates a torn tail.
- * `isLast` is false if a later file without a header existed. This segment was then fully synced, so a torn
- * tail is damage.
+ *
+ * `syncedEnd` is the position up to which the log is known to have been synced, so the records below it must
+ * exist. `isLast` is false if a crash had left a later file without a header. A new file is created only
+ * after this segment is fully synced, so a torn tail is then damage.
  */
 async function openByScan(
   {
@@ -163,7 +172,8 @@ async function openByScan(
     await file.truncate(scan.end)
   }
 
-  // Sync before any reader gets the records, because a killed host may have left some only in the page cache.
+  // Sync before any reader gets the records, because a killed process may have left some only in the page
+  // cache.
   if (isLast) await file.sync()
 
   const { offsets, end } = scan

@@ -1,14 +1,16 @@
 /**
- * The on-disk format of the embedded log.
+ * The on-disk format of the append-only log that a feed host keeps. The log is a series of files, called
+ * *segments*.
  *
  * A segment starts with a 64-byte header: magic, version, log identity, first position, creation time, and
  * the end of the previous segment. Records follow back to back:
  *
  *   u32 length | u32 CRC-32C of all other fields | u64 position | u64 durable | u32 flags | body
  *
- * `durable` is the position up to which the log had been synced when the record was written. It distinguishes
- * a torn tail from corruption: a record that was never synced may be truncated, but a synced one must be
- * intact. Flag 1 marks the last record of an append, which is atomic.
+ * `durable` is the position up to which the log had been synced when the record was written. It tells
+ * recovery what invalid bytes mean. If a later record shows that they had been synced, they are corruption.
+ * Otherwise they are a write that a crash has interrupted, and may be truncated. Flag 1 marks the last record
+ * of an append, which is atomic.
  */
 import { concatBytes, equalBytes, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -18,7 +20,10 @@ export type Checksum = (bytes: Uint8Array, seed?: number) => number
 
 export const SEGMENT_HEAD_BYTES = 64
 export const RECORD_HEAD_BYTES = 28
-/** Largest record (`feed/record-too-large`). Frames are split into parts below 1 MB. */
+/**
+ * The largest record; a larger one is rejected with `feed/record-too-large`. Masters split a frame into
+ * records below 1 MB.
+ */
 export const RECORD_BYTES_MAX = 16 * 1024 * 1024
 
 const MAGIC = utf8('DROVERLG')

@@ -1,12 +1,15 @@
 /**
- * The append-only, segmented log behind the embedded feed and the control store's journal. Each record has a
- * checksum, and appends share one sync (group commit). An append is atomic, and its records are readable only
- * after the sync. Retention drops whole segments.
+ * The append-only log in which a feed host keeps the feed, and the control store its journal. Each record has
+ * a checksum, and concurrent appends share one sync (group commit). An append is atomic, and its records are
+ * readable only after the sync.
  *
- * Opening reads the last segment. A torn tail is truncated and reported. Damage to synced data is an error
- * that reports its location, and nothing is truncated. For other segments only the headers are read; each
- * records the end of the previous segment. Those segments are open only during a read, and damage in them is
- * found when they are read or scrubbed.
+ * The log is a series of files, called *segments*. Appends go to the last, *active* one, and the earlier ones
+ * are *finished*. A *trim* deletes the oldest segments.
+ *
+ * Opening reads the whole active segment. A *torn tail*, the incomplete append that a crash leaves, is
+ * truncated and logged. Damage to synced data is an error that reports its location, and nothing is
+ * truncated. Of the finished segments only the headers are read; each records the end of the previous
+ * segment. Those segments are open only during a read, and damage in them is found by a read or by `verify`.
  */
 import { toHex } from '#base/lib/bytes.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -139,7 +142,10 @@ export async function openSegmentedLog(
   return new Log(options, { ...deps, syncedEnd }, identity, segments)
 }
 
-/** Returns the size at which the active segment is closed, given the total size of the finished ones. */
+/**
+ * Returns the size at which the active segment is finished: an eighth of the total size of the finished ones,
+ * but between `segmentBytesMin` and `segmentBytesMax`.
+ */
 export function segmentBytesAfter(finishedBytes: number, options: SegmentedLogOptions): number {
   const { segmentBytesMax, segmentBytesMin = segmentBytesMax } = options
   return Math.min(Math.max(finishedBytes * SEGMENT_SHARE, segmentBytesMin), segmentBytesMax)

@@ -1,9 +1,11 @@
 /**
- * A file beside the segments that records how far the log has been synced. Without it, a truncated or missing last
- * segment, or damage to the last append, would look like a write that a crash has interrupted.
+ * A file that records how far an append-only log has been synced. It lies beside the log's own files, the
+ * *segments*. Without it, a truncated or missing last segment, or damage to the last append, would look like
+ * a write that a crash has interrupted.
  *
- * It holds one empty record, and is overwritten after each sync of the log. Any earlier value is still a lower bound, so
- * no append waits for this file to be synced, and it may be lost or damaged.
+ * It holds one empty record in the log's format, whose field `durable` is that position. It is overwritten
+ * after each sync of the log. Any earlier value is still a lower bound, so no append waits for this file to
+ * be synced, and it may be lost or damaged.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { DiskFile } from '#base/io/storage/disk.ts'

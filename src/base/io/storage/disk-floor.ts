@@ -1,12 +1,13 @@
 /**
- * The disk floor: the free space that each writer must leave, so that Drover never fills the disk of a node
- * (docs/production/requirements.md#disk-space). base/io/node/disk/free-space.ts enforces it. Every writer
- * must name its entry in `WRITERS`, which tools/check/disk-writers.test.ts checks.
+ * The disk floor: the free space that each *writer*, a kind of data that Drover stores, must leave, so that
+ * Drover never fills the disk of a node (docs/production/requirements.md#disk-space).
+ * base/io/node/disk/free-space.ts enforces it. All code that writes to the disk must name its entry in
+ * `WRITERS`, which tools/check/disk-writers.test.ts checks.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 
-/** The share of `--min-free-disk` at which each writer stops. */
+/** Each writer's floor, as a share of `--min-free-disk`. The writer stops when less than that is free. */
 const WRITERS = {
   stateCopy: 1,
   trieBuild: 1,
@@ -18,7 +19,8 @@ const WRITERS = {
   scratch: 1,
   // A master deletes its local store at this floor. It is lower so that the writers above cannot cause that.
   localStore: 0.75,
-  // These writers stop at 4 GiB by default, which is still above the 2 GiB at which geth shuts down.
+  // These writers stop at 0.5 × 8 GiB = 4 GiB by default, which is still above the 2 GiB at which geth shuts
+  // down.
   feed: 0.5,
   blocks: 0.5,
   auditLog: 0.5,
@@ -32,8 +34,8 @@ export type DiskWriter = keyof typeof WRITERS
 /** The default of `--min-free-disk` where Drover knows that no node shares the disk. */
 export const LOW_FLOOR_BYTES = 128 << 20
 /**
- * The size up to which a file is exempt from the floor, so that pruning can create its locks, and a log its
- * segment header.
+ * The size up to which a file is exempt from the floor. Deleting old data needs such files: pruning creates
+ * locks, and a log creates a new file with only a header.
  */
 export const SMALL_FILE_BYTES_MAX = 4_096
 

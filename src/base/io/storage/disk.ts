@@ -1,6 +1,6 @@
 /**
- * File access within one directory, for the embedded log. The simulated implementation loses unsynced writes
- * in a crash.
+ * File access within one directory, for append-only logs and small files. The implementation for tests that
+ * simulate a cluster loses unsynced writes in a crash.
  */
 export interface Disk {
   /** Returns the file names, sorted. */
@@ -9,7 +9,8 @@ export interface Disk {
   open(name: string): Promise<DiskFile>
   /**
    * Reads `length` bytes at `offset` of a file without keeping it open. Returns fewer only at the end of the
-   * file, and fails if the file does not exist. A scrub passes `uncached`, to bypass the page cache.
+   * file, and fails if the file does not exist. `uncached` bypasses the page cache, which would hide damage
+   * on the disk from a check.
    */
   read(name: string, offset: number, length: number, mode?: 'uncached'): Promise<Uint8Array>
   remove(name: string): Promise<void>

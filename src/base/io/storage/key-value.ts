@@ -2,8 +2,9 @@
  * An ordered, transactional, synchronous key-value store with a fixed set of tables: LMDB in production,
  * in-memory in tests and the simulation.
  *
- * There is one writer, and readers use stable read transactions. Keys are 1 to 480 bytes long. Values are at most 3
- * KB; the store above splits larger ones. Any call throws Fault store/damaged if it meets a damaged page.
+ * There is one writer, and readers use stable read transactions. Keys are 1 to 480 bytes long. Values are at
+ * most 3 KB, so the user of this interface must split larger ones. Any call throws Fault store/damaged if it
+ * meets a damaged page.
  */
 import type { PageCache } from './page-cache.ts'
 
@@ -15,13 +16,16 @@ export const VALUE_BYTES_MAX = 3_000
  */
 export const INLINE_VALUE_BYTES_MAX = 1_900
 
-/** `reserve` marks pruning and other upkeep, which may grow a store a little while its disk is below the floor. */
+/**
+ * Writes normally fail while the disk has less free space than `--min-free-disk` requires. `reserve` marks
+ * pruning and other upkeep, which may still grow the store a little, because even a deletion needs new pages.
+ */
 export type WriteSpace = 'reserve'
 
 export interface KeyValue {
   /**
-   * The store's non-blocking reads, present if it is on disk. During a trial (see page-cache.ts), a read of
-   * any table but `meta` may throw WOULD_BLOCK.
+   * The store's non-blocking reads, present if it is on disk. During a trial, a read of any table but `meta`
+   * throws WOULD_BLOCK if its page is not in memory, instead of waiting for the disk.
    */
   readonly pageCache?: PageCache
   /** Opens a read transaction, which sees the last commit and no later one. Release it within a second. */
@@ -35,8 +39,8 @@ export interface KeyValue {
   /** Removes all rows of a table in a transaction of its own. It takes no longer for a large table than for a small one. */
   clear(table: Table): void
   /**
-   * Blocks until all commits so far survive a power cut. Call it before anything outside the store relies on one of
-   * them, above all before deleting what the store needed until then.
+   * Blocks until all commits so far survive a power cut. Call it before anything outside the store relies on
+   * one of them. For example, sync before deleting a file that the store needed until the last commit.
    */
   sync(): void
   /** Returns the approximate disk space of a table. */
@@ -69,8 +73,8 @@ export interface ReadTx {
    */
   next(table: Table): Row | undefined
   /**
-   * Returns a table's address, which is valid until `release`. Present only if native code can read the
-   * tables.
+   * Returns the native pointers with which Rust code reads a table directly. They are valid until `release`.
+   * Present only if native code can read the tables.
    */
   readonly addressOf?: ((table: Table) => TableAddress) | undefined
   release(): void

@@ -8,7 +8,7 @@ import type { SpaceClaim } from './disk-floor.ts'
 export interface ObjectStore {
   /** The store's address without credentials, for messages. */
   readonly address: string
-  /** The reservation of disk space for these objects. Present only if they are on a local disk. */
+  /** Reserves disk space for objects that are yet to be written. Present only if they are on a local disk. */
   readonly space?: SpaceClaim
   list(folder: string): Promise<readonly ObjectInfo[]>
   /** Reads an object, or returns undefined if it does not exist. The caller owns the bytes. */
@@ -17,7 +17,10 @@ export interface ObjectStore {
   put(name: string, bytes: Uint8Array): Promise<void>
   /** Deletes an object. Succeeds if it does not exist. */
   remove(name: string): Promise<void>
-  /** Reports an object that is unreadable or does not match its hash. Present if the owner can replace it. */
+  /**
+   * Reports an object that is unreadable or does not match its hash. Present only if this process can replace
+   * a damaged object.
+   */
   reportDamage?(name: string): void
 }
 
@@ -34,7 +37,7 @@ export interface ObjectFiles {
   /**
    * Reads part of an object into `into`, and returns the number of bytes that were read.
    *
-   * @throws WOULD_BLOCK in a trial (see page-cache.ts)
+   * @throws WOULD_BLOCK during a trial, if the bytes are not in memory and the read would wait for the disk
    */
   read(name: string, offset: number, into: Uint8Array): number
   readAll(name: string): Uint8Array | undefined

@@ -2,9 +2,10 @@
  * Reads that do not wait for the disk (decision 96).
  *
  * Store reads are synchronous, so a read of a *cold* page, which is not in the kernel's page cache, would
- * block the thread. Work therefore runs as a *trial*: an attempt in which such a read, a *miss*, starts
- * loading the page and throws `WOULD_BLOCK`. A state view catches that error and guesses the value, so that
- * execution goes on and finds further cold pages. The work is repeated once the pages have arrived.
+ * block the thread. Work therefore runs as a *trial*: an attempt in which such a read, a *miss*, starts a
+ * *load* of the page in the background and throws `WOULD_BLOCK`. The code that reads accounts and storage for
+ * the EVM catches that error and guesses the value, so that execution goes on and finds further cold pages.
+ * The work is repeated once the pages have arrived.
  *
  * Invariant: the outcome of a trial that has missed a page is discarded, whether it is a result or an error.
  */
@@ -36,9 +37,9 @@ const ALLOWANCE_MS = { guessing: 2, trials: 10 }
 /** How long `isCold` stays true after a miss. */
 const COLD_MS = 30_000
 /**
- * The size of the sample that `prefetch` reads before it concludes that the other items are in memory too:
- * `warm` or `cold` items, depending on `isCold`, plus a `share` of all items. `itemsMin` is for
- * `isWorthSampling`.
+ * The size of the sample that `prefetch` reads first. If none of the sample misses a page, it assumes that
+ * the other items are in memory too. The sample has `cold` items while `isCold` is true and otherwise `warm`
+ * items, plus a `share` of all items. From `itemsMin` items on, a sample is always worth its cost.
  */
 const SAMPLE = { warm: 2, cold: 16, share: 1 / 64, itemsMin: 32 }
 /** The weight of the newest load in the moving average of their durations. */
@@ -119,7 +120,10 @@ export class PageCache {
   trials: Trials | undefined
   /** Ends a blocking wait early if it returns true, such as at the deadline of the thread's job. */
   isAborted: (() => boolean) | undefined
-  /** Set while the running work has guessed keys that the store lacks, which counts as a miss. */
+  /**
+   * Set while the running work has guessed the values of keys that this replica has yet to fetch. Its outcome
+   * is then discarded, as after a miss.
+   */
   hasGuessedKeys = false
 
   readonly #loader: PageLoader
@@ -219,7 +223,12 @@ export class PageCache {
     if (trials.misses >= MISSES_MAX || guessingMs > budgetMs) throw WOULD_BLOCK
   }
 
-  /** Returns false once the trials are used up, or have taken longer than blocking reads would have. */
+  /**
+   * Returns true if another trial is worthwhile: the work has had fewer than `TRIALS_MAX`, and together they
+   * have run no longer than blocking reads would have, plus an allowance.
+   *
+   * @param misses the number of blocking reads to compare with; by default, the misses so far
+   */
   isWorthRepeating(trials: Trials, misses = trials.totalMisses): boolean {
     const budgetMs = ALLOWANCE_MS.trials + misses * this.#readMs
     return trials.discarded < TRIALS_MAX && this.#spentMs(trials) <= budgetMs
@@ -261,8 +270,8 @@ export class PageCache {
   }
 
   /**
-   * Ends the wait of `trials`. `collect` then drops its loads that have not started. It must not be used
-   * again.
+   * Ends the wait of `trials`, which must not be used again. `collect` then drops its loads that have not
+   * started.
    */
   cancel(trials: Trials): void {
     trials.loads = 0
@@ -290,8 +299,10 @@ export class PageCache {
     for (let left = interleaved(items, sample); left.length > 0; trials.next()) {
       const missed: T[] = []
       for (const [i, item] of left.entries()) {
-        // After the sample, stop if nothing was missed or the time budget is spent. The budget includes the misses
-        // expected of the remaining items, or one early pause of this thread would leave them all to blocking reads.
+        // After the sample, stop if nothing was missed, or if the trials have taken longer than blocking
+        // reads would. Compare with the misses so far plus those expected of the remaining items, at this
+        // round's rate. With only the former, one early pause of this thread would end the prefetch, and all
+        // remaining reads would block.
         const expectedMisses = trials.totalMisses + (missed.length / i) * (left.length - i)
         if (i >= sample && (expectedMisses === 0 || !this.isWorthRepeating(trials, expectedMisses))) break
 
@@ -306,7 +317,8 @@ export class PageCache {
         if (this.#runAndDetectMiss(trials, () => read(item))) missed.push(item)
       }
 
-      // A trial has only one round. Restore its count of misses, which was reset for each item.
+      // Within an outer trial, make only one round, because that trial is repeated as a whole. Restore its
+      // count of misses, which was reset for each item.
       if (outer) {
         outer.misses = outer.totalMisses - missesBefore
         if (outer.misses > 0) throw WOULD_BLOCK

@@ -1,6 +1,6 @@
 /**
- * Overwrites bytes after their use, so that tests catch a handler that keeps a borrowed message or a released
- * body.
+ * Overwrites bytes after their use, so that tests catch code that keeps them for too long: a *borrowed*
+ * message, which is valid only until its handler returns, or an HTTP body that has been released.
  */
 const POISON_BYTE = 0xdb
 

@@ -6,11 +6,12 @@ const HELD_PER_FREE_MAX = 4
 
 /**
  * Returns true if a caller that holds `held` of a shared capacity may take an amount that leaves `freeAfter`.
+ * It may if it holds at most four times what then remains free.
  *
  * A fixed share per caller would leave most of the capacity unused when all traffic comes through one proxy.
  * The share therefore depends on what is free (Choudhury and Hahne, "Dynamic queue length thresholds for
- * shared-memory packet switches", 1998). A single caller can use four fifths, and the last unit always goes to
- * a caller that holds nothing.
+ * shared-memory packet switches", 1998). A single caller can use four fifths, which is four times the
+ * remaining fifth, and the last unit always goes to a caller that holds nothing.
  */
 export function isWithinShare(held: number, freeAfter: number): boolean {
   return held <= HELD_PER_FREE_MAX * freeAfter

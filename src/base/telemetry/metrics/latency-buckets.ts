@@ -16,9 +16,10 @@ const FIRST_EXPONENT = -5
 export const LATENCY_BUCKETS = boundsUpTo(330, E12)
 
 /**
- * For histograms with a series for each method: 40 buckets up to 33 s, just above the default request timeout.
- * Neighbouring bounds differ by at most 50 %. The dashboard's estimate is still within 25 %, because it avoids the
- * edges of a bucket (cluster/status/model/traffic.ts).
+ * For histograms with a series for each method: 40 buckets up to 33 s, just above the default request
+ * timeout. Neighbouring bounds differ by at most 50 %. The dashboard's estimate of a quantile is still within
+ * 25 %, because it is moved towards the middle of its bucket until it is that close to both bounds
+ * (cluster/status/model/traffic.ts).
  */
 export const COARSE_LATENCY_BUCKETS = boundsUpTo(33, E6)
 

@@ -1,5 +1,6 @@
 /**
- * An in-memory Meter. Every thread records into one, and so do unit tests. Recording is a cached lookup by the
+ * An in-memory Meter, which records Prometheus metrics. A *snapshot* here is a copy of their values. Every
+ * thread records into a registry of its own, and so do unit tests. Recording is a cached lookup by the
  * identity of the labels object, followed by an addition, which makes it cheap enough for every request.
  * Aggregation and the Prometheus format are left to base/telemetry/node/prometheus.ts.
  */

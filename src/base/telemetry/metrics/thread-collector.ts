@@ -1,5 +1,6 @@
 /**
- * Collects the metrics of worker threads in the main thread, which keeps the latest snapshot of each.
+ * Collects the metrics of worker threads in the main thread. It keeps each thread's latest *snapshot*, a copy
+ * of all its metric values.
  *
  * A collection requests a fresh snapshot from every thread and waits for a short time only. A thread that is still
  * busy contributes its previous snapshot, and is not asked again until it has responded. When a thread exits, its
@@ -84,8 +85,8 @@ export class ThreadCollector {
   }
 
   /**
-   * Sums the utilization of the running threads of one kind. A thread counts as busy while it has not
-   * responded to a snapshot request.
+   * Returns how many threads of one kind, such as `compute`, were recently busy on average, by summing their
+   * utilization. A thread counts as busy while it has not responded to a snapshot request.
    */
   busyThreads(kind: string): number {
     const nowMs = this.#clock.nowMs()

@@ -34,7 +34,8 @@ export class Utilization {
   }
 
   /**
-   * Returns the busy share of the window, from 0 to 1. The time before the first report counts as idle.
+   * Returns the busy share of the window, from 0 to 1. The last `blockedMs` count as fully busy, and the rest
+   * of the window is as busy as the reports show. The time before the first report counts as idle.
    *
    * @param blockedMs how long the thread has been too busy to report
    */

@@ -1,7 +1,9 @@
 /**
- * The meters of a running process. The main thread has a `ProcessMeter`, and each worker thread has a meter that is
- * connected to it by a message port. Threads post what has changed when the main thread requests it, which it does every
- * second and for every scrape. Any thread can serve `/metrics`: it forwards the scrape to the main thread.
+ * The meters of a running process, which record its Prometheus metrics. The main thread has a `ProcessMeter`,
+ * and each worker thread has a meter that is connected to it by a message port. The main thread requests a
+ * *snapshot*, a copy of the metric values, from each thread every second and for every scrape. A thread posts
+ * only the metrics that have changed. Any thread can serve `/metrics`: it forwards the scrape to the main
+ * thread.
  */
 import { getHeapStatistics } from 'node:v8'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -133,8 +135,9 @@ interface CollectedCounter {
 }
 
 /**
- * Renders a collected counter in the Prometheus text format. It bypasses the Prometheus library, whose
- * aggregation would block the thread for a long time with the series of thousands of API keys.
+ * Renders a collected counter, whose series a callback supplies at each scrape, in the Prometheus text
+ * format. It bypasses the Prometheus library, whose aggregation would block the thread for a long time with
+ * the series of thousands of API keys.
  */
 function renderCollected({ name, help, collect }: CollectedCounter): string {
   const lines = collect().map(([labels, value]) => sampleLine({ metricName: name, labels, value }))

@@ -1,6 +1,7 @@
 /**
- * Prometheus exposition through `@prometheus-io/client`, which aggregates the snapshots of all threads, adds the
- * standard `process_*` and `nodejs_*` series, and renders the text format.
+ * Prometheus exposition through `@prometheus-io/client`. It aggregates the *snapshots* (copies of the metric
+ * values) of all threads and child processes, adds the standard `process_*` and `nodejs_*` series, and
+ * renders the text format.
  *
  * Only the main thread loads the library, and only at the first scrape, so a process that nobody monitors pays
  * neither for loading it nor for its sampling timers.
@@ -65,7 +66,9 @@ function withoutSampleInterval(name: string, value: number): number {
   return LAG_METRIC.test(name) ? Math.max(0, value - SAMPLE_INTERVAL_MS / 1_000) : value
 }
 
-/** Returns the standard series of this process that its parent adds to its own. */
+/**
+ * Returns the CPU and memory series that a child process reports to its parent, which adds them to its own.
+ */
 export function standardSnapshot(): MetricsSnapshot {
   const { user, system } = process.cpuUsage()
   const values = {

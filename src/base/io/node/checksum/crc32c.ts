@@ -1,4 +1,7 @@
-/** CRC-32C (Castagnoli), the checksum of records in the embedded log. It runs at about 4 GB/s. */
+/**
+ * CRC-32C (Castagnoli) in native code, for bulk data such as the records on a feed host. It runs at about 4
+ * GB/s.
+ */
 import { crc32c } from '@node-rs/crc32'
 
 /**

@@ -37,7 +37,10 @@ export function createClock(): Clock {
   }
 }
 
-/** Runs `task` at every tick of `intervalMs` (base/io/ticks.ts), without keeping the process alive. */
+/**
+ * Runs `task` repeatedly, whenever the wall clock reaches a multiple of `intervalMs`, so that periodic tasks
+ * wake the thread together. It does not keep the process alive.
+ */
 export function everyTick(intervalMs: number, task: () => void): Timer {
   const schedule = () => setTimeout(run, untilTickMs(Date.now(), intervalMs)).unref()
   const run = (): void => {

@@ -1,7 +1,7 @@
 /**
- * Visits all connections in short time slices with pauses in between. Thousands of connections that opened
- * together also time out together, and pinging or closing them all at once would delay requests and
- * notifications.
+ * Runs *sweeps*: passes over all connections of a server, which check their timeouts. A sweep works in short
+ * time slices with pauses in between. Thousands of connections that opened together also time out together,
+ * and pinging or closing them all at once would delay requests and notifications.
  */
 import { performance } from 'node:perf_hooks'
 
@@ -10,8 +10,8 @@ const SLICE_MS = 0.1
 /** The pause between two slices. */
 const PAUSE_MS = 2
 /**
- * The maximum number of slices in a sweep. Slices grow with the number of connections, so that a sweep ends in a few
- * seconds, even if all connections time out.
+ * The maximum number of slices in a sweep. Slices grow with the number of connections, so that a sweep pauses
+ * for at most 2,000 × 2 ms = 4 s in all, even if all connections time out.
  */
 const SLICES_MAX = 2_000
 

@@ -1,7 +1,7 @@
 /**
- * Decompresses small zstd frames with one long-lived context. `zstdDecompressSync` creates a stream and a
- * context of 160 KB for each call, which costs more than decompressing a group of transactions, and V8 counts
- * those contexts towards its next full collection.
+ * Decompresses small zstd frames (the unit of zstd's format, not the feed's frames) with one long-lived
+ * context. `zstdDecompressSync` creates a stream and a context of 160 KB for each call, which costs more than
+ * decompressing a few stored transactions, and V8 counts those contexts towards its next full collection.
  *
  * Node has no public way to reuse a context synchronously, so this drives a stream's native handle, as
  * `zstdDecompressSync` does. If anything unexpected happens, the caller falls back to `zstdDecompressSync`.
@@ -32,8 +32,9 @@ const MAGIC = [0x28, 0xb5, 0x2f, 0xfd]
 const BLOCK_BYTES_MAX = 128 * 1024
 const BLOCK_HEADER_BYTES = 3
 /**
- * The length of a frame's header, by its descriptor byte. Only frames with a single segment, a content size,
- * and no dictionary or checksum are listed.
+ * The length of a frame's header, by its descriptor byte: 4 bytes of magic, the descriptor, and a content
+ * size of 1, 2 or 4 bytes. Only frames with a single segment, a content size, and no dictionary or checksum
+ * are listed.
  */
 const FRAME_HEADER_BYTES: Readonly<Record<number, number>> = { 0x20: 6, 0x60: 7, 0xa0: 9 }
 

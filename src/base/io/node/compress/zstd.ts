@@ -1,4 +1,7 @@
-/** Frame compression with Node's built-in zstd at level 1. Frames shrink by a factor of 2.9, at 150 MB/s. */
+/**
+ * The Compressor on Node's built-in zstd at level 1. The feed's frames shrink by a factor of 2.9, at 150
+ * MB/s.
+ */
 import { constants, zstdCompressSync, zstdDecompressSync, type ZstdOptions } from 'node:zlib'
 import { Fault } from '#base/lib/fault.ts'
 import type { Compressor } from '#base/io/compress.ts'
@@ -6,7 +9,9 @@ import { ZstdContext } from './zstd-context.ts'
 
 const LEVEL_1 = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
 
-/** Creates a synchronous zstd compressor. It also reads `stored` (uncompressed) sections. */
+/**
+ * Creates a synchronous zstd compressor. It also reads data with the codec `stored`, which is uncompressed.
+ */
 export function createZstd(): Compressor {
   const context = new ZstdContext()
   const decompress = (packed: Uint8Array, rawLength: number): Uint8Array =>

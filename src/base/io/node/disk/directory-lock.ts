@@ -202,7 +202,9 @@ function parseHolder(text: string): Holder | undefined {
 }
 
 /**
- * Checks whether the holder is still running.
+ * Checks whether the holder is still running. A holder in this PID namespace is looked up by its PID. One in
+ * another container is alive if its socket accepts a connection. If it has no socket, it cannot be checked,
+ * and counts as alive.
  *
  * @param path the lock file; the holder's socket is in the same directory
  */

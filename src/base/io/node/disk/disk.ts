@@ -12,7 +12,8 @@ import { readUncached } from './read-uncached.ts'
 /**
  * Creates a Disk on `dir`, and creates the directory if it is missing.
  *
- * @param floorBytes disk space that appends must leave free
+ * @param floorBytes the disk space that must stay free. With less, a write fails with disk/full, unless it
+ * lies within the first `SMALL_FILE_BYTES_MAX` bytes of its file.
  * @throws Fault disk/not-writable
  */
 export function createDisk(dir: string, floorBytes = 0): Disk {

@@ -1,10 +1,11 @@
 /**
- * Enforces the disk floor, the space that must stay free (base/io/storage/disk-floor.ts), and shares the
- * space above it between concurrent copies of state.
+ * Enforces the disk *floor*: the space that Drover leaves free for a node on the same volume
+ * (`--min-free-disk`). It also shares the space above the floor between concurrent *copies*, which are bulk
+ * writes of the state, such as a state sync or a snapshot.
  *
- * Each copy claims the bytes that it has yet to write, and publishes its claim as the name of an abstract
- * Unix socket. Every process in the network namespace can list these sockets, whatever its user and data
- * directory, and the kernel removes a socket when its process dies.
+ * Each copy *claims* the bytes that it has yet to write, and other copies count them as used. It publishes
+ * its claim as the name of an abstract Unix socket. Every process in the network namespace can list these
+ * sockets, whatever its user and data directory, and the kernel removes a socket when its process dies.
  */
 import { randomUUID } from 'node:crypto'
 import { existsSync, statfsSync, statSync } from 'node:fs'
@@ -16,8 +17,8 @@ import type { SpaceClaim } from '#base/io/storage/disk-floor.ts'
 import { Fault } from '#base/lib/fault.ts'
 
 /**
- * A claim expires if its copy makes no progress for this long, because the copy's source may be waiting for
- * the same space.
+ * A claim expires if its copy does not renew it for this long. The copy may be stuck because the process that
+ * it reads from is waiting for the claimed space.
  */
 const CLAIM_TTL_MS = 120_000
 /** A claim is published again when its size has changed by this fraction. */
@@ -82,7 +83,10 @@ export function createSpaceClaim(
     held = undefined
   }
 
-  /** Requires space for `bytes` and for all other claims. Once this claim is published, only the floor is checked. */
+  /**
+   * Throws unless `bytes` and all other claims fit above the floor. Once this claim is published, later
+   * copies make room for it, so it only checks that the floor itself is free.
+   */
   const check = (bytes: number): void =>
     requireFreeSpace(path, floorBytes, held || bytes <= 0 ? 0 : bytes + claimedBytes(path))
 

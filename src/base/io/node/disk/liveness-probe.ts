@@ -1,4 +1,8 @@
-/** Worker entry point that connects to a liveness socket while the calling thread blocks on the result. */
+/**
+ * The entry point of a worker thread that checks whether another process is alive, by connecting to a Unix
+ * socket on which that process listens. The thread that started the worker blocks until the result is in
+ * shared memory.
+ */
 import { connect } from 'node:net'
 import { workerData } from 'node:worker_threads'
 import { PROBE_RESULTS, type ProbeData } from './liveness-socket.ts'

@@ -1,6 +1,7 @@
 /**
- * File reads that bypass the page cache. The cache would hide damage on the disk from a scrub until the next
- * reboot, and a long scan would evict the pages that other readers need.
+ * File reads that bypass the page cache, for scrubs: the background scans that check stored data for damage.
+ * The cache would hide damage on the disk until the next reboot, and a long scan would evict the pages that
+ * other readers need.
  */
 import { readSync } from 'node:fs'
 import { constants, open } from 'node:fs/promises'

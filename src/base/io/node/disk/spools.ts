@@ -57,7 +57,10 @@ export function createSpools(
     if (file !== undefined) close(file, () => {})
   }
 
-  /** Deletes expired files, and returns the bytes that the spool named `own` may still use. */
+  /**
+   * Deletes expired files, and returns by how many bytes the spool named `own` may still grow, within both
+   * the total limit and that of its caller.
+   */
   const sweep = (own: string): number => {
     let leftInTotal = bytesMax
     let leftForCaller = callerBytesMax
@@ -68,7 +71,7 @@ export function createSpools(
         continue
       }
 
-      // A file's extension is the key of its caller.
+      // A file's extension identifies the caller for whom the spool was created.
       leftInTotal -= stat.size
       if (extname(name) === extname(own)) leftForCaller -= stat.size
     }

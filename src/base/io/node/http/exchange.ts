@@ -38,6 +38,7 @@ const NOTHING = new Uint8Array(0)
 export interface ExchangeOwner {
   readonly host: ConnectionHost
   readonly remote: string
+  /** Called when the gate has admitted a request, or has let it wait. */
   onAdmitted(): void
 }
 
@@ -114,8 +115,8 @@ export class Exchange {
   }
 
   /**
-   * True if the channel should pass on body bytes now. A short body is also read during a wait at the gate,
-   * so that the gate can see it.
+   * True if the channel should pass on body bytes now. While the request waits at the gate, that is so only
+   * for a short body of declared length, which lets the gate recognize a cheap request and admit it early.
    */
   get wantsBody(): boolean {
     if (this.#phase !== 'gate') return this.#phase === 'body'
@@ -163,6 +164,7 @@ export class Exchange {
     else if (this.#phase === 'gate') this.#owner.host.gate?.arrived?.(this.#request, this.#body)
   }
 
+  /** Rejects the request with 408 if its body is overdue. The connection calls this periodically. */
   sweep(): void {
     if (this.#phase === 'body' && this.#bodyDeadline.isExpired) this.reject(REQUEST_TIMEOUT)
   }
@@ -250,6 +252,10 @@ export class Exchange {
     )
   }
 
+  /**
+   * Sends a response: an upgrade, a stream or a buffered body. A 204, a 304 and the response to a HEAD request get
+   * no body. If the exchange has closed meanwhile, the response is only released.
+   */
   #respond(response: HttpResult): void {
     if (this.#phase === 'closed') return discard(response)
     this.#phase = 'responding'

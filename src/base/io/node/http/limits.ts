@@ -86,18 +86,18 @@ export const httpLimits = {
 /** Internal parameters, which tests override together with the limits above. */
 const TUNING = {
   /**
-   * Time without a request after which a caller counts as silent. It is this long because a program may open
-   * thousands of connections before it writes to the first. Only whole requests count, because a Slowloris
-   * attack sends single bytes.
+   * Time without a request after which a caller with many connections counts as silent, and
+   * `silentOpeningsMax` applies to it. It is this long because a program may open thousands of connections
+   * before it writes to the first. Only whole requests count, because a Slowloris attack sends single bytes.
    */
   silentTimeMinMs: 5_000,
-  /** Time without progress after which a connection's backlog counts towards `stalledBytesMax`. */
+  /** Once a caller has read nothing for this long, its unread responses count towards `stalledBytesMax`. */
   stalledTimeMinMs: 5_000,
   /** New connections per half second from a caller above `silentConnectionsMax`; more are closed. */
   silentOpeningsMax: 4,
   /**
-   * Bytes of chunk sizes, extensions and trailers in one chunked body, enough for 16,384 chunks; more are
-   * rejected with 413.
+   * Bytes of chunk sizes, extensions and trailers in one chunked body; more are rejected with 413. It is
+   * enough for 16,384 chunks with 8 bytes each: a size of four digits, and two line ends.
    */
   chunkFramingBytesMax: 128 * 1024,
   /**

@@ -15,7 +15,9 @@ export class Request implements HttpRequest {
   readonly target: string
   readonly headers: HttpRequest['headers']
   readonly remote: string
-  /** Set when the body has arrived. A gate sees the request before that. */
+  /**
+   * Set when the body has arrived. It is still empty when the listener's admission control sees the request.
+   */
   body: Uint8Array = NOTHING
   waitedMs = 0
   #controller: AbortController | undefined

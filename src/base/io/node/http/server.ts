@@ -1,7 +1,7 @@
 /**
  * The HttpServer. node:http and node:http2 parse and frame the messages, while the listener keeps the sockets, so that
- * the same limits hold for every protocol (decision 104). One periodic sweep enforces the deadlines of all
- * connections, so none needs a timer.
+ * the same limits hold for every protocol (decision 104). Twice a second, a *sweep* over all connections
+ * enforces their deadlines, so none needs a timer.
  */
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
@@ -19,7 +19,10 @@ import { type ListenAddress, listenAt } from './listening.ts'
 import { everyTick } from '#base/io/node/clock/clock.ts'
 
 const SWEEP_MS = 500
-/** The number of sweeps over which the budget for discarded input is refilled. */
+/**
+ * A connection reads and discards input after it has rejected a request, within a budget that all connections
+ * share (`droppedBytesMax`). The budget is refilled over this many sweeps: 60 × 500 ms = 30 s.
+ */
 const REFILL_SWEEPS = 60
 /** A socket with more unsent bytes than this gets no further response. */
 const UNSENT_BYTES_MAX = 16_384
@@ -136,7 +139,11 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
   }
 }
 
-/** Creates the state that a listener's connections share, which enforces the limits on their total memory. */
+/**
+ * Creates the state that a listener's connections share. It sums their *held* bytes (of requests that no
+ * handler has received yet) and their *unread* bytes (of responses that callers have not read yet). When a
+ * sum grows beyond its limit, the connection with the most such bytes must drop them.
+ */
 function createHost(
   { kind, link, bodyBytesMax, gate, cors, onBroken }: Parameters<HttpServer['listen']>[0],
   {
@@ -174,7 +181,8 @@ function createHost(
       unreadBytes += changeBytes
       if (changeBytes <= 0) return
 
-      // Apply the lower limit unless the gate reports that the process has enough memory.
+      // Apply the lower limit, `scarceUnreadBytesMax`, unless the gate (the listener's admission control)
+      // reports that the process has enough memory.
       const isScarce =
         unreadBytes > limits.scarceUnreadBytesMax && gate?.isLowOnMemory?.(changeBytes) !== false
       if (isScarce || unreadBytes > limits.unreadBytesMax)
@@ -216,8 +224,8 @@ function largestConnection(
 }
 
 /**
- * Drops the responses of callers that have stopped reading, largest backlogs first, until the remaining ones
- * are within `stalledBytesMax`.
+ * Drops the unread responses of callers that have read nothing for `stalledTimeMinMs`. It starts with the
+ * largest, and stops when the rest are within `stalledBytesMax`.
  */
 function dropStalled(connections: Iterable<HttpConnection>, { nowMs, limits }: ConnectionHost): void {
   const stalled = [...connections]

@@ -1,6 +1,8 @@
 /**
- * Throttles callers that open connections without sending a request on any of them. It is a BlockList because
- * Node checks that list before it creates a socket, which is most of the cost of a connection.
+ * Throttles *silent* callers, which open many connections without sending a request on any of them. Such a
+ * caller may open only a few more between two calls of `sweep`, which come twice a second. The class is a
+ * BlockList because Node checks that list before it creates a socket, which is most of the cost of a
+ * connection.
  *
  * Many users may share one address. A few connections therefore always get through, and a single request
  * lifts the throttle for a minute, even if its connection closes.
@@ -50,7 +52,10 @@ export class SilentCallers extends BlockList {
     return openings > this.#limits.silentOpeningsMax
   }
 
-  /** Records the first request of a connection. */
+  /**
+   * Records the first request of a connection. If its caller has enough silent connections to be throttled,
+   * this exempts it for a minute.
+   */
   onFirstRequest(remote: string): void {
     const caller = callerAddress(remote)
     if (this.#newConnections.countOf(caller) >= this.#limits.silentConnectionsMax)

@@ -9,8 +9,9 @@ import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 /** The index of `startstack` among the fields of /proc/self/stat that follow the program's name. */
 const STACK_FIELD = 25
 /**
- * The address space below which V8 must do without guard regions. It is enough for 512 WebAssembly memories
- * with guard regions, which take 8 GiB each. A thread has two or three memories.
+ * The size of the address space below which V8 must do without the guard regions that it reserves around each
+ * WebAssembly memory. With them a memory takes 8 GiB, so this is enough for 512 memories (512 × 8 GiB = 4
+ * TiB). A thread has two or three.
  */
 const GUARDED_BYTES_MIN = 2 ** 42
 /** The environment variable that carries `--map-size`. */

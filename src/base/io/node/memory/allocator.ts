@@ -1,7 +1,7 @@
 /**
  * Returns freed memory to the operating system. glibc keeps the pages of freed buffers in one arena per
- * thread. After a burst of large bodies that amounts to hundreds of megabytes, which the memory guard counts
- * as used.
+ * thread. After a burst of large bodies that amounts to hundreds of megabytes. They still count as used, so
+ * the process could delay requests for lack of memory.
  */
 import type { Clock } from '#base/io/clock.ts'
 
@@ -23,7 +23,8 @@ const ARENA_BLOCK_BYTES_MAX = 4 * 1024 * 1024
 const TRIM_EVERY_MS = 5_000
 
 /**
- * Limits the size of arena blocks, then trims the allocator's arenas every 5 s until the signal is aborted.
+ * Makes glibc map each allocation above `ARENA_BLOCK_BYTES_MAX` separately, so that freeing it returns it at
+ * once. Then returns the free pages of all arenas every 5 s, until the signal is aborted.
  */
 export async function returnFreedMemory(
   { allocator, clock }: { readonly allocator: Allocator; readonly clock: Pick<Clock, 'sleep'> },

@@ -30,8 +30,8 @@ export function threadUsage(nativeBytes: number): ThreadUsage {
 }
 
 /**
- * Calls `release` whenever the thread is idle and has grown by 128 MiB or more. Runs until the signal is
- * aborted.
+ * Calls `release` whenever the thread is idle, and uses at least 128 MiB more than its lowest use since the
+ * last release. Runs until the signal is aborted.
  *
  * @param release drops caches and collects garbage
  */

@@ -87,7 +87,10 @@ function processBytes(root: string): number {
 /** With less free memory than this, V8's frequent collections are worth their pauses. */
 const AMPLE_BYTES = 1024 * 1024 * 1024
 
-/** Returns true if at least 1 GiB is free beyond the memory guard's reserve. */
+/**
+ * Returns true if the process can grow by at least 1 GiB before it counts as low on memory and delays
+ * requests.
+ */
 export function hasAmpleMemory(memory: ProcessMemory): boolean {
   return freeBytes(memory.read()) >= AMPLE_BYTES
 }
@@ -162,7 +165,8 @@ export function collectGarbage(): void {
  * hours.
  *
  * Does nothing if the machine or cgroup has ample memory, because this collection and those that V8 then adds
- * take a third of the startup CPU time. Near `--max-memory`, the memory guard collects instead.
+ * take a third of the startup CPU time. It ignores `--max-memory`, because a process that gets close to that
+ * limit collects garbage anyway (memory-guard.ts).
  */
 export function collectAfterLoading(): void {
   if (!hasAmpleMemory(createProcessMemory({ maxBytes: undefined }))) collectGarbage()

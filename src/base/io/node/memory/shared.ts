@@ -7,7 +7,7 @@ import type { MemoryUse } from '#base/io/memory.ts'
 import type { ProcessMemory } from './memory.ts'
 
 const SOURCES: readonly MemoryUse['source'][] = ['cgroup v2', 'cgroup v1', 'system', 'option', 'process']
-/** The number of limits that a process can have: the operator's and the kernel's. */
+/** The number of limits that a process can have: `--max-memory`, and that of its cgroup or machine. */
 const USES_MAX = 2
 /** Numbers per limit: the source (from 1; 0 means none), the bytes used, and the limit. */
 const NUMBERS = 3

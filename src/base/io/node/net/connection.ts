@@ -38,15 +38,18 @@ export function wrapAccepted(socket: Socket, kind?: PortKind): Connection {
   return createConnection(socket, peer, stream)
 }
 
-/** Returns the response to an HTTP request that arrives at a port for messages. */
+/**
+ * Returns the response to an HTTP request that arrives at an internal port, which expects length-prefixed
+ * messages.
+ */
 export function notHttpResponse(kind: PortKind | undefined): string {
   const body = `This is ${kind === undefined ? 'an internal port' : PORTS[kind].name} of Drover, not an HTTP port.\n`
   return lastResponse(400, identityHeaders({ kind }), body)
 }
 
 /**
- * Creates the Fault net/http-caller, which ends a connection that has sent an HTTP request to a port for
- * messages.
+ * Creates the Fault net/http-caller, which ends a connection that has sent an HTTP request to an internal
+ * port.
  */
 export function httpCallerFault(peer: string): Fault {
   return new Fault('net/http-caller', `${peer} sent an HTTP request to a port that does not serve HTTP`, {

@@ -1,8 +1,8 @@
 /**
- * Detects dead connections to servers that are not Drover's: nodes, upstreams and relays
+ * Detects dead connections to servers that are not Drover's, such as nodes and upstreams
  * (docs/internals/connections.md). These servers send no heartbeats, so a slow response looks like a dead
- * connection. When a socket is silent, a new connection to the same IP address therefore checks whether the
- * host is still there.
+ * connection. When a socket is silent, a *probe* therefore checks whether the host is still there, by opening
+ * a new connection to the same IP address.
  */
 import { connect, isIP, type Socket } from 'node:net'
 
@@ -77,7 +77,11 @@ export interface SocketWatcher {
   readonly onSilent?: (silentMs: number) => void
 }
 
-/** Watches a socket until it is destroyed or the returned function is called. */
+/**
+ * Watches a socket until it is destroyed or the returned function is called. Once the socket has received
+ * nothing for two checks in a row, each check probes its host. If a probe fails and there is still no data,
+ * it calls `onDead`.
+ */
 export function watchSocket(socket: Socket, { probe, onDead, onSilent }: SocketWatcher): () => void {
   let bytesRead = socket.bytesRead
   let silentChecks = 0

@@ -1,11 +1,14 @@
-/** Probes an address to determine which kind of Drover port listens there (base/io/net/ports.ts). */
+/**
+ * Determines which kind of Drover port listens at an address. Every such port responds to a malformed HTTP
+ * request with a header that names its kind, so a *probe* sends one.
+ */
 import net from 'node:net'
 import tls from 'node:tls'
 import { LINK_PORT_HEADER, parsePortKind, PORT_KIND_HEADER, type PortKind } from '#base/io/net/ports.ts'
 
 /**
- * The request of a probe. A port for messages recognises it as HTTP, but it is malformed, so that no HTTP
- * server runs a handler for it.
+ * The request of a probe. Drover's internal ports, which do not serve HTTP, recognise it as HTTP and respond.
+ * It is malformed, so that no HTTP server runs a handler for it.
  */
 const PROBE = 'GET \0 HTTP/1.1\r\n\r\n'
 /**
@@ -18,6 +21,7 @@ const RESPONSE_BYTES_MAX = 4_096
 export interface IdentifiedPort {
   /** Undefined for an HTTP server that is not Drover. */
   readonly kind: PortKind | undefined
+  /** The number of the process's internal port, which the HTTP ports of replicas and masters disclose. */
   readonly linkPort: string | undefined
 }
 

@@ -2,8 +2,9 @@
  * Reassembles the fragments of the messages that a node sends on one connection. A witness is
  * many megabytes long, so the fragments are concatenated only once, at the end.
  *
- * An oversized message goes to an overflow sink instead. If there is no such sink, the message is skipped and
- * replaced by geth's "response too large" error, so other calls on the connection are not affected.
+ * A message over `bytesMax` is not kept in memory. It is written piece by piece to the sink that `overflow`
+ * opens. Without `overflow`, the message is skipped, and geth's "response too large" error is delivered with
+ * its ID instead, so other calls on the connection are not affected.
  */
 import type { MessageSink, Overflow } from '#base/io/net/http.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'

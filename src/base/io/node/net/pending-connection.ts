@@ -1,6 +1,6 @@
 /**
- * A Connection whose TLS handshake is still in progress. Calls are queued and replayed once it is
- * established.
+ * A Connection whose TLS handshake is still in progress. Calls of its `send` and `onMessage` are queued, and
+ * replayed once it is established.
  */
 import type { Socket } from 'node:net'
 import type { Connection } from '#base/io/net/transport.ts'

@@ -1,7 +1,8 @@
 /**
- * Claims a port for several threads of one process. `reusePort` would let two processes share the port
- * unnoticed. So the port is first bound without it, under a lock. A second bind then shows whether the system
- * supports sharing.
+ * Claims a port on which several threads of one process will listen. They bind it with `reusePort`, which
+ * would also succeed if another Drover process were listening there in the same way. So the claim first takes
+ * a lock file, and checks that the port is free by binding it without that option. A further bind, with the
+ * option, shows whether the system supports it.
  */
 import { statSync } from 'node:fs'
 import { createServer } from 'node:net'

@@ -1,7 +1,11 @@
 /**
- * The preamble of a connection between Drover's processes: it names the service and the thread that the caller wants
- * (docs/internals/handshake.md). It is sent in plain text before TLS, because a socket can move to another thread or process only
- * while it has no TLS state. It is a routing hint and grants nothing: the handshake that follows names the service again.
+ * The preamble: the first bytes of a connection between Drover's processes (docs/internals/handshake.md).
+ * Several services and threads can share one port, so the preamble names the service, such as `head-switch`,
+ * and the number of the thread that the caller wants.
+ *
+ * It is sent in plain text before TLS, because a socket can move to another thread or process only while it
+ * has no TLS state. It is a routing hint and grants nothing: Drover's own handshake follows, and names the
+ * service again.
  *
  *     00 'D' 'R' 'V' ‖ thread (2 bytes, big-endian) ‖ length of the service (1 byte) ‖ service
  */
@@ -38,8 +42,9 @@ export function sendPreamble(socket: Socket, { service, thread }: Destination): 
       return
     }
 
-    // Write to the descriptor, because a TLS socket would encrypt the bytes. Starting TLS only after the preamble is no
-    // option, because TLS on top of an existing socket cannot use `onread`.
+    // Write to the descriptor, because a TLS socket would encrypt the bytes. Starting TLS only after the
+    // preamble is no option, because TLS on top of an existing socket cannot use Node's `onread`, with which
+    // the connection reads into its own buffer.
     try {
       writeSync(handleOf(socket).fd, bytes)
     } catch (error) {

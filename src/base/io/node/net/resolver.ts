@@ -2,9 +2,11 @@
  * Resolves host names for each new connection, without depending on DNS more than necessary.
  *
  * `getaddrinfo` blocks a thread of libuv's small pool, and cannot be cancelled, so each name has at most one
- * lookup in flight. If a lookup fails or is slow, the name's previous addresses are used. If the name has
- * none and DNS is not responding, retries fail at once with a DNS error. Otherwise they would time out, and
- * blame the service behind the name.
+ * lookup in flight. If a lookup fails or is slow, the name's previous addresses are used.
+ *
+ * A name may have no previous addresses. Once a lookup of it has got no response for 3 s, further attempts
+ * fail at once with a DNS error, until DNS responds. They would otherwise end in a connection timeout, which
+ * blames the service behind the name.
  */
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'

@@ -1,9 +1,12 @@
 /**
- * Passes accepted sockets from the thread that listens to a worker thread, which then runs TLS and the handshake itself.
+ * Passes accepted sockets from the thread that listens to a worker thread, which then runs TLS and Drover's
+ * handshake itself. The listening thread has already read each socket's first bytes, which name the wanted
+ * thread. Whatever it has read beyond them is the socket's `head`, and is passed along.
  *
- * With the native addon, the worker gets a duplicate of the file descriptor, and the listening thread is not involved
- * again. Without it, the listening thread relays the bytes to a Unix socket of the worker. Node can transfer a socket
- * itself only if it is TCP and nothing was read from it, which the preamble rules out.
+ * If Drover's native addon is available, the worker gets a duplicate of the file descriptor, and the
+ * listening thread is not involved again. Without it, the listening thread relays the bytes to a Unix socket
+ * of the worker. Node's own transfer of sockets does not work here, because it needs a TCP socket from which
+ * nothing has been read.
  */
 import { once } from 'node:events'
 import { closeSync, mkdtempSync, rmSync } from 'node:fs'

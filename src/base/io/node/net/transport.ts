@@ -1,6 +1,10 @@
 /**
  * The Transport implementation on TCP and Unix sockets. With a TLS identity, TCP connections use mutual TLS
  * (`tls.ts`).
+ *
+ * Every connection begins with a *preamble*: a few bytes of plain text that name the service and the thread
+ * that the caller wants. A listener reads it first, and may then *divert* the socket to another thread or
+ * process.
  */
 import { once } from 'node:events'
 import { lstatSync, unlinkSync } from 'node:fs'
@@ -131,7 +135,8 @@ async function connect(
   socket.on('error', () => {}) // writing the preamble may fail before the connection has its listeners
   socket.setNoDelay(true)
 
-  // Allow half of `timeoutMs` for each address, and one more half.
+  // Allow half of `timeoutMs` for each address, because Node moves on to the next one after that time. Add
+  // one more half, so that the last address gets all of `timeoutMs`.
   const connectTimeoutMs = (timeoutMs * (1 + Math.max(1, addresses.length))) / 2
   let cancelTimeout = destroyAfter(socket, connectTimeoutMs, (ms) =>
     unreachable(address, `no response within ${ms} ms`),

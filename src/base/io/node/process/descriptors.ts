@@ -11,8 +11,8 @@ export interface DescriptorTable {
 }
 
 /**
- * The number of descriptors to reserve, which is above the default connection limit. Each takes eight bytes
- * of kernel memory.
+ * The number of descriptors to reserve, which is above the default limit of 20,000 HTTP connections. Each
+ * takes eight bytes of kernel memory.
  */
 const RESERVED_MAX = 32_768
 

@@ -1,6 +1,7 @@
 /**
  * A WebSocketClient on top of `ws`: text messages only, and no compression, because the peer is nearby.
- * Without an `overflow` sink, a message over the size limit closes the connection, and `onLost` receives
+ * A message over the size limit is written piece by piece to the sink that the `overflow` argument of
+ * `onMessage` opens. Without that argument, it closes the connection, and `onLost` receives
  * `net/response-too-large`.
  */
 import { once } from 'node:events'
@@ -25,8 +26,8 @@ const IDLE_TIMEOUT_MS = 60_000
  */
 const COMPARE_MS = 5_000
 /**
- * The most fragments in a message. geth's write buffer has 1 KiB, so the default of `ws` (16,384) could
- * reject a 16 MiB response.
+ * The most fragments in a message. geth sends fragments of 1 KiB, so this allows 256 MiB. The default of
+ * `ws`, 16,384 fragments, could reject a response of 16 MiB.
  */
 const FRAGMENTS_MAX = 256 * 1024
 
@@ -126,8 +127,12 @@ function connectionOf(
 }
 
 /**
- * Creates the `onSilent` handler of a watched WebSocket. It pings the server, and calls `onDead` if the silence lasts too
- * long, or if a new connection gets a response while this one does not.
+ * Creates the handler that `watchSocket` calls at each of its checks, once a second, while the WebSocket
+ * receives nothing.
+ *
+ * The handler pings the server each time. Every 5 s it also pings the server on a new connection, which
+ * `open` creates. It calls `onDead` if the new connection gets a pong and the old one stays silent for two
+ * more checks, or after 60 s of silence in any case. It does nothing while this process has paused reading.
  */
 function createSilenceHandler(
   webSocket: WebSocket,

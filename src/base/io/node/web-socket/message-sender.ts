@@ -1,8 +1,9 @@
 /**
  * Frames the outgoing messages of one WebSocket (RFC 6455 §5.2), and writes them at the caller's pace.
  *
- * The socket gets a small piece at a time. The rest waits here by reference, so callers share the bytes of a
- * large notification. A message of known length is one frame, as in geth, and a stream is sent in fragments.
+ * The socket gets a small piece at a time. The rest waits here without being copied, so that callers who get
+ * the same large notification share its bytes. A message of known length is one frame, as in geth, and a
+ * stream is sent in fragments.
  * Control frames overtake waiting messages, but never split a frame.
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'

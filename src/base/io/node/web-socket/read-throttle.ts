@@ -2,9 +2,10 @@
  * Throttles the input of one WebSocket caller by passing its bytes to the frame parser in slices.
  *
  * One read may hold thousands of small frames, so a flooding caller must be stopped in the middle of a read.
- * Its socket is then paused, and TCP backpressure makes it wait. After the pause its backlog is replayed one
- * short slice at a time; otherwise it would spend all of its accumulated rate limit budget in one event loop
- * turn.
+ * Its socket is then paused, and TCP backpressure makes it wait. The bytes that were read but not delivered
+ * are its *backlog*. After the pause, they are delivered one short slice per millisecond. The caller's rate
+ * limit has refilled during the pause, so it could otherwise cause a whole burst of requests in one event
+ * loop turn.
  */
 import type { UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 
@@ -61,7 +62,8 @@ export class ReadThrottle {
   }
 
   /**
-   * Counts a ping or pong, which the message rate limits do not see, and pauses a caller that sends too many.
+   * Counts a ping or pong, and pauses a caller that sends too many. The rate limits on JSON-RPC messages do
+   * not cover these frames.
    */
   controlFrame(nowMs: number): void {
     if (nowMs - this.#countedSinceMs > SECOND_MS) {

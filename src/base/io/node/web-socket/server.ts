@@ -2,6 +2,11 @@
  * The WebSocket server (RFC 6455). The HTTP server hands over the upgraded connection, and `ws` parses
  * incoming frames. Messages are buffered up to a limit and never compressed. Outgoing messages are framed
  * by `message-sender.ts`, so that many callers can share the same bytes.
+ *
+ * The server counts three kinds of memory for each WebSocket. *Unfinished* bytes belong to an incoming
+ * message that is not complete yet. The *backlog* is the complete messages that the application has not
+ * handled yet. These two share one limit. *Unsent* bytes, which belong to outgoing messages that wait for a
+ * slow caller, have another.
  */
 import { createHash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
@@ -25,11 +30,14 @@ const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const CLOSE_GOING_AWAY = 1001
 const CLOSE_INTERNAL_ERROR = 1011
 /**
- * The most fragments in a message. geth's RPC client sends fragments of 1 KiB, so the default of `ws` would
- * reject a message above 16 MiB.
+ * The most fragments in a message. geth's RPC client sends fragments of 1 KiB, so this allows 256 MiB. The
+ * default of `ws`, 16,384 fragments, would reject a message above 16 MiB.
  */
 const FRAGMENTS_MAX = 256 * 1024
-/** Waiting parts of at least this size are counted once, however many callers share them. */
+/**
+ * A part of an unsent message counts only once, however many callers wait for it, if it has at least this
+ * size.
+ */
 const SHARED_PART_BYTES_MIN = 4_096
 /** The first byte of a close frame. */
 const CLOSE_FRAME = 0x88
@@ -41,8 +49,8 @@ const MANY_SOCKETS = 2_000
 /** The size of an empty frame from a caller: its header and its mask. */
 const FRAME_BYTES = 6
 /**
- * The overhead of the objects that `ws` keeps per piece. It dominates for a message that arrives byte by
- * byte.
+ * The memory that is counted for each piece of data besides its bytes, for the objects that hold it. It
+ * dominates for a message that arrives byte by byte.
  */
 const PIECE_BYTES = 256
 
@@ -112,7 +120,7 @@ class OpenSockets {
     this.#unfinishedBytesMax = unfinishedBytesMax
 
     const sweep = createSweeper(this.#sockets, (tracked) => {
-      // Treat a suspended socket as active, because its pong would not be read.
+      // Treat a socket as active while the server has stopped reading it, because its pong would not be read.
       if (tracked.isSuspended) markActive(tracked, performance.now())
       checkIdle(tracked, performance.now())
     })
@@ -135,7 +143,11 @@ class OpenSockets {
       largest(this.#sockets, (each) => each.unfinishedBytes + each.backlogBytes)?.cut()
   }
 
-  /** Counts the messages that wait for a socket's owner, and decides whether the socket is still read. */
+  /**
+   * Records the size of a socket's backlog, and decides whether the socket is still read. Reading stops while
+   * the backlog exceeds `backlogBytesMax`. If all sockets together use more than half of their limit for
+   * incoming messages, it stops while there is any backlog.
+   */
   setBacklog(tracked: TrackedSocket, bytes: number): void {
     if (!this.#sockets.has(tracked)) return
     this.#unfinishedBytes += bytes - tracked.backlogBytes
@@ -145,7 +157,10 @@ class OpenSockets {
     tracked.isSuspended = bytes > (isTight ? 0 : webSocketLimits.backlogBytesMax.value)
   }
 
-  /** Counts parts that start or stop waiting for a caller. Above the limit, the largest backlog is dropped. */
+  /**
+   * Counts the parts of outgoing messages that start (1) or stop (-1) waiting for a caller. Above the limit,
+   * the callers with the most unsent bytes are disconnected.
+   */
   holdUnsent(parts: ByteParts, change: 1 | -1): void {
     for (const part of parts) {
       // Count a large part only when its first message arrives or its last one leaves, because callers share it.
@@ -159,7 +174,8 @@ class OpenSockets {
       this.#unsentBytes += change * (PIECE_BYTES + part.length)
     }
 
-    // Shed in a microtask, because dropping a backlog in the middle of its own write would corrupt it.
+    // Disconnect them in a microtask, because clearing a sender's queue in the middle of its own write would
+    // corrupt it.
     if (change > 0 && this.#unsentBytes > this.#unsentBytesMax) queueMicrotask(() => this.#shedUnsent())
   }
 

@@ -1,6 +1,10 @@
 /**
- * One accepted socket, and the limits that hold whatever protocol it carries. It begins with HTTP/1.1, and may be
- * handed over to HTTP/2 or to the owner of an upgrade.
+ * One accepted socket, and the limits that hold whatever protocol it carries. It begins with HTTP/1.1, and
+ * may be handed over to HTTP/2, or after an upgrade to an *owner* that implements another protocol, such as
+ * WebSocket.
+ *
+ * It has no timers. Instead, the listener calls `sweep` about twice a second, which checks the deadlines.
+ * `host` is the state that all connections of the listener share.
  *
  * A connection that has ended reads and discards input for a while (lingering close), because a reset could destroy
  * the last response before the caller reads it.
@@ -22,7 +26,8 @@ export class HttpConnection implements Http1Owner {
   readonly remote: string
   readonly openedMs: number
   /**
-   * The time of the last sweep at which the caller had no backlog of responses, or a smaller one than before.
+   * The time of the last sweep at which the caller had no unread response bytes, or fewer than at the sweep
+   * before.
    */
   progressMs: number
   /** True once the caller has closed its sending side. */
@@ -115,6 +120,7 @@ export class HttpConnection implements Http1Owner {
     if (this.#endedMs === undefined) this.#upgraded?.draining()
   }
 
+  /** Reports the connection's first admitted request, after which the listener no longer counts it as new. */
   onAdmitted(): void {
     this.#onFirstRequest?.()
     this.#onFirstRequest = undefined
@@ -136,7 +142,10 @@ export class HttpConnection implements Http1Owner {
     if (this.#writer.unreadBytes === 0) this.#linger()
   }
 
-  /** Discards input, and stops reading once the listener's budget for discarded input is spent. */
+  /**
+   * Discards input. Reading the input of rejected requests is wasted work, so all connections share a budget
+   * of such bytes, and this one stops reading once that is spent.
+   */
   discard(bytes: Buffer): void {
     this.host.droppableBytes -= bytes.length
     if (this.host.droppableBytes < 0) this.socket.pause()
@@ -155,6 +164,11 @@ export class HttpConnection implements Http1Owner {
     }, early)
   }
 
+  /**
+   * Ends HTTP/1.1, and gives the socket to the owner that `createOwner` returns.
+   *
+   * @param early bytes that have already been read, and belong to the new protocol
+   */
   handOver(createOwner: HttpUpgrade['upgrade'], early: Buffer): void {
     this.#leaveHttp1()
 

@@ -1,5 +1,6 @@
 /**
- * Tracks the connections of one listener by caller, and enforces the connection limit fairly.
+ * Tracks the connections of one listener by caller, and enforces the connection limit fairly. A caller is an
+ * IPv4 address or an IPv6 /64 network.
  *
  * Over the limit, a caller with the most connections loses a connection that has long been idle. One host can
  * therefore fill the listener, but cannot lock others out. Eviction samples a few connections round-robin,
@@ -34,8 +35,9 @@ export class Connections {
     this.#all.add(connection)
     if (this.#all.size <= this.#connectionsMax) return
 
-    // Evict the idlest candidate. If it has a request in progress, evict it only in favour of a caller with clearly
-    // fewer connections, and otherwise reject the new connection.
+    // Evict the candidate that has been idle longest. If every candidate has a request in progress, evict one
+    // only if the new connection's caller has at least two connections fewer than their caller. Otherwise
+    // reject the new connection.
     const idlest = this.#candidates().reduce((a, b) => (b.idleSinceMs < a.idleSinceMs ? b : a))
     const mayEvictIdlest = Number.isFinite(idlest.idleSinceMs) || own.size + 1 < this.#most
     const victim = mayEvictIdlest ? idlest : connection
@@ -59,7 +61,10 @@ export class Connections {
     return this.#byCaller.get(caller)?.size ?? 0
   }
 
-  /** Returns when the caller's first connection in round-robin order was opened. */
+  /**
+   * Returns when the caller's first tracked connection was opened, or Infinity if it has none. That is its
+   * oldest one, unless an eviction has rotated their order.
+   */
   openedMs(caller: string): number {
     return this.#byCaller.get(caller)?.values().next().value?.openedMs ?? Infinity
   }

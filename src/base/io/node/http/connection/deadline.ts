@@ -1,9 +1,13 @@
 /**
- * The deadline until which a connection waits for its caller. Each new deadline replaces the previous one.
+ * The deadline until which an HTTP connection waits for its caller. Each new deadline replaces the previous
+ * one. There is no timer: the listener has each connection check `isExpired` about twice a second.
  */
 import type { ConnectionHost } from './host.ts'
 
-/** An ended connection is destroyed when neither side has sent bytes for this long. */
+/**
+ * After the server has closed its side of a connection, it destroys the socket once the caller has sent
+ * nothing for this long.
+ */
 const LINGER_MS = 2_000
 
 export class Deadline {
@@ -33,12 +37,15 @@ export class Deadline {
     this.#atMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
   }
 
-  /** Waits for the caller to close. Further bytes extend the wait, up to a limit counted from `endedMs`. */
+  /**
+   * Waits for the caller to close its side, after the server has closed its own at `endedMs`. Each call
+   * allows another `LINGER_MS`, but the wait ends no later than `lingerTimeMaxMs` after `endedMs`.
+   */
   forClose(endedMs = Number.POSITIVE_INFINITY): void {
     this.#atMs = Math.min(endedMs + this.#host.limits.lingerTimeMaxMs, this.#host.nowMs + LINGER_MS)
   }
 
-  /** Removes the deadline. A handler, or the owner of an upgraded connection, enforces its own timeout. */
+  /** Removes the deadline, because the connection no longer waits for its caller. */
   clear(): void {
     this.#atMs = Number.POSITIVE_INFINITY
   }

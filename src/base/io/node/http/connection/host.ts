@@ -14,18 +14,24 @@ export interface ConnectionHost {
   readonly parserServer: Server
 
   /**
-   * Cached monotonic time, updated by each sweep. No request reads a clock, and a deadline is late by at most
-   * one sweep.
+   * Cached monotonic time, so that no request has to read a clock. The listener updates it twice a second,
+   * when it checks the deadlines of all connections.
    */
   nowMs: number
   /** True while the listener shuts down: each response is then the last on its connection. */
   draining: boolean
   /** True once the shutdown's grace period for idle connections is over. */
   endsIdle: boolean
-  /** The remaining budget for input that is discarded after rejections. */
+  /**
+   * How many more bytes the connections may read and discard. A connection goes on reading after it has
+   * rejected a request, so that the caller gets the response instead of a reset. The listener refills this
+   * budget over time.
+   */
   droppableBytes: number
 
-  /** Reports a response stream, or the owner of an upgraded connection, that has failed. */
+  /**
+   * Reports an error thrown by a response stream, or by the code that has taken over an upgraded connection.
+   */
   onBroken(cause: unknown): void
   /** Reports a change in the request bytes that no handler has received yet. */
   onHeld(changeBytes: number): void

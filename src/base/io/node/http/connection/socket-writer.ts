@@ -1,6 +1,9 @@
 /**
- * The write buffer of one connection. It counts the bytes that the OS has not accepted, and writes them in pieces, so
- * that the progress of a slow caller is visible.
+ * The write buffer of one connection. It counts the bytes that the OS has not accepted, and writes them in
+ * pieces, so that the progress of a slow caller is visible.
+ *
+ * While nothing is queued, a short message goes through `writeShort`. That function writes directly to the
+ * socket's file descriptor, or collects the write into a batch with those of other sockets.
  */
 import type { Socket } from 'node:net'
 import type { ByteParts } from '#base/lib/bytes.ts'
@@ -16,8 +19,8 @@ const PIECE_BYTES = 256 * 1024
 export class SocketWriter implements ShortWriter {
   readonly #socket: Socket
   /**
-   * Part of ShortWriter, like `isWaiting`, `queue` and `onQueued`. Only `writeShort` should use these from
-   * outside.
+   * Writes to the socket's file descriptor. Like `isWaiting`, `queue` and `onQueued`, it is public only for
+   * `writeShort`.
    */
   readonly direct: DirectWriter
   /** Called with each change of `unreadBytes`. */
@@ -25,6 +28,7 @@ export class SocketWriter implements ShortWriter {
 
   /** The bytes that have not been handed to the socket yet. */
   #rest: Buffer[] = []
+  /** True while a write of this socket waits in a batch, which must be flushed before the next write. */
   isWaiting = false
   #closed = false
   /** True under backpressure, until `drained` is called. */
@@ -65,6 +69,7 @@ export class SocketWriter implements ShortWriter {
     this.#changeUnread(0)
   }
 
+  /** Passes bytes to the socket's stream, which buffers those that the OS does not accept at once. */
   queue(rest: Buffer): void {
     if (!this.#closed) this.blocked = !this.#socket.write(rest, this.#countUnread)
   }

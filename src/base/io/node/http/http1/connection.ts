@@ -1,10 +1,15 @@
 /**
- * HTTP/1.1 on one connection. node:http parses the requests and frames the responses, but gets only one request at a
- * time: a whole head, and then bytes up to an empty line or the declared end of the body. Incomplete heads and pipelined
- * requests therefore wait here, where they are counted and limited. If Node's parser sees a request end elsewhere, the
- * request is rejected.
+ * HTTP/1.1 on one connection. node:http parses the requests and frames the responses, but this class decides
+ * which bytes it gets, and gives it only one request at a time. It first passes a whole *head* (the request
+ * line and headers). It then passes the body up to its declared length or, if it is chunked, up to the next
+ * empty line. Incomplete heads and pipelined requests therefore wait here, where their memory is counted and
+ * limited. If Node's parser disagrees about where a request ends, the request is rejected.
  *
- * Every rejection ends the connection, because the following bytes cannot be trusted to be a request.
+ * Each request gets an *exchange*, which asks the *gate* (the listener's admission control) to admit it,
+ * collects its body and calls the handler. The connection's *owner* holds the socket.
+ *
+ * Every rejection for breaking a rule or a limit ends the connection, because the following bytes cannot be
+ * trusted to be a request.
  */
 import { STATUS_CODES, validateHeaderName, validateHeaderValue } from 'node:http'
 import type { Socket } from 'node:net'
@@ -86,7 +91,7 @@ export class Http1Connection implements Channel {
 
   /** True once no further bytes will be parsed. */
   #isDiscarding = false
-  /** How many bytes of the next response `#probe` has written. */
+  /** How many bytes of `RESPONSE_START` have been written ahead of the next response, by `#probe`. */
   #probedBytes = 0
   #onFlushed: (() => void) | undefined
 
@@ -96,7 +101,7 @@ export class Http1Connection implements Channel {
     this.#deadline.forHead()
   }
 
-  /** True while a request waits for the server, or gets a streamed response. */
+  /** True while a request waits for the gate or the handler, or gets a streamed response. */
   get isBusy(): boolean {
     const current = this.#current
     if (current === undefined || current.response.writableEnded) return false
@@ -123,7 +128,8 @@ export class Http1Connection implements Channel {
   onHalfClosed(): void {
     this.#advance()
 
-    // Probe twice: if a local caller has closed its socket, the reset from the first write already fails the second.
+    // Check twice whether the caller is still there. If a caller on this machine has closed its socket, the
+    // reset that the first write provokes arrives in time to fail the second.
     this.#probe()
     this.#probe()
   }
@@ -134,6 +140,10 @@ export class Http1Connection implements Channel {
     done?.()
   }
 
+  /**
+   * Enforces the deadlines, about twice a second. An idle connection that is overdue is closed, and an incomplete
+   * request gets a 408.
+   */
   sweep(): void {
     this.#count() // a paused socket may have buffered more on its own
     this.#probe()
@@ -166,6 +176,7 @@ export class Http1Connection implements Channel {
     this.#advance()
   }
 
+  /** Makes the current response the last one. All further input is read and discarded. */
   onRejected(): void {
     this.#isDiscarding = true
     this.#unparsed = NOTHING
@@ -448,9 +459,11 @@ export class Http1Connection implements Channel {
   }
 
   /**
-   * Checks whether a half-closed caller is still there, by writing the next byte of a response that is not
-   * ready yet. A half-closed connection still gets its response, as in geth, and only a write distinguishes
-   * it from a closed one: a closed socket replies with a reset, which fails a later write.
+   * Checks whether a caller that has stopped sending is still there, while its response is not ready yet.
+   *
+   * A caller that has only half-closed its connection still gets its response, as in geth. One that has
+   * closed it entirely looks the same until the server writes: it replies with a reset, which fails a later
+   * write. So each call writes one more byte of `RESPONSE_START`, with which the response will begin anyway.
    */
   #probe(): void {
     const { isHalfClosed, unreadBytes } = this.#owner

@@ -1,8 +1,9 @@
 /**
  * An HTTP/2 connection (RFC 9113), which a caller starts by sending the preface instead of an HTTP/1.1 request.
  *
- * node:http2 does the framing. The socket stays with the listener, as after an upgrade, so it counts towards the
- * same limits on connections and memory, and each stream passes the same gate and handler.
+ * node:http2 does the framing, but the HTTP listener keeps the socket, and passes its bytes to and from this
+ * class. The connection therefore counts towards the same limits on connections and memory as one with
+ * HTTP/1.1, and each stream goes through the same admission control and handler.
  */
 import { performServerHandshake, type ServerHttp2Session } from 'node:http2'
 import { Duplex } from 'node:stream'
@@ -93,7 +94,7 @@ export class Http2Connection implements SocketOwner, StreamOwner {
 
   /**
    * Ends the stream that holds the most bytes of the given kind, because all connections together use too
-   * much memory.
+   * much memory. If no stream holds any, it closes the whole connection.
    */
   shed(of: 'heldBytes' | 'unreadBytes'): void {
     let largest: Http2Stream | undefined

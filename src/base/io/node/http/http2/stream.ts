@@ -1,4 +1,11 @@
-/** The channel of an exchange in HTTP/2. A rejection or a timeout ends only its own stream. */
+/**
+ * One HTTP/2 stream, which carries one request and its response. The stream passes the request to an
+ * *exchange*, and sends the response that the exchange gives it. The exchange is the part that is shared with
+ * HTTP/1.1: it asks the *gate* (the listener's admission control) to admit the request, collects the body and
+ * calls the handler.
+ *
+ * A rejection or a timeout ends only its own stream.
+ */
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
 import type { ByteParts } from '#base/lib/bytes.ts'
 import { type HttpResponse, plain } from '#base/io/net/http.ts'
@@ -17,7 +24,9 @@ export interface StreamOwner extends ExchangeOwner {
 }
 
 export class Http2Stream implements Channel {
+  /** The request bytes that the handler has not received yet. */
   heldBytes = 0
+  /** The response bytes that wait for the caller. */
   unreadBytes = 0
   readonly exchange: Exchange
   readonly #stream: ServerHttp2Stream
@@ -55,7 +64,9 @@ export class Http2Stream implements Channel {
     if (this.#deadline.isExpired) this.abort()
   }
 
-  /** Frees this stream's memory. */
+  /**
+   * Frees this stream's memory. A request that is still arriving gets a 503, and any other stream is reset.
+   */
   shed(): void {
     if (!this.exchange.isReceiving) return this.abort()
     this.exchange.reject(overloaded(this.#owner.host))
@@ -113,7 +124,9 @@ export class Http2Stream implements Channel {
       return this.#update()
     }
 
-    // Discard the rest of a rejected request, within the listener's budget, so that the caller reads the response.
+    // Discard the rest of a rejected request, so that the caller finishes sending and reads the response. All
+    // connections share a budget for such bytes. Once it is spent and the response is complete, close the
+    // stream.
     const { host } = this.#owner
     host.droppableBytes -= bytes.length
     if (host.droppableBytes < 0 && this.#stream.writableEnded) this.#stream.close(constants.NGHTTP2_NO_ERROR)

@@ -1,7 +1,8 @@
 /**
  * Batches short writes, for notifications to thousands of sockets. Their parts are concatenated in one buffer
  * that all sockets of the thread share. Half the cost of a notification is in the kernel, so
- * `batchShortWrites` collects the writes and the native addon spreads them over several CPU cores.
+ * `batchShortWrites` collects the writes, and Drover's native addon (written in Rust) spreads their system
+ * calls over several CPU cores.
  */
 import { availableParallelism } from 'node:os'
 import type { ByteParts } from '#base/lib/bytes.ts'
@@ -22,13 +23,20 @@ const UTF8_BYTES_PER_UNIT_MAX = 3
 
 /** Part of the native addon (`crates/native/src/sockets.rs`). */
 export interface BatchSender {
-  /** Performs the writes. Each is three numbers: a descriptor, and a start and an end in `bytes`. It advances each start. */
+  /**
+   * Performs the writes without blocking. Each is three numbers in `writes`: a file descriptor, and a start
+   * and an end in `bytes`. Each start is then advanced by the bytes that the OS has accepted.
+   */
   sendAll(bytes: Uint8Array, writes: Int32Array, threads: number): void
 }
 
+/** The write buffer of one socket, which takes over the bytes that a short write could not send. */
 export interface ShortWriter {
   readonly direct: DirectWriter
-  /** True from `writeShort` until the write is performed. The writer must flush before it writes again. */
+  /**
+   * True while a write of this writer waits in the batch. It must then call `flushShortWrites` before it
+   * writes again.
+   */
   isWaiting: boolean
   /** Receives the bytes that the OS did not accept. Must not cause another write. */
   queue(rest: Buffer): void
