@@ -56,7 +56,7 @@ export interface GatewayDeps {
   readonly random: Random
   readonly log: Logger
   readonly meter: ScrapableMeter
-  /** URLs of servers outside the cluster, and the HTTP client for them. */
+  /** The URLs of the upstreams and of the relays for private transactions, and the HTTP client for them. */
   readonly outside?:
     | Readonly<Record<'upstream' | 'relay', readonly string[]> & Pick<EndpointDeps, 'http' | 'sizeLimits'>>
     | undefined
@@ -68,8 +68,8 @@ export interface GatewayDeps {
    */
   readonly checksum?: ResumeDeps['checksum']
   /**
-   * Returns the current lists of methods for `--prefer-node` and the self-check. Without it, there is no
-   * self-check.
+   * Returns the current lists of methods for `--prefer-node` and `--skip-self-check`. Without it, the gateway
+   * runs no self-check, which compares the replicas' answers with a node's.
    */
   readonly methodLists?: (() => MethodLists) | undefined
   /** Undefined if tracing is off. */
@@ -77,8 +77,8 @@ export interface GatewayDeps {
 }
 
 /**
- * The I/O, metrics and conditions of the process, which every part of a gateway may use. The parts themselves
- * are passed by name.
+ * The I/O, metrics and conditions of the process, which every component of a gateway may use. A component
+ * that needs another one gets it as a separate dependency.
  */
 export type Environment = GatewayDeps & Monitoring
 
@@ -95,7 +95,7 @@ export interface GroupConfig {
 export interface WorkerDeps {
   /** True for the one worker that rebroadcasts transactions, and counts the events that all workers see. */
   readonly isFirst: boolean
-  /** The chain and cluster of the first member that connected to any worker. */
+  /** The cluster, chain and feed of the first member that connected to any worker. */
   readonly chain?: SharedChoice<Identity>
   /** The address of the master that serves reads of `pending`. */
   readonly pendingMaster?: SharedChoice<string>

@@ -2,9 +2,9 @@
  * The gateway: a JSON-RPC load balancer with a monotonic head, which stores no chain state. This file creates
  * its parts and connects them, so start reading here.
  *
- * The path of a block: a replica reports it in a status (`member-events.ts`), and `head/head.ts` decides
- * whether to serve it, or `group/gateway-group.ts` among several gateways. `newHeads` below then notifies the
- * other parts.
+ * The path of a block: a replica reports it in its periodic status message (`member-events.ts`).
+ * `head/head.ts` decides whether to serve it, or `group/gateway-group.ts` does if several gateways share a
+ * head. `newHeads` below then notifies the other parts.
  *
  * The path of a request: it arrives at a port that `src/service/gateway/ports.ts` has opened, `auth/guard.ts`
  * checks its API key, `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A
@@ -138,7 +138,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     shutdown,
   })
 
-  // Notify the parts whenever the head moves.
+  // Notify the parts of each served head, and of the blocks that each head on the feed removes and adds.
   feedMoves.add((move) => subscriptions.events.addMove(move))
   newHeads.add((decided) => {
     masters.onHead(decided)

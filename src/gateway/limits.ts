@@ -136,7 +136,7 @@ export const gatewayLimits = {
 export const FORWARD_CONCURRENCY = 16
 /**
  * The longest wait of a request that exceeds `heldRequestsMax` or `stalledReadsMax`. It is longer than the
- * usual lag, but short enough that waiting requests do not take all slots from the reads that replicas can
- * serve during a stall.
+ * served head usually lags the node. But it is short enough that, during a stall, waiting requests do not use
+ * up `--max-in-flight` and so block the reads that replicas can serve.
  */
 export const OVERFLOW_WAIT_MS = 5_000

@@ -1,4 +1,7 @@
-/** Passes whatever the members report, above all their heads, to the parts of the gateway that need it. */
+/**
+ * Passes whatever the members report to the parts of the gateway that need it. Above all, that is the
+ * *status* with its head that each member sends on every change and as a heartbeat.
+ */
 import type { Clock } from '#base/io/clock.ts'
 import type { Link, Status } from '#cluster/link/client.ts'
 import type { Responses } from './cache/responses.ts'
@@ -78,8 +81,8 @@ export function followMembers(members: Members, deps: Deps): void {
 }
 
 /**
- * Converts a member's status into an input of the head's state machine. Returns undefined for a master that
- * has just started and has not decided any head yet.
+ * Converts a member's status into an input of the state machine that chooses the served head. Returns
+ * undefined for a master that has just started and has not decided any head yet.
  */
 function headInputOf(link: Link, status: Status, clock: Clock): FeedInput | undefined {
   const { address, group, member } = link

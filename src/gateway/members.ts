@@ -1,6 +1,6 @@
 /**
- * A gateway's links to the replicas and masters, and the state that it derives from their statuses.
- * `member-events.ts` keeps that state current.
+ * A gateway's links to the replicas and masters, and the state that it derives from their periodic status
+ * messages. `member-events.ts` keeps that state current.
  */
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import type { Scope } from '#base/lib/scope.ts'

@@ -22,8 +22,9 @@ interface Deps extends Environment {
 export type Reads = ReturnType<typeof createReads>
 
 /**
- * Creates the forwarder, the response cache and two sets of readers. `served` reads at the served head. `local` reads
- * at the head of this gateway's own replicas (`head/local-head.ts`), which needs no read lease.
+ * Creates the forwarder to the nodes and upstreams, the response cache, and two sets of the components that
+ * read at a head. The set `served` reads at the served head. The set `local` reads at the newest head that
+ * this gateway's own replicas have, which needs no read lease.
  */
 export function createReads(options: GatewaySettings, deps: Deps) {
   const { outside, members, stopping, checksum, isLowOnMemory, clock, log, metrics } = deps
@@ -39,7 +40,7 @@ export function createReads(options: GatewaySettings, deps: Deps) {
     )
   }
 
-  // Both sets of readers share the route loop, and the forwarder to the nodes and upstreams.
+  // Both sets share the loop that sends and retries requests, and the forwarder to the nodes and upstreams.
   const upstreams = createEndpoints('upstream').map(
     (endpoint) => new Upstream(endpoint, { links, clock, log, metrics }),
   )

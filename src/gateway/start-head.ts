@@ -23,9 +23,9 @@ const HEALTHY_LAG_MS_MAX = 500
 const NONCE_BYTES = 4
 
 /**
- * Starts the served head, and the control of how often the members send the statuses from which it is
- * derived. The returned `newHeads` reports each served head, and `feedMoves` each head move of the served
- * feed.
+ * Starts the served head, and the control of how often the members send the status messages from which it is
+ * derived. The returned `newHeads` reports each served head. `feedMoves` reports the blocks that each head on
+ * the served feed removes and adds.
  */
 export function startHead(
   options: GatewaySettings,

@@ -1,6 +1,7 @@
 /**
- * API key authentication: maps the key of a request to its account. The key table may be replaced at any
- * time.
+ * API key authentication: maps the key of a request to its *account*, which has the key's limits, token
+ * bucket, usage counters and open WebSockets. If the key table allows anonymous access, each IP address
+ * without a key gets an account too. The key table may be replaced at any time.
  */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { ANONYMOUS, type ApiKey, type ApiKeys, API_KEY_PATTERN } from '#cluster/control/client/api-keys.ts'

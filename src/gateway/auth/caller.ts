@@ -1,6 +1,7 @@
 /**
- * Extracts the API key and the request id from an HTTP request, and wraps an admitted request for the rest of
- * the gateway.
+ * Extracts the API key and the request id from an HTTP request, and wraps the request together with its
+ * caller's *account* for the rest of the gateway. An account has the limits and the usage counters of one API
+ * key, or of one IP address without a key.
  */
 import { ANONYMOUS, API_KEY_PATTERN } from '#cluster/control/client/api-keys.ts'
 import { type HttpHead, type HttpRequest, offersUpgrade } from '#base/io/net/http.ts'
@@ -81,7 +82,10 @@ export class AdmittedRequest implements HttpRequest {
   readonly remote: string
   readonly caller: CallerIdentity
   readonly id: string | undefined
-  /** Charges the caller's account for work whose cost is known only afterwards. The guard sets it. */
+  /**
+   * Charges the caller's account for work whose cost is known only afterwards, such as a replica's fetches of
+   * state. `guard.ts` sets it.
+   */
   surcharge: Caller['surcharge']
   readonly #request: HttpRequest
 

@@ -1,7 +1,15 @@
 /**
- * Authentication and rate-limiting middleware for the public port (docs/operations/security.md). It resolves the account of
- * each request and WebSocket, charges that account, assigns a request id and writes the audit log. Without
+ * Authentication and rate-limiting middleware for the public port (docs/operations/security.md). It finds the
+ * *account* of each request and WebSocket, which has the limits and the token bucket of one API key, or of
+ * one address without a key. It charges that account, assigns a request id and writes the audit log. Without
  * API keys and an audit log it parses no body.
+ *
+ * A request passes two stages: the *gate* admits it by its headers alone, and the *handler* serves it once
+ * its body has arrived. An address that sends many requests which no key pays for is *flooding*, and its
+ * responses are delayed.
+ *
+ * With `--processes`, several worker processes serve the port. Their *primary* process has the authoritative
+ * buckets, so a worker may have to ask it to *confirm* a cost before serving the request.
  */
 import type { SocketDeps } from '#ethereum/rpc/subscriptions/socket/socket-session.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -117,11 +125,15 @@ export class Guard {
   readonly #idPrefix: string
 
   /**
-   * The requests that skipped the inner gate because their key, origin or rate was rejected. They stay
-   * rejected even if the token bucket has refilled by the time that the body arrives.
+   * The requests that `gate` has rejected for their key, origin or rate, but has passed on to the handler
+   * because their bodies are short. They stay rejected even if the token bucket has refilled by the time that
+   * the body arrives.
    */
   readonly #rejectedAtGate = new TransientMap<HttpHead, Rejection>()
-  /** For each WebSocket that is being opened, the function that ends its reservation. */
+  /**
+   * For each WebSocket that is being opened, the function that ends its *reservation*: a placeholder that
+   * counts against the key's limit on WebSockets until the socket is open.
+   */
   readonly #opening = new WeakMap<HttpRequest, () => void>()
   /** The number of request ids generated so far. */
   #ids = 0
@@ -146,14 +158,16 @@ export class Guard {
   }
 
   /**
-   * Wraps the gate, which sees a request before its body is read, so that a rejected request takes no slot in
-   * `inner`. A rejected request with a short body still proceeds to the handler, which may delay the
-   * rejection.
+   * Wraps the gate `inner`, so that a request with an invalid key, origin or rate does not count against its
+   * limits on concurrent requests. If such a request has a long body, it is rejected at once. With a short
+   * body it bypasses `inner` and is rejected by the handler, which can delay the response to a flooding
+   * caller.
    */
   gate(inner: HttpGate): HttpGate {
     if (this.#deps.accounts === undefined) return inner
 
-    // For each request that has entered `inner`, the head under which it entered.
+    // For each request that has entered `inner`, the copy of its request line and headers that `inner` knows
+    // it by.
     const innerHeads = new TransientMap<HttpHead, HttpHead>()
     return {
       enter: (head) => {
@@ -240,7 +254,8 @@ export class Guard {
       return false
     }
 
-    // The socket's backlog is the session's, plus the bytes of the messages whose cost is not confirmed yet.
+    // Track the bytes that wait to be processed: those that the socket's JSON-RPC session reports, and those
+    // of the messages whose cost is not confirmed yet.
     const backlog = { session: 0, unconfirmed: 0 }
     const addBacklog = (of: keyof typeof backlog, bytes: number): void => {
       backlog[of] += bytes

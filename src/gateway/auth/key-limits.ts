@@ -28,7 +28,14 @@ export function queriesRange(item: Call | Settled): item is Call {
   return RANGE_QUERIES.some((query) => hasEffect(item.method, query))
 }
 
-/** Returns the calls with an error in place of each query that spans more than `blocksMax` blocks at this head. */
+/**
+ * Returns the calls with an error in place of each query that spans more than `blocksMax` blocks at this
+ * head.
+ *
+ * A query gets a retryable error if its range cannot be determined yet. That is so without a head, and for
+ * `trace_filter` while no replica has reported `traceFormat`, which says whether its parameters are read as
+ * in geth or as in reth.
+ */
 export function limitRanges(
   calls: Calls,
   blocksMax: number,
@@ -53,7 +60,8 @@ export function limitRanges(
 }
 
 /**
- * Returns the blocks that a query spans. A paged query starts after its cursor, or at the `fromBlock` of a
+ * Returns the blocks that a query spans. The `drover_` queries return their results in pages, and a request
+ * for a further page has a cursor. Its range starts after that cursor, or at the `fromBlock` of a
  * `drover_getLogs` if that is a later number.
  */
 function rangeOf(call: Call, head: HeadContext): BlockRange {

@@ -1,7 +1,11 @@
 /**
- * Enforces the limits of API keys in a gateway of several processes (docs/reference/gateway-processes.md).
- * The primary process has the authoritative token bucket and WebSocket count of each account. A worker first
- * checks a request against its own copy of the account, and then asks the primary to confirm it.
+ * Enforces the limits of API keys in a gateway of several processes: *workers* that serve requests, and one
+ * *primary* that supervises them (docs/reference/gateway-processes.md). An *account* has the token bucket and
+ * the WebSocket count of one key, or of one address without a key. A request's cost is measured in *units*,
+ * each of which takes one token.
+ *
+ * The primary has the authoritative accounts. A worker first checks a request against its own copy of the
+ * account, and then asks the primary to confirm it.
  *
  * A worker's bucket omits what other workers have spent since the primary's last reply. It therefore never
  * has fewer tokens than the primary's, and the worker can reject a request without asking. Each reply also

@@ -2,6 +2,9 @@
  * Computes the result of `eth_getFilterChanges`: what has changed since a filter's last poll. No changes are
  * buffered per filter. Blocks are derived from the history of served heads, and logs from those blocks.
  * Pending transactions come from one list that all filters share.
+ *
+ * A filter's *cursor* is the head at which its last response ended. The *path* between two heads consists of
+ * the blocks that are removed and added on the way from one to the other.
  */
 import { compareHeads } from '#ethereum/chain/block/decided-head.ts'
 import type { ChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
@@ -47,9 +50,10 @@ async function routeOf(
   const hasNotAdvanced = compareHeads(until, from) <= 0 || until.head.hash === from.head.hash
   if (route.length > 0 || hasNotAdvanced) return route
 
-  // The cursor is above all heads that this gateway has served. It usually comes from a gateway group that is ahead,
-  // and there is nothing to report. But if the path to `until` adds a block, the cursor is on another branch: the
-  // chain has reorged to a shorter one before this gateway started.
+  // The cursor is later than all heads that this gateway has served. It usually comes from a gateway group
+  // that is ahead, and there is nothing to report. But if the path to `until` adds a block, the cursor is on
+  // another branch, because the chain reorged to a shorter one before this gateway started. Report `until` in
+  // that case.
   const path = await events.findMove(from, until)
   const addsBlock = path && reportedBlocks(path).blocks.some(({ isRemoved }) => !isRemoved)
   return addsBlock ? [until] : []
@@ -143,8 +147,8 @@ function stepsOf(
  * Returns a cursor at a block inside the path between two heads. Such a path may span thousands of blocks,
  * for example those from before this gateway started.
  *
- * Returns undefined for a removed block, and for one at or below the height of `start`, because a poll that
- * continued from there would go back along the old branch.
+ * Returns undefined for a removed block, and for one at or below the height of `start`. A cursor keeps the
+ * feed position of `start`, so a poll that continued from such a block would go back along the old branch.
  */
 function cursorWithin(start: ServedPosition, { block, isRemoved }: BlockChange): ServedPosition | undefined {
   return isRemoved || block.number <= start.head.number ? undefined : { ...start, head: block }

@@ -1,4 +1,7 @@
-/** Assembles a gateway's filters (`filters.ts`), with their cache and the records that replicas keep of them. */
+/**
+ * Assembles a gateway's polling filters (`eth_newFilter`), with their cache. Replicas store a *record* of
+ * each filter, with its criteria and progress, so that any gateway can serve its next poll.
+ */
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Subscriptions } from '#gateway/subscriptions/subscriptions.ts'
 import type { Random } from '#base/io/random.ts'
@@ -26,7 +29,10 @@ export function createFilters({ members, subscriptions, request, peers, clock, r
   const heads = createServedHeads()
   const records = createFilterRecords({ links, times, clock })
 
-  /** Draws random ids until it finds one that this process owns. */
+  /**
+   * Draws random ids until one maps to this process. In a gateway of several processes, a filter's id
+   * determines which of them serves it.
+   */
   const newId = (): string => {
     const id = randomId(random)
     const isOwn = peers === undefined || ownerOf(id, peers.count) === peers.index

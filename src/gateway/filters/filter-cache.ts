@@ -1,6 +1,9 @@
 /**
- * The gateway's LRU cache of polling filters and their cursors. The shared copy is stored on replicas
- * (`records.ts`).
+ * The gateway's LRU cache of polling filters and their cursors. Replicas store the copy that all gateways
+ * share (`records.ts`).
+ *
+ * Each master numbers the pending transactions that its node announces. That sequence is the master's
+ * *stream*, and a transaction's number is its *offset*.
  */
 import { LRUCache } from 'lru-cache'
 import type { FilterRecord, StreamOffsets } from '#cluster/link/filter-records.ts'
@@ -32,7 +35,9 @@ export interface FilterCursor {
 }
 
 export interface CachedFilter extends Pick<FilterRecord, 'kind' | 'param'> {
-  /** The version of the filter, which grows by two with each completed poll. See `FilterRecord.reads`. */
+  /**
+   * The version of the filter. It grows by one when a poll begins, and by one more when its response is sent.
+   */
   reads: number
   cursor: FilterCursor
 }

@@ -1,6 +1,7 @@
 /**
  * JSON-RPC handlers for the polling filter methods: maps each call to `Filters` and builds its response
- * object.
+ * object. A *body* is the content of one request, which is a single call or a batch. Its *items* are calls,
+ * or are `Settled` if they already have their response.
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import { CODE, resultText, RpcFailure } from '#ethereum/rpc/server/errors.ts'
@@ -67,8 +68,9 @@ export function createFilterLogsRewriter({
 }
 
 /**
- * Returns the handler for the other filter calls of one body. Their responses stay in memory until the last
- * one is ready, and a filter's cursor advances only when they are sent. Call it with one call at a time.
+ * Returns the handler for the calls of one body that install, poll or uninstall a filter. Their responses
+ * stay in memory until the last one is ready, and a filter counts its changes as delivered only when they are
+ * sent. Call the handler with one call at a time.
  */
 export function createFilterCallHandler(
   deps: Deps,

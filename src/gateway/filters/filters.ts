@@ -1,12 +1,16 @@
 /**
  * Polling filters: `eth_newFilter`, `eth_getFilterChanges` and related methods (docs/develop/subscriptions.md).
  *
- * A filter survives its gateway, because replicas store its record, including the cursor for the next poll.
- * The record is stored before a response is sent, and its cursor advances only after the response was written
- * to the caller's connection. So after a failure a change may be delivered twice, but none is lost.
+ * A filter survives its gateway, because replicas store its *record*: its criteria, and the *cursor* up to
+ * which its changes have been reported. The record is stored before a response is sent, and its cursor
+ * advances only after the response was written to the caller's connection. So after a failure a change may be
+ * delivered twice, but none is lost.
  *
- * A poll marks the record when it begins. If the next poll arrives at another gateway, it finds that mark and
- * waits for the new cursor.
+ * For blocks and logs, the cursor is a head. For pending transactions, it has an *offset* in each master's
+ * *stream*, the numbered sequence of the transactions that its node has announced.
+ *
+ * When a poll begins, its process marks the record with its own name. If the next poll arrives at another
+ * gateway before the cursor has advanced, it finds that mark and waits for the new cursor.
  *
  * The gateway's own copy of a filter is only a cache, except while no member responds. Polls then use that
  * copy, and the first poll after the outage stores it again.
@@ -35,8 +39,9 @@ import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 
 /**
- * How much later one gateway may receive a master's first transactions than another. A restored cursor
- * reports transactions from this long before its last response.
+ * How much later one gateway may receive a master's first transactions than another. A cursor that is
+ * restored from a record may lack an offset in some stream. It then reports that stream's transactions from
+ * this long before its last response.
  */
 const LATE_MS_MAX = 1_000
 /** How long a filter survives if no member has a block that it needs, although there is no outage. */
@@ -49,7 +54,10 @@ const SENDING_CHECK_MS = 10
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
-  /** Resolves to the head that the whole body is bound to, or to undefined if none is available in time. */
+  /**
+   * Resolves to the head at which all calls of the request are served, or to undefined if none is available
+   * in time.
+   */
   readonly bound: () => Promise<ServedPosition | undefined>
   readonly untilMs: number
   readonly caller: Caller

@@ -105,8 +105,8 @@ async function listsIn(
  * @throws RpcFailure if the call has failed
  */
 async function listIn(item: ResponseItem): Promise<string> {
-  // Treat a call that the replica wants forwarded as an unknown block. A replica does that if it lacks the
-  // oldest blocks.
+  // Treat a call that the replica wants forwarded to a node as an unknown block. A replica that lacks the
+  // oldest blocks responds like that to a hash that it does not know.
   if (item.kind === 'forward') throw failed('server', 'unknown block')
   if (item.kind === 'retry' || item.kind === 'silent') throw retryFailure('no_replica')
 

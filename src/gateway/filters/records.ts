@@ -1,8 +1,12 @@
 /**
- * Stores filter records on replicas (cluster/link/filter-records.ts). Each record is kept on two replicas, chosen by
- * rendezvous hashing of the filter id, so all gateways that see the same replicas choose the same two. A
- * gateway that has not cached a filter queries all replicas. Two masters also get a copy, and store the
- * records instead of the replicas while no replica responds.
+ * Stores the *records* of polling filters, which have a filter's criteria and the point up to which it has
+ * been polled. Each record is kept on two replicas, chosen by rendezvous hashing of the filter id, so all
+ * gateways that see the same replicas choose the same two. A gateway that has not cached a filter queries all
+ * replicas. Two masters also get a copy, and store the records instead of the replicas while no replica
+ * responds.
+ *
+ * A gateway has one link, or *stream*, to each RPC thread of a replica, and `Link.group` identifies the
+ * replica. A replica is *stalled* if it is connected and was ready, but its periodic status is overdue.
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import type { FilterRequest, FilterRecord, FilterStatus } from '#cluster/link/filter-records.ts'
@@ -178,9 +182,9 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
 }
 
 /**
- * Orders the replicas for a filter id, with one stream for each. The second replica is from another feed if
- * possible, because all replicas of a generation or a site may stop at once. On-demand replicas come last, because
- * an autoscaler removes several at a time.
+ * Ranks the members for a filter id by rendezvous hashing, and returns one stream of each. The second is from
+ * another feed than the first if possible, because all replicas of a generation or a site may stop at once.
+ * On-demand replicas come last, because an autoscaler removes several at a time.
  */
 function rankForFilter(id: string, streams: readonly Link[]): Link[] {
   const isOnDemand = ({ member }: Link): number => Number(member.isOnDemand === true)

@@ -24,8 +24,10 @@ export function createServedHeads(): ServedHeads {
     heads.findLastIndex((head) => compareHeads(head, position) <= 0) + 1
 
   /**
-   * Returns the index of the first head after a cursor. The cursor may come from another gateway group, which counts
-   * its own feed switches and may serve another feed, so its position may be meaningless here.
+   * Returns the index of the first head after a filter's cursor, the head at which its last poll ended.
+   *
+   * The cursor may come from another gateway group, and its position may then be meaningless here. That group
+   * may serve another feed, and a position also includes how often its group has switched feeds.
    */
   const indexAfterCursor = (from: ServedPosition): number => {
     const { number, hash } = from.head

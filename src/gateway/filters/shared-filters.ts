@@ -1,8 +1,9 @@
 /**
- * Polling filters in a gateway of several processes (docs/reference/gateway-processes.md). A filter is owned
- * by the worker that its id maps to, and the other workers forward their calls to that owner. Its cursor
- * therefore stays in one process, and polls on different connections repeat no change. If the owner does not
- * respond, a worker serves the filter from its record on the replicas, as another gateway would.
+ * Polling filters in a gateway of several worker processes (docs/reference/gateway-processes.md). A filter is
+ * owned by the worker that its id maps to, and the other workers forward their calls to that owner. Its
+ * *cursor*, the point up to which its changes were reported, therefore stays in one process, and polls on
+ * different connections repeat no change. If the owner does not respond, a worker serves the filter from the
+ * copy that the replicas store, as another gateway would.
  */
 import { LRUCache } from 'lru-cache'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -22,7 +23,7 @@ type Operation =
       readonly kind: 'changes'
       /** The head that the request is bound to. */
       readonly at: ServedPosition | undefined
-      /** The filter's state after an earlier poll in the same body, if there was one. */
+      /** The filter's state after an earlier poll in the same batch, if there was one. */
       readonly end: CachedFilter | undefined
     }
 
@@ -30,7 +31,10 @@ export type FilterMessage =
   | (Operation & { readonly id: string; readonly timeMs: number; readonly callerKey: CallerKey })
   /** Reports that the response to a poll was sent, so that the owner advances the cursor. */
   | { readonly kind: 'sent'; readonly id: string; readonly end: CachedFilter }
-  /** Has no effect. Its reply arrives after every earlier message from the worker that receives it. */
+  /**
+   * Has no effect. A worker's messages arrive in order, so its reply proves that all its earlier messages
+   * have arrived.
+   */
   | { readonly kind: 'flush' }
 
 export type FilterReply = { readonly result: unknown } | { readonly error: RpcError }

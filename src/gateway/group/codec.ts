@@ -1,6 +1,10 @@
 /**
- * Codec for the head switch protocol between gateways and their coordinator, and the schema of the head
- * record. Each message is one JSON object.
+ * Codec for the messages between the gateways of a group and their coordinator, each of which is one JSON
+ * object. Most belong to the *head switch* protocol, with which all gateways move to the next head together.
+ * This file also has the schema of the *head record*, the group's entry in the control store.
+ *
+ * A *term* is one gateway's time as the coordinator. A *round* is a numbered phase of a term, and the next
+ * one begins whenever a head switch starts or ends.
  */
 import * as v from 'valibot'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
@@ -27,11 +31,11 @@ export interface FromGateway {
   readonly from: Peer
   readonly message: ToCoordinator | TermPromise | Withdrawal | UsageReport
   /**
-   * The index of the head that the sender could serve from its own replicas. A coordinator that stays behind
-   * it resigns.
+   * The position of the head that the sender could serve from its own replicas (`GroupHead.position`). A
+   * coordinator that stays behind it resigns.
    */
   readonly ready: number | undefined
-  /** The sender's share of the group's load (`ReplicasView.load`). */
+  /** The number of calls that would be in flight at a node if it served the sender's recent requests. */
   readonly load?: number
   /**
    * True if one of the sender's nodes has been ahead of the leased head for so long that the head should
@@ -46,7 +50,10 @@ export interface FromGateway {
 export interface FromCoordinator {
   /** The id of the final recipient. */
   readonly to: string
-  /** The coordinator acknowledges a `Withdrawal` by sending it back. */
+  /**
+   * A `Withdrawal` is a stopping voter's notice that it will start no term. The coordinator acknowledges it
+   * by sending it back.
+   */
   readonly message: ToHolder | Heartbeat | Transfer | Withdrawal | UsageReply
 }
 

@@ -1,6 +1,10 @@
 /**
- * Connections within a gateway group. Each gateway listens for the others and dials the coordinator, and
- * sometimes a few peers (`coordinator-route.ts`). A message that cannot be sent immediately is dropped.
+ * Connections within a gateway group. Each gateway listens for the others and dials the coordinator. While it
+ * cannot reach the coordinator, it also dials a few other gateways (`coordinator-route.ts`). A message that
+ * cannot be sent immediately is dropped.
+ *
+ * Each start of a gateway is a new *incarnation* with its own id. The *durable id* is the part of that id
+ * which stays the same if the gateway restarts with its state on disk.
  */
 import { type DialDeps, keepConnected } from '#cluster/net/dial.ts'
 import type { PeerConnection } from '#cluster/net/heartbeat.ts'
@@ -25,7 +29,10 @@ import type { GroupSettings } from './options.ts'
 
 /** The limit of the send queue to another gateway. While the queue is full, messages are dropped. */
 const PEER_QUEUE_BYTES_MAX = 64 * 1024
-/** The lower limit for usage messages, which reserves the rest of the queue for lease messages. */
+/**
+ * The lower limit for reports on the usage of API keys, which reserves the rest of the queue for lease
+ * messages.
+ */
 const USAGE_QUEUE_BYTES_MAX = 8 * 1024
 
 export interface GroupConnectionsDeps extends DialDeps {
@@ -144,8 +151,8 @@ export class GroupConnections {
   }
 
   /**
-   * Closes all inbound connections at the end of a term, so that the other gateways look for the next
-   * coordinator at once.
+   * Closes all inbound connections when this gateway ceases to be the coordinator, so that the other gateways
+   * look for the next one at once.
    */
   closeAccepted(): void {
     for (const connection of this.#inbound.values()) connection.close()

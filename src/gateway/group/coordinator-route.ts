@@ -1,7 +1,8 @@
 /**
  * The route from this gateway to its coordinator. Normally it is a direct connection. While the coordinator's
- * heartbeats do not arrive on it, the gateway also sends its messages to a few peers. A peer that reaches the
- * coordinator relays them, and one that does not counts the sender as a supporter of its own candidacy.
+ * heartbeats do not arrive on it, the gateway also sends its messages to a few other gateways, its *peers*. A
+ * peer that reaches the coordinator relays them. The peer also counts the sender as a *supporter*: a gateway
+ * that could follow it if it became the coordinator.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { distinct } from '#gateway/head/leases/authority.ts'
@@ -136,7 +137,14 @@ export class CoordinatorRoute {
     return Array.from(this.#supporters.values(), ({ peer }) => peer)
   }
 
-  /** Dials the peers that this gateway needs, and closes the connections to the others. */
+  /**
+   * Dials the peers that this gateway needs, and closes its connections to any other gateways. It needs peers
+   * only while the direct connection is down, and for a short while afterwards.
+   *
+   * @param known the voters of the group, of which a few are dialled
+   * @param doubters the gateways that have noted in the control store that they cannot reach the coordinator
+   * either
+   */
   tick(known: readonly Peer[], doubters: readonly Peer[] = []): void {
     const nowMs = this.#deps.clock.nowMs()
     for (const [id, { untilMs }] of this.#supporters) if (nowMs >= untilMs) this.#supporters.delete(id)
@@ -159,7 +167,10 @@ export class CoordinatorRoute {
     this.#choosePeers(doubters)
   }
 
-  /** Sets the peers to dial, leaving out this gateway and its earlier incarnations. */
+  /**
+   * Sets the peers to dial, leaving out this gateway under its current id and under those of its earlier
+   * runs.
+   */
   #choosePeers(peers: readonly Peer[]): void {
     const { id, leaseDurationMs } = this.#settings
     const all = distinct(peers).filter((peer) => !continues(id, peer.id))

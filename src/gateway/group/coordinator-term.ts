@@ -1,7 +1,16 @@
 /**
- * One term of this gateway as the group's coordinator. It drives the coordinator state machine
- * (`head/leases/coordinator.ts`) with the heads that this gateway's replicas have, and with the authority that its
- * followers' promises confer. Rule numbers such as T3 refer to `head/leases/README.md`.
+ * One *term* of this gateway as the group's coordinator. It drives the coordinator state machine
+ * (`head/leases/coordinator.ts`) with the heads that this gateway's replicas have, and with the messages of
+ * the other gateways, its *followers*. Rule numbers such as T3 refer to `head/leases/README.md`.
+ *
+ * The coordinator may act only while it has *authority*, which means that every voter has promised not to
+ * start another term yet. A term begins with a *takeover*, which finds a head that is no older than any that
+ * earlier terms have leased. After that, each *head switch* moves all gateways to the next head. It starts
+ * with a `close` message, which makes them stop using their leases.
+ *
+ * The *head record* in the control store has the group's members and voters, and the *floor*, a lower bound
+ * for the served head. A *feed switch* moves the group to another feed. A head's *index* is its feed
+ * position, prefixed with the number of feed switches so far.
  */
 import type { SwitchOrder } from './store.ts'
 import {
@@ -31,7 +40,10 @@ import { FeedSwitcher, type FeedSwitcherDeps } from './feed-switcher.ts'
 export type CoordinatorTermDeps = FeedSwitcherDeps & FollowersDeps
 
 export interface CoordinatorTermSettings extends GroupSettings, FollowersSettings, Handover {
-  /** An upper bound for the heads that earlier terms have leased, if this gateway knows one (T3). */
+  /**
+   * The latest head that the previous coordinator has announced to this gateway. If it is set, no earlier
+   * term has leased a later one (T3).
+   */
   readonly ceiling: GroupHead | undefined
 }
 
@@ -48,7 +60,9 @@ export class CoordinatorTerm {
 
   /** The voters of the last write, and the step in which they changed. */
   #written: Required<Pick<HeadRecord, 'voters' | 'votersStep'>>
-  /** The load that each gateway has last reported, by id. */
+  /**
+   * For each gateway by id, how many calls would be in flight at a node if it served that gateway's requests.
+   */
   readonly #loads = new Map<string, number>()
   /** True if another gateway reaches a node that the head should follow, and this one does not. */
   #lacksNode = false
@@ -88,7 +102,10 @@ export class CoordinatorTerm {
     return this.#deps.clock.nowMs() < this.state.authorityUntilMs
   }
 
-  /** Returns true if no head switch or write is under way, and every gateway is recorded and responds. */
+  /**
+   * Returns true if no head switch or write is under way, and every gateway is in the head record and
+   * responds.
+   */
   isSteady(): boolean {
     const { phase, ledger, gateways } = this.state
     if (phase.kind !== 'open' || this.isWriting() || !this.followers.areAllVoting()) return false
@@ -156,7 +173,7 @@ export class CoordinatorTerm {
    * Returns what the head record must contain, including pending changes. Call it when the control store has just
    * answered.
    *
-   * @param graceMs see `Followers.chooseVoters`
+   * @param graceMs how long to wait before removing the silent voters, if they are the majority
    * @param isCompacted false if the store keeps its old revisions, so that regular writes would fill it
    */
   prepareWrite(
@@ -205,7 +222,10 @@ export class CoordinatorTerm {
     this.#updateAuthority()
   }
 
-  /** Returns true if most gateways keep missing head switches (C7), which points to this gateway's own network. */
+  /**
+   * Returns true if most gateways keep replying to `close` too late (C7), which points to this gateway's own
+   * network.
+   */
   isSlowForMost(): boolean {
     const nowMs = this.#deps.clock.nowMs()
     const gateways = [...this.state.gateways.values()]
@@ -246,8 +266,9 @@ export class CoordinatorTerm {
   }
 
   /**
-   * Returns false if another gateway should take over: a coordinator that is cut off from the replicas stalls
-   * the head for the whole group.
+   * Returns false if another gateway should take over, because this one would stall the head for the whole
+   * group. That is so if another gateway knows a later term, reaches a feed or a node that should be served
+   * and that this one lacks, or has had a later head for `recoveryMs`.
    */
   isFit(): boolean {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined

@@ -1,8 +1,12 @@
 /**
- * Feed switch and failover: the coordinator moves the group to another feed at an operator's request, or when
- * the served feed has fallen behind. A feed that has lost its tail counts as another one, because it reuses
- * positions. The served head is paused while a replica of the other feed is queried to check that its chain
- * contains the served blocks.
+ * Moves a gateway group to another feed. The coordinator makes such a *feed switch* on an operator's *order*
+ * (`drover switch`), or as a *failover* when the served feed has fallen behind. A feed that has lost its
+ * newest records counts as another one, because it reuses positions. The served head is paused while a
+ * replica of the other feed is queried to check that its chain contains the served blocks.
+ *
+ * A switch takes effect by writing a head of the new feed to the control store as the *floor*, the lower
+ * bound for the served head. A feed is *servable* for a gateway if its replicas there have all the data that
+ * this gateway serves.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { SWITCHED, type SwitchOrder } from './store.ts'
@@ -109,8 +113,8 @@ export class FeedSwitcher {
     if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
     if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
 
-    // During a takeover the served head is uncertain, and only an unclean failover may use the last known
-    // one.
+    // While a new coordinator is still taking over, the served head is uncertain. Only `--failover-mode
+    // unclean` may then use the last known one, once all leases of earlier coordinators have expired.
     const mayGuess =
       this.#settings.failoverMode === 'unclean' && this.#deps.clock.nowMs() >= this.#state.inheritedUntilMs
     const served = phase.kind !== 'takeover' || mayGuess ? lastKnown(this.#state) : undefined
@@ -193,7 +197,10 @@ export class FeedSwitcher {
     if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#pausedAtMs = clock.nowMs()
   }
 
-  /** Switches to the served feed itself, once it has regained the served blocks at an earlier position. */
+  /**
+   * Switches from the served feed to itself, if it has lost its newest records and has since regained the
+   * served blocks at an earlier position.
+   */
   #rejoin(served: GroupHead): void {
     if (!this.#deps.feeds.hasLost(served)) return
 
@@ -201,7 +208,15 @@ export class FeedSwitcher {
     if (to !== undefined && objectionByNumbers(served, to) === undefined) this.#compare(served, to)
   }
 
-  /** Starts a failover once the served feed has lagged another, or has lacked replicas, for `--failover-after`. */
+  /**
+   * Starts a failover once the served feed has lagged another, or has lacked replicas, for
+   * `--failover-after`.
+   *
+   * A feed is *better* if it has reached the served block, and either is ahead of the served feed or the
+   * served feed is not servable. If this gateway can serve such a feed, it starts to compare the chains. If a
+   * better feed is servable only for other gateways, it sets `lacksFeed` instead, so that one of those
+   * becomes the coordinator.
+   */
   #failOver(served: GroupHead): void {
     const { feeds, clock, random } = this.#deps
     const { failoverMs } = this.#settings
@@ -244,7 +259,8 @@ export class FeedSwitcher {
   }
 
   /**
-   * Returns the heads of the feeds that have a replica, each with the index that it would get from a switch.
+   * Returns the heads of the feeds that have a replica, each with the position that it would have after a
+   * switch. The group's positions include the number of switches, so that they keep rising.
    */
   #candidates(): GroupHead[] {
     const { feeds } = this.#deps

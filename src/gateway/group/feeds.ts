@@ -1,5 +1,10 @@
 /**
- * Tracks the feeds that a gateway group can serve: one `FeedView` for each feed with a connected member.
+ * Tracks the feeds that a gateway group can serve. Each feed with a connected member has a *view*, which
+ * derives that feed's head from the members' reports. The group serves one feed, and can *switch* to another.
+ *
+ * The heads returned here have an *index* in place of their position: the feed position, prefixed with the
+ * number of switches so far. A *head move* lists the blocks that one new head removes and adds. The *parts*
+ * of the chain that a replica may store are the state, and the transactions with their receipts and logs.
  */
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { covers, type NeededPart, unionOf } from '#ethereum/chain/part.ts'
@@ -18,7 +23,7 @@ import type { ServableFeed } from './codec.ts'
 import type { HeadDeps } from '#gateway/head/head.ts'
 import { FollowNode, type ReplicasView } from '#gateway/head/machine/follow-node.ts'
 
-/** Recent heads kept per standby feed, so that subscribers can be notified after a failover. */
+/** Recent head moves kept per feed, so that subscribers can be notified after a switch to that feed. */
 const STANDBY_HEADS_MAX = 256
 
 export interface FeedSummary {
@@ -89,7 +94,11 @@ export class Feeds {
     return head && { ...head, feed, position: indexOf(switches, head.position) }
   }
 
-  /** Returns the head to serve after `served`, from its feed or from a node. */
+  /**
+   * Returns the head to serve after `served`, from its feed or from a node.
+   *
+   * @param load how many calls would be in flight at a node if it served the group's requests
+   */
   next(served: GroupHead, load: number): GroupHead {
     const next = this.follow.next(withinFeed(served), this.replicas(served.feed, load))
     return { ...next, feed: served.feed, position: indexOf(switchesOf(served), next.position) }
@@ -111,7 +120,10 @@ export class Feeds {
     return this.#feeds.get(feed)?.view.replicas(load) ?? { ...NO_REPLICAS, load }
   }
 
-  /** Returns the rollbacks of a head's feed, if that is the head which the replicas have. */
+  /**
+   * Returns the summary of the reorgs that have lowered the head of a feed, if `head` is the one that its
+   * replicas have now.
+   */
   rollbacksAt(head: GroupHead | undefined): Rollbacks | undefined {
     if (head === undefined) return undefined
 
@@ -129,7 +141,7 @@ export class Feeds {
     return state !== undefined && hasLostHead(state, withinFeed(served))
   }
 
-  /** Returns the replica streams that can serve a head. */
+  /** Returns the replicas that can serve a head, with one entry for each of their RPC threads. */
   holders(head: GroupHead): readonly Entry[] {
     const state = this.#feeds.get(head.feed)?.view.state
     return state === undefined ? [] : holdersOf(state, withinFeed(head))

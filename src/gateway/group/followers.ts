@@ -1,6 +1,11 @@
 /**
- * The coordinator's view of the other gateways during one term: it sends them heartbeats, collects their promises
- * (`head/leases/authority.ts`), measures their round trips, and chooses the voters.
+ * The coordinator's view of the other gateways, its *followers*, during its *term* in that role. It sends
+ * them heartbeats, measures their round trips, and chooses the voters.
+ *
+ * A follower answers each heartbeat with a *promise* not to start a term of its own for some time. The
+ * coordinator has *authority* to issue leases while it has a valid promise from every voter
+ * (`head/leases/authority.ts`). A voter that stops sends a *withdrawal*, after which its promise is no longer
+ * needed.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { RoundTrip } from '#cluster/net/round-trip.ts'

@@ -1,7 +1,8 @@
 /**
- * Freshness requirements from the request headers `X-Session` and `X-Max-Lag` (docs/develop/consistency.md). Each header
- * pins the oldest head that a caller accepts. The served head never moves back, so a request first waits for
- * such a head and is then served like any other.
+ * Freshness requirements from the request headers `X-Session` and `X-Max-Lag` (docs/develop/consistency.md).
+ * `X-Session` names the head of the caller's previous response, and `X-Max-Lag` limits how far behind a head
+ * may be. Together they form the request's *pin*, which sets the oldest head that it accepts. The served head
+ * never moves back, so a request first waits for such a head and is then served like any other.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { type BodyRequester, resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'

@@ -1,8 +1,19 @@
 /**
  * Gateway group: several gateways that serve one head (docs/internals/routing.md#gateway-groups). Each
- * gateway binds requests under a read lease (`read-lease.ts`). One of them is elected as the coordinator
- * (`leader-election.ts`), which issues the leases and advances the head (`coordinator-term.ts`). Rule numbers
- * refer to `head/leases/README.md`.
+ * gateway *binds* requests to that head, which makes it their `latest`, while it has a read lease
+ * (`read-lease.ts`). One of them is elected as the coordinator for a *term* (`leader-election.ts`), and
+ * issues the leases and advances the head (`coordinator-term.ts`). Rule numbers such as G7 refer to
+ * `head/leases/README.md`.
+ *
+ * The coordinator has *authority* while every voter has *promised* not to start another term yet. It moves
+ * the group to the next head in a *head switch*, whose `close` message makes each gateway stop using its
+ * lease. A new coordinator learns from each gateway's *report* which heads it has leased. The *head record*
+ * in the control store has the coordinator, the voters, the members and the *floor*, a lower bound for the
+ * served head.
+ *
+ * A *feed switch* moves the group to another feed. A head's *index* is its feed position, prefixed with the
+ * number of such switches. Each start of a gateway is a new *incarnation*, and its *hard state* on disk has
+ * what the previous one knew of the election.
  *
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
@@ -60,7 +71,8 @@ const NAME_CHARACTERS_MAX = 48
 export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps {
   readonly control: GroupStore
   /**
-   * Returns how often the members send statuses. While that pace is fast, the group ticks at its full rate.
+   * Returns how often the members send their status messages. That pace is fast while a request is slow or
+   * the cluster is degraded, and the group then ticks at its full rate.
    */
   readonly pace?: () => Pace
   readonly hardState?: HardStateFile | undefined
@@ -95,7 +107,10 @@ export interface GroupStatus {
   readonly feeds: readonly FeedSummary[]
 }
 
-/** `isOwn` marks a head that is served without a lease, under `--consistency session`. */
+/**
+ * `isOwn` marks a head that the gateway has taken from its own replicas while it has no lease, as
+ * `--consistency session` allows.
+ */
 type MarkedHead = GroupHead & { readonly isOwn?: true }
 
 /**
@@ -583,7 +598,10 @@ export class GatewayGroup implements Head {
     return voters > 1 && 2 * present > voters && !election.isStoreReachable(this.#route.times.silenceMs)
   }
 
-  /** Decides whether this gateway is cut off from its group. It waits longer while a voter may be restarting. */
+  /**
+   * Decides whether this gateway is cut off from its group, which means that it has had no lease for as long
+   * as the replacement of a coordinator takes. It waits longer while a voter may be restarting.
+   */
   #updateCutOff(): void {
     const { takeoverMs, restartMs } = this.#route.times
     const waitedMs = this.#withoutLeaseMs
@@ -654,8 +672,9 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Returns the head for `local-head.ts`. It follows the replicas even without a lease, because they soon
-   * prune the state of the last leased head.
+   * Returns the head at which this gateway can read old blocks without a lease (`local-head.ts`). It is the
+   * head of its own replicas if that is later than the last leased one, because replicas soon prune the state
+   * of an old head.
    */
   #localHead(): GroupHead | undefined {
     const last = this.#lease.head() ?? this.lastKnown()
@@ -692,8 +711,8 @@ export class GatewayGroup implements Head {
   #isFit(): boolean {
     if (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first() !== undefined) return true
 
-    // After a crash of a recorded group, an available node is enough, because the takeover itself waits for a
-    // first head.
+    // If the head record still lists members, as after a crash of the whole group, an available node is
+    // enough. The new coordinator then waits for a first head itself.
     return this.#feeds.follow.isPossible() && (this.#election?.record?.members.length ?? 0) > 0
   }
 
@@ -704,7 +723,10 @@ export class GatewayGroup implements Head {
     return feed === undefined ? undefined : this.#feeds.first(feed, floor)
   }
 
-  /** Updates the served head and its holders, and returns whether either has changed. */
+  /**
+   * Updates the served head and the replicas that have it (its `holders`), and returns whether either has
+   * changed.
+   */
   #updateHead(): boolean {
     const before = this.#current.head
     const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#lease.head()
@@ -783,8 +805,12 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Returns the floor for a new term. A starting gateway first allows time for the replicas of the recorded
-   * feed, or of the oldest generation, to connect.
+   * Returns the floor for a new term, or undefined if this gateway should not start one yet.
+   *
+   * The result is the recorded `floor` or, without a record, this gateway's own head. A gateway that has not
+   * had a lease yet raises it to the head that its previous incarnation saved. Such a gateway also first
+   * allows one lease duration for the replicas of the recorded feed, or else of the oldest generation, to
+   * connect.
    */
   #floorAfter(floor: GroupHead | undefined): GroupHead | undefined {
     const own = this.#own()
@@ -824,7 +850,10 @@ export class GatewayGroup implements Head {
     return isHeadExpected ? tickMs : 0
   }
 
-  /** Passes on a head move of the served feed, with its feed position converted to an index. */
+  /**
+   * Passes on the blocks that a new head of the served feed removes and adds, with its feed position
+   * converted to an index.
+   */
   #learn(move: HeadMove, served: GroupHead): void {
     this.#deps.learn?.({ ...move, position: indexOf(switchesOf(served), move.position) })
   }
@@ -836,8 +865,9 @@ function describe(gateways: readonly Peer[] = []): string {
 }
 
 /**
- * Returns whether `head` is at or after `own`. Indexes order the heads of two feeds only if the coordinator
- * has compared them.
+ * Returns whether `head` is at or after `own`, a head that this gateway has served without a lease. Within
+ * one feed, it compares feed positions. For two feeds or a node head it compares block numbers, because
+ * indexes order such heads only if the coordinator has compared them.
  */
 function hasReached(head: GroupHead, own: GroupHead): boolean {
   if (isNodeHead(head) || isNodeHead(own)) return objectionByNumbers(own, head) === undefined

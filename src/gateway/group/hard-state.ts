@@ -1,9 +1,12 @@
 /**
- * What a gateway keeps on disk, like Raft's hard state, so that its next incarnation can take its place without the
- * control store (rules A7 to A10 in `head/leases/README.md`).
+ * What a gateway keeps on disk about the election of its coordinator, like Raft's hard state. With it, the
+ * gateway's next *incarnation*, the process after a restart, can take its place without the control store
+ * (rules A7 to A10 in `head/leases/README.md`). A *term* is one gateway's time as the coordinator, and a
+ * *withdrawal* is a stopping voter's notice that it will start no term.
  *
  * Restoring a stale state would be unsafe, so a file that cannot be updated is erased, and a damaged one is
- * ignored. Forgetting a withdrawal would be unsafe too, so a second file keeps a copy of it.
+ * ignored. Forgetting a withdrawal would be unsafe too, because the coordinator relies on it, so a second
+ * file keeps a copy of it.
  *
  * Invariant: once `save` has resolved, the file has that state or a later one, or is empty.
  */

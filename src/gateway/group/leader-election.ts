@@ -1,5 +1,12 @@
 /**
- * Leader election for a gateway group, by compare-and-set on the head record (docs/decisions/0064).
+ * Leader election for a gateway group (docs/decisions/0064). A gateway starts a *term* as the coordinator by
+ * a compare-and-set, its *claim*, on the group's *head record* in the control store. That record names the
+ * coordinator, the voters, the members and the *floor*, a lower bound for the served head.
+ *
+ * The other gateways answer each heartbeat of the coordinator with a *promise* not to start a term for some
+ * time. The coordinator has *authority* while it has a valid promise from every voter. A gateway that has
+ * lost the coordinator *supports* the gateways that it still reaches.
+ *
  * `head/leases/authority.ts` decides when a gateway may start a term. This file decides when it should:
  *
  * - at once, if the coordinator has resigned, or if most voters have lost it and support this gateway;
@@ -13,9 +20,10 @@
  * such change increases the number of gateways that follow the coordinator, so a lasting partition does not
  * make terms alternate.
  *
- * A gateway with a hard state needs no control store to stop or to restart. A coordinator transfers its term to a
- * follower or to its own next incarnation, and a follower withdraws. Rule numbers refer to
- * `head/leases/README.md`.
+ * A gateway that keeps its election state on disk (its *hard state*) needs no control store to stop or to
+ * restart. A coordinator *transfers* its term to a follower, or to its own next *incarnation*, the process
+ * after the restart. A follower *withdraws*: it gives up its right to start a term, so that its promise is no
+ * longer needed. Rule numbers refer to `head/leases/README.md`.
  */
 import { type GroupStore, readGroup, type StoredGroup } from './store.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -87,8 +95,8 @@ export interface LeaderElectionDeps {
    * Starts coordinating the term of `record`.
    *
    * @param endedMs a time by which the authority of all earlier terms had ended
-   * @param known the transfer that conferred the term, or else a round of the previous term from which this
-   * gateway was a voter until its end
+   * @param known the transfer that conferred the term. After an election it has `votingSince` instead: the
+   * point (`Round`) in the previous term from which this gateway was a voter until its end.
    */
   readonly begin: (
     record: HeadRecord,
@@ -232,7 +240,10 @@ export class LeaderElection {
     })
   }
 
-  /** Returns how long this gateway may go without a tick, or undefined unless its group is steady. */
+  /**
+   * Returns how long this gateway may go without a tick. Returns undefined unless its group is steady, which
+   * means that a coordinator with authority is sending heartbeats and has no change under way.
+   */
   idleMs(): number | undefined {
     const { clock, route } = this.#deps
     const { tickMs, heartbeatMs, renewMs } = route.times
@@ -253,7 +264,9 @@ export class LeaderElection {
   }
 
   /**
-   * Runs one election step. Call it once per tick, and never concurrently.
+   * Runs one election step, if a read of the head record is due. The coordinator then writes its changes or
+   * resigns, and any other gateway checks whether it should replace the coordinator. Call it once per tick,
+   * and never concurrently.
    *
    * @throws Fault control/*
    */
@@ -541,7 +554,10 @@ export class LeaderElection {
     return 'most gateways respond to it too late'
   }
 
-  /** Writes the coordinator's changes over `record`, clears a doubt, and carries out an operator's order. */
+  /**
+   * Writes the coordinator's changes over `record`, clears a doubt, and carries out an operator's order to
+   * switch feeds.
+   */
   async #renewTerm(lead: CoordinatorTerm, stored: StoredGroup, record: HeadRecord): Promise<void> {
     const { order } = stored
 
@@ -618,7 +634,7 @@ export class LeaderElection {
 
   /**
    * Starts a term although this gateway is no voter, if the operator has forced that or `--voter-timeout` has
-   * passed. This waives A4, but keeps the floor.
+   * passed. This waives the rule that only a voter may start a term (A4), but keeps the floor.
    */
   async #forceIfAllowed(stored: StoredGroup, old: HeadRecord): Promise<void> {
     const { clock, log, metrics } = this.#deps
@@ -668,8 +684,10 @@ export class LeaderElection {
       floor,
     }
 
-    // Find the round since which this gateway has been a voter, which decides whether its ceiling counts (T3). If
-    // the term was transferred after the record was written, each transfer has kept it as a voter from step 0.
+    // Find the point in the old term since which this gateway has been a voter. A coordinator announces each
+    // head to its voters first, so the last head announced since then bounds all that it has leased (T3). If
+    // the term was transferred after the record was written, each transfer has kept this gateway as a voter
+    // from step 0.
     const { term } = this.#candidate.known
     let votingSince: Round | undefined
     if (old?.votersStep !== undefined && includes(old.voters, self.id)) {

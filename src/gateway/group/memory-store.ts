@@ -1,6 +1,8 @@
 /**
- * The group's store for the workers of one gateway that has no control store. It lives in their primary's memory, which
- * is enough because no worker outlives the primary. It is linearizable because each call takes effect in one step.
+ * An in-memory substitute for the control store. The worker processes of one gateway (`--processes`) form a
+ * gateway group, and use this store if the gateway has no other. It lives in the primary process that
+ * supervises them, which is enough because no worker outlives that process. It is linearizable because each
+ * call takes effect in one step.
  */
 import { byKey, type Item } from '#cluster/control/control.ts'
 import type { GroupStore } from './store.ts'

@@ -79,11 +79,11 @@ export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
     /** A gateway that does not respond within this time is suspected of having failed. */
     silenceMs: 0.3 * leaseDurationMs + roundTripMs,
     /**
-     * How long a head switch waits for a silent gateway, while the others pause. It allows for one
-     * retransmission.
+     * How long the move to a new head waits for a silent gateway to return its lease, while the other
+     * gateways pause their requests. It allows for one retransmission.
      */
     closeTimeoutMs: Math.min(0.25 * leaseDurationMs + 2 * roundTripMs, 0.7 * leaseDurationMs),
-    /** The duration of a voter's promise not to start a term. */
+    /** The duration of a voter's promise not to replace the coordinator. */
     promiseMs: 0.6 * leaseDurationMs + 2 * roundTripMs,
     /**
      * The longest promise. A restarted gateway waits this long for those that it has forgotten, so no release
@@ -92,7 +92,10 @@ export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
     promiseMsMax: 1.5 * leaseDurationMs,
     /** How long a gateway may be slow before the others work around it. */
     recoveryMs: 2 * leaseDurationMs,
-    /** Upper bound on the time between two leases in a takeover, including an election in the control store. */
+    /**
+     * Upper bound on the time between two leases when the coordinator is replaced, including an election in
+     * the control store.
+     */
     takeoverMs: 3 * leaseDurationMs,
     /** How long requests wait for a voter to restart while the control store is down. */
     restartMs: 7 * leaseDurationMs,

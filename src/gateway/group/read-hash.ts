@@ -1,4 +1,7 @@
-/** Reads a block hash on the chain of a standby feed, to compare that chain with the served one. */
+/**
+ * Reads a block hash on the chain of a given head. A gateway compares it with a block that it has served, for
+ * example before its group switches to another feed.
+ */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { encodeCall } from '#gateway/forward/master-request.ts'

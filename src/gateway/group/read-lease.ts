@@ -1,6 +1,10 @@
 /**
- * This gateway's read lease, which allows it to bind requests to the group's head. Drives the holder state
- * machine (`head/leases/holder.ts`) and renews the lease in time. Rule numbers refer to
+ * This gateway's read lease, which allows it to *bind* requests to the group's head, making that head their
+ * `latest`. This file drives the lease's state machine (`head/leases/holder.ts`) and renews the lease in
+ * time.
+ *
+ * A *term* is one gateway's time as the coordinator. Before it moves the group to another head, in a *head
+ * switch*, the coordinator recalls all leases with a `close` message. Rule numbers refer to
  * `head/leases/README.md`.
  */
 import type { Clock } from '#base/io/clock.ts'
@@ -35,7 +39,10 @@ export interface ReadLeaseDeps {
 }
 
 export class ReadLease {
-  /** True if the newest lease had no duration (C7). */
+  /**
+   * True if the newest lease had no duration, and so covers only the requests that arrived before it was
+   * requested. A gateway gets such leases after it has repeatedly delayed head switches (C7).
+   */
   isZeroLength = false
 
   readonly #holder = createHolder()
@@ -96,8 +103,9 @@ export class ReadLease {
   }
 
   /**
-   * Addresses a coordinator that has just become reachable. A new term begins by requesting reports, so this gateway
-   * sends its own without waiting to be asked.
+   * Addresses a coordinator that has just become reachable. A new coordinator needs each gateway's report of
+   * the latest head that it has leased, so this gateway sends its own without waiting to be asked. In a known
+   * term, it requests a lease.
    */
   contact(term: number): void {
     if (term > this.#holder.round.term) this.receive({ kind: 'requestReport', round: { term, step: 0 } })

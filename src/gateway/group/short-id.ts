@@ -1,6 +1,6 @@
 /**
- * Shortens gateway ids and keeps them distinct, because a gateway treats another with the same id as its own
- * earlier incarnation (rule A6 in `head/leases/README.md`).
+ * Shortens gateway ids and keeps them distinct. A gateway takes another with the same id for itself before a
+ * restart, and may take its place in an election (rule A6 in `head/leases/README.md`).
  */
 import { fnv } from '#base/lib/prng.ts'
 

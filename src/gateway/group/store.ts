@@ -1,7 +1,7 @@
 /**
  * The keys that a gateway group keeps in the control store (docs/internals/routing.md#gateway-groups):
- *   groups/NAME/head     the head record
- *   groups/NAME/switch   an operator's request to serve another feed, while that command runs
+ *   groups/NAME/head     the *head record*: the coordinator, voters, members and a lower bound for the served head
+ *   groups/NAME/switch   an *order*: an operator's request to serve another feed, while `drover switch` runs
  */
 import * as v from 'valibot'
 import { Fault } from '#base/lib/fault.ts'
@@ -87,7 +87,7 @@ export async function readGroup(control: GroupStore, group: string): Promise<Sto
     )
 
   return {
-    // Default to empty lists, because a record of an earlier build has neither voters nor doubters.
+    // Default to empty lists, because a record of an earlier build lacks these two fields.
     record: found && { ...found, voters: found.voters ?? [], doubters: found.doubters ?? [] },
     revision: head.revision,
     order: valueOf(order, orderShape),

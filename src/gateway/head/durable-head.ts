@@ -20,7 +20,7 @@ import { readOrDamaged } from '#base/io/storage/unreadable.ts'
 const FILES = ['served-head.0', 'served-head.1']
 /**
  * How long a head waits for the disk before it is served anyway, so that a slow disk does not stall it. This
- * is well below the time in which a gateway must confirm a head switch.
+ * is well below the 250 ms for which a group's coordinator waits for each gateway when it moves the head.
  */
 const SYNC_WAIT_MS = 100
 

@@ -1,7 +1,9 @@
 /**
- * The gateway's view of one feed. It drives the served-head state machine with the statuses of replicas and
- * masters and with the current time, and executes the machine's effects. The clock is read for each input and
- * never cached.
+ * The gateway's view of one feed: which head could be served from it, and by which replicas. It drives the
+ * served-head state machine with the status messages of replicas and masters and with the current time, and
+ * executes the machine's effects. The clock is read for each input and never cached.
+ *
+ * Each RPC thread of a replica has its own address and sends its own statuses, and is called a *stream*.
  */
 import { unreachable } from '#base/lib/assert.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -31,7 +33,11 @@ export interface FeedView {
   readonly state: ServedHead
   /** Returns why the head is stalled, or undefined if it is not. */
   held(): Stall | undefined
-  /** Returns what the replicas offer, for a choice between them and the nodes. */
+  /**
+   * Returns the replicas' head and state, for a choice between them and the nodes.
+   *
+   * @param load how many calls would be in flight at a node if it served all recent requests
+   */
   replicas(load: number): ReplicasView
   take(input: FeedInput): void
   close(): void
@@ -66,6 +72,7 @@ const STALL_MESSAGES = {
 /**
  * Creates the view of one feed.
  *
+ * @param nonce a random number that identifies this view's requests for the end of the feed
  * @param changed called after every input, even one that changed nothing
  */
 export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () => void): FeedView {

@@ -1,10 +1,10 @@
 /**
- * The served head, and the binding of requests to it. A standalone gateway serves the head that its view of
- * the feed proposes, or else a node's (`machine/follow-node.ts`). The gateways of a group serve the head that
- * their coordinator leases to them (`group/`).
+ * The served head, and the *binding* of requests to it, which makes it the `latest` of all their calls. A
+ * standalone gateway serves the head that its replicas have, or else a node's (`machine/follow-node.ts`). The
+ * gateways of a group serve the head that their coordinator leases to them (`group/`).
  *
- * The *holders* of a head are the replica streams that can serve it. A replica has one stream for each RPC
- * thread.
+ * The *holders* of a head are the replica *streams* that can serve it. A replica has one stream for each RPC
+ * thread. A *head move* lists the blocks that one new head on the feed removes and adds.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
@@ -76,7 +76,10 @@ export interface Head extends HeadView {
   close(): void
 }
 
-/** The masters' reports on their nodes. `feed` is the feed to which `NodesView.read` refers. */
+/**
+ * The masters' reports on their nodes. `feed` names the feed that the masters have read up to
+ * `NodesView.read`.
+ */
 export type NodeReports = NodesView & { readonly feed: string | undefined }
 
 export interface HeadDeps extends FeedViewDeps, FinalityCheckDeps {
@@ -85,7 +88,7 @@ export interface HeadDeps extends FeedViewDeps, FinalityCheckDeps {
   readonly durableHead?: DurableHead | undefined
   /** Returns the masters' reports, given the served feed. */
   readonly nodes: (feed?: string) => NodeReports
-  /** Returns this gateway's share of `ReplicasView.load`. */
+  /** Returns how many calls would be in flight at a node if it served this gateway's recent requests. */
   readonly load: () => number
   /** Called with each new served head. */
   readonly moved: (head: DecidedHead) => void
@@ -103,8 +106,9 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
   /** The newest head, with its feed position. It is served once it is on disk. */
   let chosen: DecidedHead | undefined
   /**
-   * How often the head has rejoined a feed that lost its tail. As in a group, heads are served under an index
-   * that includes this count, so that it keeps rising when the feed reuses positions.
+   * How often the head has returned to a feed that had lost its newest records. Such a feed reuses positions.
+   * So, as in a group, heads are served under an *index*: the position prefixed with this count, which keeps
+   * rising.
    */
   let switches = 0
 
@@ -131,7 +135,8 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
 
   /** Returns the first head of this run, which must not be below the head that the previous run saved. */
   const first = (replicas: ReplicasView): DecidedHead | undefined => {
-    // Continue the indexes of the previous run, because callers still hold cursors that contain them.
+    // Continue the indexes of the previous run, because the filter and paging cursors that callers hold
+    // contain them.
     const restored = deps.durableHead?.restored(feed)
     if (restored) switches = switchesOf(restored)
     const known = restored && withinFeed(restored)
@@ -195,9 +200,10 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
 }
 
 /**
- * Returns the head at which to serve a request, or undefined if no head has reached `minBlock`. The requests
- * of a burst share the head that the first of them got, if it is high enough. Any other request gets
- * `allowed`.
+ * Returns the head at which to serve a request, or undefined if no head has reached `minBlock`.
+ *
+ * The requests that were read together from one connection form a *burst*. They share the head that the first
+ * of them got, if it is high enough. Any other request gets `allowed`, the head that may be served now.
  */
 export function bindTo(
   allowed: DecidedHead | undefined,
@@ -259,8 +265,9 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   }
 
   /**
-   * Updates the conditions which report that the head follows a node, or that the policy keeps it from doing
-   * so.
+   * Updates two conditions. `gateway/following-node` is set while a node head is served that no replica has.
+   * `gateway/head-held` is set while the head should have followed a node, but `--follow-node` forbids that,
+   * either always or at the current load.
    */
   reportSource(follow: FollowNode, { load, isDisputed }: ReplicasView): void {
     const { conditions, followNode } = this.#deps

@@ -1,6 +1,7 @@
 /**
- * The newest head that this gateway's own replicas have, whether or not it is served. Callers must never learn of it:
- * it serves only reads whose results are the same at the served head (`finalized-reads.ts`, `forward/earlier-head.ts`).
+ * The *local head*: the newest head that this gateway's own replicas have, whether or not it is served.
+ * Callers must never learn of it, so it is used only for reads whose results are the same at the served head
+ * (`request/finalized-reads.ts`, `forward/earlier-head.ts`).
  */
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -8,7 +9,12 @@ import type { Entry } from './machine/streams.ts'
 import { Outages } from './outages.ts'
 import { createWaitQueue } from './waits.ts'
 
-/** Creates a `HeadView` of the local head. */
+/**
+ * Creates a `HeadView` of the local head.
+ *
+ * @param served returns the local head
+ * @param holdersOf returns the replicas that have a head, with one entry for each of their RPC threads
+ */
 export function createLocalHead<H extends DecidedHead>(
   served: () => H | undefined,
   holdersOf: (head: H) => readonly Entry[],

@@ -1,6 +1,7 @@
 /**
- * Tracks since when each replica stream has lacked the served head, and since when each part of the chain
- * (headers, state or index) has had no replica at that head.
+ * Tracks since when each *stream*, which is one RPC thread of a replica, has lacked the served head. It also
+ * tracks since when each *part* of the chain has had no replica at that head. The parts are the headers, the
+ * state, and the index of transactions, receipts and logs.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Entry } from './machine/streams.ts'
@@ -36,7 +37,10 @@ export class Outages {
     return this.#heldUntilMs.get(address) ?? -Infinity
   }
 
-  /** Returns when the outage of a part began, or Infinity if there is none. Two partial replicas can serve `all`. */
+  /**
+   * Returns when the outage of a part began, or Infinity if there is none. `all` is available if one replica
+   * has the state and another has the index.
+   */
   sinceMs(part: NeededPart): number {
     return part === 'all' ? Math.min(this.#sinceMs.state, this.#sinceMs.index) : this.#sinceMs[part]
   }

@@ -4,11 +4,17 @@ import { type Method, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { effectsOf, grants, matches, restricts, SUBSCRIPTIONS } from '#ethereum/rpc/methods/effects.ts'
 
-/** The default cost of a method, by its cost class. */
+/**
+ * The default cost of a method that replicas serve. A `light` call reads at most one block or account, a
+ * `scan` grows with its parameters, and a `compute` call runs on a compute thread.
+ */
 const CLASS_COSTS = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
 /** Cost of a call that is forwarded to a node. */
 export const FORWARDED_COST = 10
-/** Costs of the pass-through methods that are heavy, and of those that are off by default. */
+/**
+ * Costs of the *pass-through* methods, which the gateway only forwards to a node. `off` is for those that are
+ * disabled by default, and `heavy` for any other that is more than a simple read.
+ */
 const PASS_THROUGH_COSTS = { heavy: 100, off: 500 }
 const SUBSCRIPTION_COST = 10
 
@@ -43,11 +49,15 @@ function passThroughCost({ off, workload }: { readonly off?: unknown; readonly w
 export type Costs = ReadonlyMap<string, number>
 
 /**
- * Parses `--costs` and applies it to the default costs. A method that no entry matches costs as much as its variants,
- * and at least as much as any method that it can replace.
+ * Parses `--costs` and applies it to the default costs.
+ *
+ * A method costs what the last entry that matches its name says. Without such an entry, a *variant* such as
+ * `eth_getBlockByHash` takes the entry of the method that does the same, `eth_getBlockByNumber`. Any other
+ * method costs its default, but at least as much as any method that it can replace, as `eth_simulateV1` can
+ * replace `eth_call`.
  *
  * @param entries `PATTERN=UNITS`; later entries override earlier ones
- * @param forwardMethods `--forward-methods`, whose unlisted methods get a cost too
+ * @param forwardMethods `--forward-methods`. A method in it that Drover does not know gets a cost too.
  * @throws Fault options/invalid if an entry is malformed or matches no method
  */
 export function parseCosts(entries: readonly string[], forwardMethods: readonly string[] = []): Costs {

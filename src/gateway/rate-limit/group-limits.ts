@@ -1,5 +1,6 @@
 /**
  * Enforces the limits of API keys across a gateway group (docs/reference/api-keys.md#limits-across-gateways).
+ * Limits apply to an *account*: one API key or, for an *anonymous* account, one IP address without a key.
  *
  * Ten times a second, each gateway reports what its accounts have spent and how many WebSockets they have.
  * The coordinator adds the spending to one token bucket for each account, and replies with the buckets that

@@ -1,7 +1,10 @@
 /**
- * Rate limiter: checks a JSON-RPC body against an account's allowed methods and token bucket, and charges its
- * cost. A body is accepted or rejected as a whole. It is fully parsed, as a replica would parse it, because a
- * crafted body can mislead the method scan.
+ * Rate limiter: checks a JSON-RPC body against the allowed methods and the token bucket of the caller's
+ * *account*, which stands for one API key or one address without a key. It charges the body's cost in
+ * *units*, each of which takes one token.
+ *
+ * A body is accepted or rejected as a whole. Routing only scans most bodies for method names, but a crafted
+ * body can mislead that scan. So the body is fully parsed here, as a replica would parse it.
  */
 import { asMessage, callsIn, rejectionTexts } from '#ethereum/rpc/server/response-texts.ts'
 import type { OriginList } from '#base/lib/origins.ts'

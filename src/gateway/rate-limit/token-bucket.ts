@@ -11,8 +11,8 @@ import { grants, restricts } from '#ethereum/rpc/methods/effects.ts'
 const BURST_SECONDS = 2
 
 /**
- * How many hex digits of the digest go into an account's id, to distinguish a key from an earlier one of the
- * same name.
+ * How many hex digits of the key's hash go into an account's id, to distinguish the key from an earlier one
+ * of the same name.
  */
 const DIGEST_DIGITS = 6
 const ADDRESS_CHARACTERS_MAX = 45
@@ -56,8 +56,8 @@ export class Account {
   }
 
   /**
-   * The ASCII id by which other gateways know the account. It includes the rate, because the costs that
-   * gateways exchange are relative to it.
+   * The ASCII id by which other gateways know the account. It includes the rate, because gateways exchange a
+   * cost as the time that this rate needs to refill it.
    */
   get id(): string {
     if (this.#id !== undefined) return this.#id
@@ -92,7 +92,7 @@ export class Account {
     this.#filledMs = nowMs
   }
 
-  /** Returns true if the key may use a method or subscription, given its name from `ruleNameOf`. */
+  /** Returns true if the key may use a method, or a subscription with a name such as `eth_subscribe:logs`. */
   allows(name: string): boolean {
     const { allow, deny } = this.terms
     const isAllowed = allow?.some((pattern) => grants(pattern, name)) ?? true

@@ -1,6 +1,7 @@
 /**
- * One comparison of the self-check: sends a call to some replicas and to one node, and judges the replies as
- * `drover compare` does.
+ * One comparison of the *self-check*, with which a gateway tests in the background that replicas answer as
+ * the node does. It sends a call to some replicas and to one node, and judges the replies as `drover compare`
+ * does.
  *
  * The replicas are asked first. The node gets only a call that they have served with a small result, so a check never
  * makes it build a huge trace (P11 in docs/internals/promises.md).
@@ -28,14 +29,18 @@ import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
  */
 const RESULT_BYTES_MAX = 8 * 1024 * 1024
 const TIMEOUT_MS = 30_000
-/** The calls that a node serves for one call that is pinned to the served chain: the call itself, and two checks. */
+/**
+ * The calls that a node serves for one call that is pinned to the served chain: the call itself, and two
+ * reads with which its master checks that the node is on that chain.
+ */
 const CALLS_PER_PINNED_CALL = 3
 
 export interface Mismatch extends Difference {
   /** The call as it was sent, with a number in place of `latest`. */
   readonly call: Call
   /**
-   * The names of the replicas that differ. It is empty if all do, unless each of them is already a suspect.
+   * The names of the replicas that differ. It is empty if none agrees with the node, because the fault is
+   * then not theirs alone. The exception is that all of them are already in `Sides.suspects`.
    */
   readonly replicas: readonly string[]
 }
@@ -141,8 +146,8 @@ export class Check {
     const caller = { signal: this.#signal }
     const startMs = this.#clock.nowMs()
 
-    // Mark the call as trusted, because the limits on unbounded work cannot tell that an example's code is
-    // only a few instructions long.
+    // Mark the call as trusted. A master otherwise rejects a call whose work the node cannot limit, and it
+    // cannot tell that the code in a self-check's call is only a few instructions long.
     const body = encodeCall(call.method, call.params, { ...call, isTrusted: true, cause: 'sample' })
     const { value } = await requestMaster(this.#master, body, {
       untilMs: startMs + TIMEOUT_MS,

@@ -1,4 +1,8 @@
-/** Builds the calls of the self-check: the examples of `drover compare`, for the newest block with transactions. */
+/**
+ * Builds the calls of the self-check, with which a gateway compares the replicas' answers with a node's. Each
+ * method has a few *examples*, the templates of calls that `drover compare` uses too. A *sample* is an
+ * example that is filled with values from the newest block with transactions.
+ */
 import { SHARED_METHODS } from '#gateway/forward/prefer-node.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { type Call, isUnpinnable } from '#ethereum/rpc/compare/calls.ts'
@@ -8,14 +12,17 @@ import { type Block, EMPTY_BLOCK, exampleCalls } from '#ethereum/rpc/compare/exa
 /** How far below the head a sample's block may be. A full node keeps the states of 128 blocks. */
 const SEARCHED_BLOCKS = 100
 
-/** One example of a method. Its `params` are placeholders, apart from the tracer. */
+/**
+ * One example of a method, and its `index` among that method's examples. Its `params` are placeholders, apart
+ * from the tracer.
+ */
 export interface Example extends Call {
   readonly index: number
 }
 
 /**
- * All examples to check. They are sorted by index, so that a round reaches the first example of every method
- * early.
+ * All examples to check. They are sorted by index, so that a pass through them reaches the first example of
+ * every method early.
  */
 export const EXAMPLES: readonly Example[] = SHARED_METHODS.flatMap((method) =>
   exampleCalls(method, EMPTY_BLOCK, createPrng(0)).map((call, index) => ({ ...call, index })),

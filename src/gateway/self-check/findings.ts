@@ -1,4 +1,8 @@
-/** The confirmed differences between replicas and nodes, and the conditions that report them. */
+/**
+ * The *findings* of the self-check, which compares the replicas' answers with each node's: the differences
+ * that have recurred, and the conditions that report them. An *example* is the template of a call, and a
+ * *sample* is one call that was built from it.
+ */
 import { entryFor, mayBeUnbounded } from '#gateway/forward/prefer-node.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -56,8 +60,8 @@ export class Findings {
   }
 
   /**
-   * Lists one report for each remedy: the one with the shortest request. Reports that name particular
-   * replicas come first.
+   * Lists one report for each remedy that is suggested to the operator: the one with the shortest request.
+   * Reports that name particular replicas come first.
    */
   reports(): DifferenceReport[] {
     const all = this.#all.map(({ report }) => report).sort((a, b) => a.request.length - b.request.length)

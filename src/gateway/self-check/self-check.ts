@@ -1,9 +1,12 @@
 /**
  * The self-check: compares the replicas' answers with those of each node, and reports a difference.
  *
- * One gateway of a group goes through the examples of all methods and tracers in rounds, one call at a time. A round
- * starts over, at a faster pace, when a node has a new version or fork. A mismatch counts once it has recurred after
- * a pause, and it lasts until the same call agrees. Nothing here changes how calls are routed.
+ * Each method and tracer has a few *examples*, which are templates of calls, and a *sample* is an example
+ * filled with values from the chain. One gateway of a group goes through all examples in *rounds*, one call
+ * at a time. A round starts over, at a faster pace, when a node has a new version or fork.
+ *
+ * A mismatch becomes a *finding*, and is reported, once it has recurred after a pause. It lasts until the
+ * same call agrees. Nothing here changes how calls are routed.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
@@ -56,8 +59,8 @@ const HANDOVER_MS = 600_000
  */
 const TRIES_MAX = 8
 /**
- * The number of replicas that get each call. Two are enough to tell whether one is faulty or all differ from
- * the node.
+ * The most replicas that get each call. A few are enough to tell whether one is faulty or all differ from the
+ * node.
  */
 const REPLICAS_MAX = 3
 /**
@@ -77,8 +80,8 @@ const CLIENT_SPECIFIC = [
   'debug_trace*',
 ]
 /**
- * The only methods that are checked at a dev node, which has fields of its own, and changes its state without
- * a block.
+ * The only methods that are checked at a dev node such as anvil, which has fields of its own, and changes its
+ * state without a block.
  */
 const AT_DEV_NODE = ['eth_getRawTransaction*', 'eth_getBlockTransactionCount*']
 
@@ -363,8 +366,9 @@ class SelfCheck {
   }
 
   /**
-   * Picks a few replicas that have the served head and this part of the chain, and one stream of each. A
-   * complete replica comes first if there is one, then the suspects, and then others at random.
+   * Picks a few replicas that have the served head and store `part` (the state, or the index of transactions
+   * and logs). Returns a link to one RPC thread of each. A complete replica comes first if there is one, then
+   * the `suspects`, and then others at random.
    */
   #pickReplicas(part: NeededPart, suspects: readonly string[]): Link[] {
     const { head, links, prng } = this.#deps

@@ -18,7 +18,10 @@ interface Deps
   readonly publicCondition: { readonly now: HealthDeps['condition'] }
 }
 
-/** Returns the freshness checker (`pins`), the health checks, and the function that builds the `/status` response. */
+/**
+ * Returns the checker for the request headers `X-Session` and `X-Max-Lag` (`pins`), the health checks, and
+ * the function that builds the `/status` response.
+ */
 export function createStatus(
   { id, maxLag }: { readonly id: string; readonly maxLag?: MaxLag | undefined },
   deps: Deps,

@@ -45,8 +45,8 @@ const STAND_IN_LAG_BLOCKS_MAX = 96
  */
 const REORG_MS_MAX = 3_000
 /**
- * The number of unserved blocks that are remembered. With `SIGHTING_MERGE_MS`, they span more than
- * `LAG_MS_MAX`.
+ * The number of unserved blocks that are remembered. They span about 128 × 250 ms (`SIGHTING_MERGE_MS`) =
+ * 32 s, which is more than `LAG_MS_MAX`.
  */
 const SIGHTINGS_MAX = 128
 /** Blocks that are first seen within this time of each other share one entry. */
@@ -258,8 +258,9 @@ export class Health {
   }
 
   /**
-   * Returns true if the served head is too old or has no replica, or all nodes are syncing. If a working node
-   * has the same head, it returns false however old that head is, because the chain is merely idle.
+   * Returns true if the served head has stopped: all replicas that have it report it as stale, none has had
+   * it for `UNHELD_MS_MAX`, or all nodes are syncing. If a working node has the same head, it returns false
+   * however old that head is, because the chain is merely idle.
    */
   #hasStopped(served: number): boolean {
     const statusesOf = (role: 'replica' | 'master') =>
@@ -270,8 +271,8 @@ export class Health {
       ({ head }) => head !== undefined && head.head.number >= served,
     )
 
-    // Track for how long no replica has had this head. That replaces the check of its age, which only
-    // replicas make.
+    // Track for how long no replica has had this head. Only replicas report a head as too old (`head/stale`),
+    // so without them this time decides instead.
     const nowMs = this.#deps.clock.nowMs()
     if (holders.length > 0) this.#unheld = undefined
     else if (this.#unheld?.number !== served) this.#unheld = { number: served, sinceMs: nowMs }
@@ -298,7 +299,10 @@ export class Health {
     )
   }
 
-  /** Updates the condition for members that share an id. It counts only the first stream of each replica. */
+  /**
+   * Updates the condition for members that share an id. A replica has a link for each RPC thread, and only
+   * its first counts.
+   */
   #reportDuplicateIds(): void {
     const members = [...this.#responsive('replica'), ...this.#responsive('master')]
     const byName = Map.groupBy(

@@ -1,8 +1,10 @@
 /**
  * Finds the contracts, functions and API keys whose calls needed a node most often in the last minute.
  *
- * Callers choose the names, so each time slot keeps a Misra-Gries summary (1982) of each kind. Its counts are lower
- * bounds, which are short by at most 1/65 of that kind's calls. They are exact for up to 64 pairs of name and reason.
+ * Callers choose the names, so their number is unbounded. Each five-second slot therefore keeps a Misra-Gries
+ * summary (1982) with 64 counters for each of the three kinds. A counter is for one name and one reason why
+ * the node was needed. The counts are exact for up to 64 such pairs. Beyond that, they are short by at most 1
+ * / (64 + 1) of that kind's calls.
  */
 import { CONSUMER_KINDS, mergeConsumers, type NodeConsumer } from '#cluster/link/node-consumers.ts'
 import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
@@ -40,7 +42,8 @@ export class NodeConsumers {
   ): void {
     if (!outcomes?.some(({ origin }) => origin?.source === 'node')) return
 
-    // Parse the body if it was only scanned so far. That costs little compared with a call to a node.
+    // Parse the body if it was only scanned for method names so far. That costs little compared with a call
+    // to a node.
     const calls = input.kind === 'calls' ? input : readCalls(input.body)
     if (typeof calls === 'string') return
 

@@ -2,8 +2,9 @@
 import type { Method } from '#ethereum/rpc/methods/method-table.ts'
 
 /**
- * The estimated time that a forwarded call of each class is in flight at a master, including the checks that
- * pin it to a block.
+ * The estimated time that a forwarded call is in flight at a master, including the checks that pin it to a
+ * block. A `light` call reads at most one block or account, a `scan` grows with its parameters, and a
+ * `compute` call runs on a replica's compute thread.
  */
 const NODE_MS = { light: 5, scan: 20, compute: 20 } satisfies Record<Method['costClass'], number>
 /** The time constant of the moving average. */

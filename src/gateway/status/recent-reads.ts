@@ -7,7 +7,10 @@ import type { Source } from '#gateway/calls/origin.ts'
 
 export interface ReadsSummary {
   readonly bySource: Readonly<Record<Source, number>>
-  /** The number of reads that a replica served and that were also compared with a dev node. */
+  /**
+   * The number of reads that a replica served and that were also compared with a local test node, such as
+   * anvil.
+   */
   readonly compared: number
   /** The number of `eth_call` and `eth_estimateGas` reads. */
   readonly calls: number

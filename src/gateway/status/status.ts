@@ -1,6 +1,6 @@
 /**
- * The `GET /status` endpoint: reports the served head and every replica and master in the directory. `drover
- * status` and `drover dev` read it.
+ * The `GET /status` endpoint: reports the served head and every replica and master that the gateway knows of.
+ * `drover status` and `drover dev` read it.
  */
 import type { JsonInteger } from '#base/lib/json-integer.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
@@ -108,7 +108,10 @@ export interface ReplicaSummary
   readonly phaseSeconds: number | null
   readonly position: number | null
   readonly head: number | null
-  /** Blocks behind the highest announced block; null while the replica is unreachable. */
+  /**
+   * Blocks behind the highest block that any master has announced on the feed; null while the replica is
+   * unreachable.
+   */
   readonly lag: number | null
   readonly inFlight: number
   /** Number of its RPC threads that are connected. */
@@ -231,8 +234,9 @@ function describeHead(served: HeadContext | undefined, heads: readonly ServedHea
 }
 
 /**
- * Merges the masters' reports on portable calls as replicas interpret them. Any master's state other than `on` wins,
- * whereas a problem counts only if all masters have one, because one node whose probes succeed is enough.
+ * Merges the masters' reports on portable calls as replicas interpret them. The calls are `on` only if they
+ * are at every master, and otherwise `off` or `suspended`. A failed probe (`problem`) is reported only if all
+ * masters have one, because one node whose probes succeed is enough.
  */
 function mergePortable(all: readonly PortableSummary[]): PortableSummary | undefined {
   const first = all.find(({ state }) => state !== 'on') ?? all[0]
@@ -249,7 +253,7 @@ function mergePortable(all: readonly PortableSummary[]): PortableSummary | undef
 /** Summarizes one replica. Its lag is measured from the block number `highest`. */
 function describeReplica(address: string, inputs: StatusInputs, highest: number): ReplicaSummary {
   const streams = inputs.links.all('replica').filter(({ group }) => group === address)
-  // Use the status of any connected stream, because all of them read the same store.
+  // Use the status from any of its RPC threads, because all of them read the same store.
   const link = inputs.links.get(address) ?? streams[0]
   const status = inputs.times.isResponsive(address) ? replicaStatus(link?.lastStatus()?.status) : undefined
 

@@ -30,7 +30,8 @@ export interface Totals {
 /**
  * Adds up the statuses of the running workers.
  *
- * @param primary what only the primary knows, including the requests of the workers that have exited
+ * @param primary what only the process that supervises the workers knows, including the requests of the
+ * workers that have exited
  */
 export function sumStatuses(
   statuses: readonly GatewayStatus[],

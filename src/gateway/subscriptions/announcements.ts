@@ -56,9 +56,10 @@ export function createAnnouncements<Node, One extends Announcement>(
       const known = seen.peek(hash)
       if (known !== undefined && times <= known.times) return times === known.times ? known.first : undefined
 
-      // Ignore an old announcement, which may have been evicted already. A reconnected node may replay more than is
-      // remembered, and if those counted as new, each would evict the next. Nodes receive a transaction at different
-      // times, so the older half of the remembered period is ignored too.
+      // Ignore an announcement from the older half of the remembered period, or from before it, because its
+      // transaction may have been seen and evicted already. A reconnected node may replay more than is
+      // remembered, and if those counted as new, each would evict the next. The margin of half the period
+      // allows for nodes that receive a transaction at different times.
       if (nowMs - atMs > (nowMs - forgottenMs) / 2) return undefined
 
       seen.set(hash, { times, first: announcement })

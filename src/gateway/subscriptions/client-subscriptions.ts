@@ -1,7 +1,8 @@
 /**
- * Relays the subscriptions that only a node has (cluster/link/shared-subscriptions.ts). Each runs at the first
- * master whose node accepts it. If that master or its node goes away, the callers' connections are closed, as
- * the node's own would be, because another node could not continue at the same notification.
+ * Relays the subscriptions that only a node has (cluster/link/shared-subscriptions.ts). Each runs at the
+ * first master whose node accepts it, and has one *reader* for each caller that has subscribed with the same
+ * parameters. If that master or its node goes away, the callers' connections are closed, as the node's own
+ * would be, because another node could not continue at the same notification.
  *
  * The subscribers of `pendingLogs` share one subscription even if their filters differ (pending-logs.ts).
  */
@@ -65,7 +66,10 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
   const subscribe = shareSubscriptions((params, reader) => subscribeAtMaster(params, reader, deps), deliver)
 
   const permits = new Semaphore(gatewayLimits.clientSubscriptionsMax.value, { fairShare: true })
-  /** For each distinct subscription, its readers and the caller whose permit it holds. */
+  /**
+   * For each distinct subscription, its number of readers, and the caller whose share of
+   * `clientSubscriptionsMax` it uses.
+   */
   const usage = new Map<string, { readers: number; readonly callerKey: PendingReader['callerKey'] }>()
 
   return {

@@ -12,8 +12,8 @@ import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
 import type { Announced } from './pending.ts'
 
 /**
- * Returns the JSON of each transaction in its pending form. An entry is undefined if no node has
- * the transaction any more, because it was replaced, and null if no master responded.
+ * Returns the JSON of each transaction as a node shows it while it is pending. An entry is undefined if no
+ * node has the transaction any more, because it was replaced, and null if no master responded.
  *
  * @param charactersMax if set, the result is cut short after the batch in which its total length exceeds
  * this, or in which an entry is null

@@ -1,6 +1,7 @@
 /**
- * `newPendingTransactions` subscriptions. Transactions are sent in order, as they arrive. Full ones that a
- * master did not supply are fetched first, with bounded concurrency; in a flood, the excess is dropped and counted.
+ * `newPendingTransactions` subscriptions. Each subscriber is a *reader* of one *form*: hashes or full
+ * transactions. Transactions are sent in order, as they arrive. Full ones that a master did not supply are
+ * fetched first, with bounded concurrency. If too many wait for that, the newest are dropped and counted.
  */
 import { Broadcast, type OwnerQueue } from '#ethereum/rpc/subscriptions/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#ethereum/rpc/subscriptions/pending-events.ts'

@@ -1,5 +1,6 @@
 /**
- * Filters the logs of flashblocks, so that all `pendingLogs` subscribers share one unfiltered subscription at the node.
+ * Filters the logs of *flashblocks*, the partial blocks that a chain such as Base publishes before a block is
+ * complete. All `pendingLogs` subscribers can thus share one unfiltered subscription at the node.
  *
  * Filters mean what they mean to Base's node, which differs from geth's `logs`: a wildcard also matches a topic that a
  * log lacks, `null` among addresses is a wildcard too, and block ranges are ignored. Parameters in any other form than

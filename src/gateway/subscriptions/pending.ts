@@ -3,9 +3,9 @@
  * deduplicated. The gateway subscribes at the masters only while a subscription or a filter needs them. Links
  * carry full transactions only while one of those wants them; `full-transactions.ts` fetches any that are missing.
  *
- * Gateways receive the masters' announcements in different orders, so a position that is valid at every
- * gateway consists of one offset in each master's stream. A transaction precedes a position if any of its
- * announcements does.
+ * Each master numbers its announcements. That sequence is its *stream*, and an announcement's number is its
+ * *offset*. Gateways receive the streams in different orders, so a *position* that is valid at every gateway
+ * consists of one offset in each stream. A transaction precedes a position if any of its announcements does.
  */
 import { LRUCache } from 'lru-cache'
 import type { Hex } from '#base/lib/bytes.ts'

@@ -75,7 +75,7 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
       metrics: eventMetrics,
     },
     headMoved(decided: DecidedHead): void {
-      // The feed has no head moves for a node head, so take the blocks that lead to it from the masters' reports.
+      // The feed does not list the blocks that lead to a node head, so take them from the masters' reports.
       if (isNodeHead(decided)) {
         for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])
       }

@@ -1,4 +1,7 @@
-/** A forwarder and its route loop, for tests that need no whole gateway. */
+/**
+ * A forwarder of calls to nodes and upstreams, with the loop that sends and retries them, for tests that need
+ * no whole gateway.
+ */
 import { Forwarder } from '#gateway/forward/forward.ts'
 import { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { Upstream } from '#gateway/forward/upstreams.ts'

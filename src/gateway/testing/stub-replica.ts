@@ -39,9 +39,9 @@ export interface StubReplica {
   apply(head: HeadContext): void
   /** Blocks its thread, which sends no status meanwhile. */
   block(ms: number): Promise<void>
-  /** The endpoint's settings, as a status reports them. */
+  /** Its JSON-RPC limits and other settings, as a status reports them. */
   settings?: string
-  /** Head moves to send before the next status. */
+  /** The blocks that each new head removes and adds, which are sent before the next status. */
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
   hasPartialState?: boolean

@@ -1,8 +1,9 @@
 /**
- * Delivers the transactions of a batch to each server in order.
+ * Delivers the transactions of a batch to each server, which is a node or a private relay, in order.
  *
- * A submission returns as soon as one server has accepted it, so a slower server may still be working on it when
- * the next one starts. geth runs concurrent requests in any order, and rejects a blob transaction after a nonce gap.
+ * The *submission* of a transaction sends it to several servers, and returns as soon as one has accepted it.
+ * So a slower server may still be working on it when the next submission starts. geth runs concurrent
+ * requests in any order, and rejects a blob transaction after a nonce gap.
  */
 export class DeliveryOrder<Server extends object> {
   /** For each batch, the requests that outlasted their submissions. An entry is removed when they have finished. */

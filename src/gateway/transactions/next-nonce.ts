@@ -1,4 +1,7 @@
-/** Detects the calls whose result depends on an account's next nonce, which no single node can determine. */
+/**
+ * Detects the calls whose result depends on an account's next nonce. No single node can determine that nonce,
+ * because the account's pending transactions may be in another node's pool.
+ */
 import { toHex } from '#base/lib/bytes.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import { callObject } from '#ethereum/rpc/decode/call-object.ts'

@@ -1,6 +1,8 @@
 /**
  * Queries about pending transactions: the next nonce of an account, and the status of a transaction. Both
- * combine the pools of all masters' nodes with the gateway's own transaction tracker.
+ * combine the pools of all masters' nodes with the *tracker*, the gateway's list of the transactions that it
+ * has accepted and rebroadcasts until a block includes them. A transaction is *public* if it was sent to the
+ * nodes, and *private* if it was sent to private relays.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -79,6 +81,8 @@ async function checkDropped(entry: PendingEntry, limits: CallLimits, deps: Deps)
 /**
  * Returns the result of `drover_transactionStatus` for a transaction that no replica has in a block, or
  * undefined if the status cannot be determined.
+ *
+ * @param searched the range of blocks that a replica has searched for it
  */
 export async function transactionStatus(
   hash: string,
@@ -95,8 +99,9 @@ export async function transactionStatus(
     deps.clock.nowMs() - (tracked.checkedMs ?? tracked.sinceMs) >= STATUS_CHECK_MS
   if (isCheckDue) await checkDropped(tracked, limits, deps)
 
-  // If the tracker has the transaction as pending or knows its replacement, only an old block could change the status.
-  // So skip the nodes if a master rules out those blocks, and the tracker still has such a status afterwards.
+  // If the tracker has the transaction as pending or knows its replacement, the nodes could add only that a
+  // block below the searched range includes it. So skip them if a master proves that none does, and the
+  // tracker still has such a status afterwards.
   const isKnownToTracker = (own = find()): boolean =>
     own?.status === 'pending' || own?.replacedBy !== undefined
   const skipsNodes =
@@ -107,14 +112,19 @@ export async function transactionStatus(
   const own = find()
   const status = statusFrom(responses, { searched, own })
 
-  // A rejected rebroadcast, or a replacement that was inferred from one, may reveal a block that is not served yet. Add
-  // the nodes' head in that case, so that the response is held until that block is served.
+  // A node's rejection of a rebroadcast, or a replacement that was inferred from one, may reveal a block that
+  // is not served yet. Add the nodes' head in that case, so that the gateway delays the response until it
+  // serves that block.
   const mayReveal = own?.status === 'pending' ? own.rejection !== undefined : own?.status === 'replaced'
   if (status === undefined || !mayReveal) return status
   return { ...status, clientHead: await requestClientHead(forward, limits) }
 }
 
-/** Combines the nodes' responses to a lookup with the tracker's entry (`own`) into the status of a transaction. */
+/**
+ * Combines the nodes' responses to a lookup with the tracker's entry (`own`) into the status of a
+ * transaction. The first of these applies: a node has it in a block, the tracker has it as pending, a pool
+ * has it and no replacement is known, or the tracker knows how it ended.
+ */
 function statusFrom(
   responses: readonly ForwardResponse[],
   {

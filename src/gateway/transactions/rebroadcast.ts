@@ -1,11 +1,15 @@
 /**
- * Rebroadcasts pending transactions as the head moves, public ones to masters and private ones to relays,
- * until a served block includes the transaction or another one with its nonce. A master passes one on only if
- * its node has not had it, as after an outage or a restart. Each round checks all of them,
- * because otherwise mined transactions would fill the tracker and displace pending ones.
+ * Rebroadcasts the pending transactions that this gateway has accepted, until a served block includes the
+ * transaction or another one with its nonce. Public ones go to the masters, and private ones to the private
+ * relays. A master passes one on only if its node has not had it, as after an outage or a restart.
+ *
+ * The work is done in *rounds*, as the head moves. Each round looks up all transactions in the *tracker*, the
+ * bounded list of the accepted ones, because mined transactions would otherwise fill it and displace pending
+ * ones.
  *
  * When a node returns from an outage, the next round rebroadcasts all pending transactions at once. That node
- * is about to decide on new transactions again, and must know the pending ones by then (submit.ts).
+ * will soon accept or reject new transactions again, and must know which nonces are taken by then
+ * (submit.ts).
  */
 import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'

@@ -1,10 +1,11 @@
 /**
  * Keeps polls for the receipts of sent transactions off the nodes (docs/develop/consistency.md#receipt-polls).
  *
- * A replica that lacks old blocks cannot distinguish a pending transaction from an old one. A master can, for
- * each transaction that a gateway has sent. All near masters are asked, because any one may have missed the
- * transaction or restarted since. Distant masters are not, because every lookup of an old receipt would wait
- * for them.
+ * If a replica that lacks old blocks does not find a transaction, it cannot tell whether that is pending or
+ * in one of those blocks. A master can rule out the old blocks, because it records the sender and nonce of
+ * each transaction that a gateway has sent. All masters with a short round trip are asked, because any one
+ * may have missed the transaction or restarted since. Distant masters are not, because every lookup of an old
+ * receipt would wait for them.
  */
 import { anySignal } from '#base/lib/abort.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
@@ -36,7 +37,8 @@ export interface ReceiptPollDeps {
 }
 
 /**
- * Returns true if a transaction that is in none of the searched blocks is proven to be in no older one either.
+ * Returns true if a master proves that a transaction, which a replica has not found in the blocks `searched`,
+ * is in no older block either.
  *
  * @param params those of a valid lookup by hash
  */

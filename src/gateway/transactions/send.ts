@@ -1,8 +1,10 @@
 /**
- * `eth_sendRawTransaction` and its variants. `send` submits a transaction to the nodes and tracks it until
- * a block includes it; `sendSync` also waits for that block. The receipt is read at the served
- * head, so the caller's next request sees the block too. With `--preconfirmations` it comes from a replica or
- * a node, whichever has it first.
+ * `eth_sendRawTransaction` and its variants. `send` submits a transaction to the nodes and *tracks* it, which
+ * means that the gateway rebroadcasts it until a block includes it. `sendSync` also waits for that block, and
+ * reads the receipt at the served head, so the caller's next request sees the block too.
+ *
+ * With `--preconfirmations`, the receipt comes from a replica or a node, whichever has it first. A node may
+ * have a *preconfirmed* receipt from a *flashblock*, a partial block that is published before the whole one.
  */
 import { resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 import { orAborted } from '#base/lib/abort.ts'
@@ -80,7 +82,10 @@ export function createTransactionSender(deps: {
     txSyncTimeoutMaxMs = TX_SYNC_SECONDS.max * 1_000,
   } = options
 
-  /** Looks up a transaction that was rejected for its nonce. If a block includes it, returns its hash and receipt. */
+  /**
+   * Looks up a transaction that was rejected for its nonce. If a block includes it, returns its hash and
+   * receipt. The gateway itself rejects a nonce that is used at the served head, if the node lacks that head.
+   */
   const findIncluded = async (
     params: unknown,
     { isOwn: isRejectedByGateway }: Sent,
@@ -131,7 +136,8 @@ export function createTransactionSender(deps: {
     const sender = {
       callerKey,
       explain,
-      // Order by burst if there is one, because a WebSocket may pass one batch on in several parts.
+      // Keep the order among the requests that were read together from a connection (`burst`), because a
+      // WebSocket may pass one batch on in several parts.
       batch: caller.burst ?? caller,
       reportHeadFrom: 0,
       method,
@@ -156,7 +162,8 @@ export function createTransactionSender(deps: {
       await deps.commit({ kind: 'accept', accepted, raw })
     }
 
-    // Remove the node's head from `already known`, which reveals no block, so that the response is not held.
+    // Remove the node's head from `already known`. A response with a head is delayed until that head is
+    // served, and this one reveals no block.
     return knownHash && reply ? { ...reply, clientHead: undefined } : response
   }
 

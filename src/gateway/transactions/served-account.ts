@@ -60,8 +60,9 @@ export async function checkAtServedHead(
   const { head, finalized } = read.head
   const judged = (isAllowed: boolean): Check => ({ isAllowed, finalizedNumber: finalized.number })
 
-  // If the replica has not synced the account, it has not changed in any of the replica's blocks. The node's state of
-  // the account is then current, provided that the node has the block before those, and that block is final.
+  // A replica that lacks the account has seen no change to it in any of its blocks. The node's state of the
+  // account is then current, provided that the node has the block before the replica's first, and that block
+  // is finalized.
   if (items[0]?.kind === 'forward' && items[0].reason === 'missing_state' && read.from !== undefined)
     return judged(Math.min(nodeNumber, finalized.number) + 1 >= firstBlockOf(read.from))
 

@@ -3,11 +3,11 @@
  * two transactions with one nonce are never both accepted. The other nodes get the transaction afterwards,
  * because any of them may build the next block (decision 81).
  *
- * Every gateway ranks the nodes in the same way, by rendezvous hashing of the sender, and the planner tries
- * them in that order. An acceptance, or a rejection because of the nonce, is final. After any other
- * rejection, or a second without a response, the next node decides. A node that lacks the served head gets a
- * transaction only if that is valid at the served head (served-account.ts), and is ranked last if it stays
- * behind.
+ * Every gateway ranks the nodes in the same way, by rendezvous hashing of the sender, and the *planner*
+ * (routing/plan.ts), which schedules a request's attempts, tries them in that order. An acceptance, or a
+ * rejection because of the nonce, is final. After any other rejection, or a second without a response, the
+ * next node decides. A node that lacks the served head gets a transaction only if its nonce and cost are
+ * valid at the served head (served-account.ts), and is ranked last if it stays behind.
  *
  * A node must know the sender's pending transactions before it decides, so it first gets those that it has
  * missed. Only the gateway that accepted them can send them, so a node that returns from an outage is also
@@ -91,7 +91,10 @@ export interface Sender extends Pick<Caller, 'callerKey' | 'explain'> {
    * a transaction.
    */
   readonly transaction: SentTransaction | undefined
-  /** Set to 0 if a caller will see a rejection. See `ForwardRequest.reportHeadFrom`. */
+  /**
+   * Set to 0 if a caller will see a rejection. The rejection then comes with the node's head, and is delayed
+   * until the gateway serves that head.
+   */
   readonly reportHeadFrom?: number
   /** Default: `eth_sendRawTransaction`. */
   readonly method?: string | undefined
@@ -180,8 +183,8 @@ class Submission {
     const { batch } = this.#sender
     const attempts = this.#attempts
 
-    // Update the tracker first, because another process of this gateway may just have accepted one of the sender's
-    // transactions.
+    // Update the list of accepted transactions first, because another process of this gateway may just have
+    // accepted one of the sender's.
     if (sync !== undefined && this.#decidesFor() !== undefined) await sync()
 
     const end = await loop.run({
@@ -236,7 +239,8 @@ class Submission {
       const isOutdated = node.lacksHead && isRejected && clock.nowMs() >= (node.catchesUpByMs ?? 0)
       if (isOutdated && !isInFlight(id)) continue
 
-      // The node gets the transaction once those before it, and those that already have it, have had their time.
+      // The node gets the transaction once the nodes ranked before it, and those that already have it, have
+      // had their time to decide.
       const before = ranked.filter((other, at) => at <= i || isInFlight(other.id))
       const notBeforeMs = Math.max(...before.map((other) => this.#decidesByMs(other)))
       const send: Server<ForwardResponse>['send'] =
@@ -254,8 +258,9 @@ class Submission {
     const { masters, overdue, clock } = this.#deps
     const { batch, transaction } = this.#sender
 
-    // Gateways do not all learn of a block at once, so a node keeps its rank until it is behind for all of them.
-    // That is safe only for a transaction whose nonce the gateway can check.
+    // Gateways do not all learn of a block at once, so a node without the served head keeps its rank for
+    // `RANK_KEPT_MS`, by when it is behind for all of them. That is safe only for a transaction whose nonce
+    // the gateway can check. For any other, the node keeps its rank only while it is expected to catch up.
     const staysBehind = ({ lacksHead, sinceMs, catchesUpByMs = sinceMs }: NodeSource) =>
       lacksHead && clock.nowMs() >= (transaction?.senderNonce ? sinceMs + RANK_KEPT_MS : catchesUpByMs)
     const penaltyOf = (node: NodeSource): number => {
@@ -356,7 +361,13 @@ class Submission {
     return { kind: isFinal ? 'answer' : 'lacks', value }
   }
 
-  /** Sends the transaction to a node that lacks the served head, after checking it against the account at that head. */
+  /**
+   * Sends the transaction to a node that lacks the served head, after checking it against the account at that
+   * head.
+   *
+   * A used nonce is rejected without asking the node. The outcome is `uninformed` if the node's response
+   * might differ at the served head, and the node is then asked again once it has that head.
+   */
   async #askWithoutHead(
     link: Link,
     { lacksHead: isBehind, client }: NodeSource,
@@ -466,7 +477,10 @@ interface SendCall extends Pick<Sender, 'transaction'> {
  * Returns a `Submit` that sends a raw transaction to all private relays and never to a master. The first
  * acceptance is the response.
  *
- * @param record passes the hash, sender and nonce to the masters, which cannot reconstruct the transaction from them
+ * @param clientHead returns the highest head of the nodes. A rejection is delayed until that block is served,
+ * unless the relay reports its own head.
+ * @param record passes the hash, sender and nonce to the masters, which cannot reconstruct the transaction
+ * from them
  */
 export function createPrivateSubmit(
   relays: readonly Endpoint[],

@@ -1,7 +1,7 @@
 /**
  * Tracks the transactions that this gateway has accepted: those that are still pending, and the most recently
- * replaced or dropped ones. Their count, size and age are bounded. A private transaction is visible only to
- * the caller that sent it.
+ * replaced or dropped ones. Their count, size and age are bounded. A *private* transaction was sent to
+ * private relays instead of the nodes, and is visible only to the caller that sent it.
  */
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Clock } from '#base/io/clock.ts'

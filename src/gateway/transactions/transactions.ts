@@ -100,10 +100,13 @@ function createOwnTracking(clock: Clock): Tracking {
 type PlanPoolSearch = (call: ForwardRequest, callerKey: CallerKey) => ForwardOptions['search']
 
 /**
- * Decides which transaction lookups search the pools of all masters' nodes. Pools differ, because
- * one node may accept a transaction that another rejects. A transaction that this gateway has accepted is
- * always searched for. Any other hash may have come through another gateway, but callers poll many unknown
- * hashes, so those searches have a budget. Beyond the budget, only one master is queried.
+ * Creates the function that decides whether a transaction lookup searches the pools of all masters' nodes.
+ * Pools differ, because one node may accept a transaction that another rejects.
+ *
+ * For a pending public transaction that this gateway has accepted, all nodes are asked at once (`recent`).
+ * Any other hash may have come through another gateway, so all nodes are asked too, with a head start for the
+ * best one for old blocks (`anyAge`). But callers poll many unknown hashes, so those searches have a budget.
+ * Beyond it, only one master is queried.
  */
 function createPoolSearch(tracker: TransactionTracker, clock: Clock): PlanPoolSearch {
   let sinceMs = Number.NEGATIVE_INFINITY

@@ -1,7 +1,15 @@
 /**
- * State machines for the coordinator's authority (rules A1 to A10 in README.md), after the primary's leases in
- * PacificA (Lin et al., 2008). The coordinator has authority while every voter has promised not to start a term. Only
- * a voter whose promise has expired may start one. All times are readings of this gateway's monotonic clock.
+ * State machines for the coordinator's *authority*, its right to issue read leases (rules A1 to A10 in
+ * README.md). They follow the primary's leases in PacificA (Lin et al., 2008). All times are readings of this
+ * gateway's monotonic clock.
+ *
+ * A *term* is one gateway's time as the coordinator. A gateway *claims* a term by a compare-and-set on the
+ * group's *head record* in the control store. The coordinator has authority while every voter has *promised*
+ * not to start a term, and only a voter whose promise has expired may start one.
+ *
+ * Two things need no control store: a coordinator may *transfer* its role to another gateway, and a voter may
+ * *withdraw*, giving up its right to start a term. Each start of a gateway is a new *incarnation* with its
+ * own id.
  *
  * Invariant: once a term is in the control store, no earlier term has authority.
  */
@@ -273,7 +281,11 @@ function learnTerm(candidate: Candidate, term: number, nowMs: number): void {
 
 /**
  * Returns the time by which the authority of the observed term and of all earlier ones ends if this gateway
- * gives no more promises, or Infinity if it does not depend on this gateway (A4, A6 and A8).
+ * gives no more promises (A4, A6 and A8).
+ *
+ * That is now if the coordinator has resigned or the voters are unknown. For a voter, even a restarted one,
+ * it is when its last promise expires. For any other gateway it is Infinity, because the coordinator does not
+ * need its promise.
  */
 export function authorityEndMs(candidate: Candidate, { holder, voters }: Election, nowMs: number): number {
   if (holder === undefined || voters.length === 0) return nowMs

@@ -1,8 +1,19 @@
 /**
- * State machine of the coordinator for one term (rules C1 to C10 and T0 to T3 in README.md). It issues read
- * leases on a single head, and switches to the next head only after every lease was returned or has expired.
- * Inputs are always recorded, but nothing is sent or decided without authority. All times are readings of the
- * coordinator's monotonic clock.
+ * State machine of the coordinator for one *term*, its time in that role (rules C1 to C10 and T0 to T3 in
+ * README.md). All times are readings of the coordinator's monotonic clock.
+ *
+ * A term begins with a *takeover*, in which the gateways' *reports* on their leases help to find a head that
+ * is no older than any served so far. That head is then *open*: the coordinator issues read leases on it. In
+ * a *head switch* it sends `close`, and opens the next head only after every lease was returned or has
+ * expired. Each opening and each closing begins a new *round*.
+ *
+ * A gateway's *ceiling* is the latest head that a lease or a `close` has announced to it. No later head is
+ * leased before every voter with a ceiling knows of it, so a voter that takes over has an upper bound for the
+ * old leases. The *head record* in the control store has the members and the *floor*, a lower bound for the
+ * served head.
+ *
+ * Inputs are always recorded, but nothing is sent or decided without *authority*, which lasts as long as no
+ * other gateway can start a term.
  */
 import {
   fallsShortOf,
@@ -36,8 +47,9 @@ export const GATEWAYS_MAX = 128
  */
 export const UNKNOWN_MEMBER = '?'
 /**
- * C7: a gateway that is late twice within this window is put on *probation*, during which it gets zero-length
- * leases.
+ * C7: a gateway that is late to reply to `close` twice within this window is put on *probation*. It then gets
+ * zero-length leases, which cover only the requests that are already waiting, so no head switch has to wait
+ * for them.
  */
 const LATE_WINDOW_MS = 60_000
 /**
@@ -59,7 +71,7 @@ export interface Ledger {
   readonly floor: GroupHead
 }
 
-/** The coordinator's state for one incarnation of a gateway. */
+/** The coordinator's state for one *incarnation* of a gateway: one run of its process. */
 interface MemberState {
   /** The gateway may hold a lease until this time. */
   untilMs: number
@@ -99,15 +111,15 @@ export interface Coordinator {
         readonly isOverdue: boolean
       }
   ledger: Ledger
-  /** A pending write. The driver stores it in the control store and then sends `recorded`. */
+  /** A pending write. The user of this machine stores it in the control store and then sends `recorded`. */
   writing: Ledger | undefined
   /** The newest proposed head. */
   ready: GroupHead | undefined
   /** The newest proposed head that no earlier term can have passed (T3). */
   end: GroupHead | undefined
-  /** The feed's rollbacks as of `ready`. */
+  /** The summary of the reorgs that have lowered the feed's head, as of `ready`. */
   rollbacks?: Rollbacks | undefined
-  /** The feed's rollbacks as of `end`. */
+  /** The same summary as of `end`. */
   endRollbacks?: Rollbacks | undefined
 }
 
@@ -129,8 +141,8 @@ export type CoordinatorInput =
       readonly rollbacks?: Rollbacks | undefined
     }
   /**
-   * Switches to a head of another feed that was compared with `from`. Ignored unless `from` is still
-   * `lastKnown`.
+   * A *feed switch*: moves the group to the head `to` of another feed, whose chain was compared with `from`.
+   * It is ignored unless `from` is still `lastKnown`.
    */
   | { readonly kind: 'switch'; readonly from: GroupHead | 'any'; readonly to: GroupHead }
   /**
@@ -138,7 +150,10 @@ export type CoordinatorInput =
    * not blamed on other gateways.
    */
   | { readonly kind: 'tick'; readonly timeoutTicks: number }
-  /** The control store has answered a read. `isFloorDue` makes a later served head enough for a write (C10). */
+  /**
+   * The control store has answered a read. With `isFloorDue`, the record is written even if only the served
+   * head has moved (C10).
+   */
   | { readonly kind: 'read'; readonly isFloorDue?: boolean }
   /** The control store has confirmed the pending write. */
   | { readonly kind: 'recorded' }
@@ -348,8 +363,9 @@ function takeOver(view: Coordinator, nowMs: number): void {
   if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known)) {
     const served = nextAfter(known, end, view.endRollbacks)
 
-    // If either is a node head, also require the block of `end`. A node head bounds only the block, and may predate
-    // a report with a later position.
+    // If `end` or the last known head is a node head, wait until the result has reached the block of `end`. A
+    // node head is an upper bound only for the block number, because it may predate a report with a later
+    // position.
     const involvesNodeHead = isNodeHead(end) || isNodeHead(known)
     if (!involvesNodeHead || served.head.number >= end.head.number) view.phase = { kind: 'open', served }
   }
@@ -366,8 +382,9 @@ export function lastKnown({ phase, ledger, gateways, rollbacks }: Coordinator): 
 }
 
 /**
- * Returns `proposed` if it may follow `served`, otherwise `served`. As in ../machine/head-switch.ts, the
- * finalized block never decreases, and replicas may correct the head at the served position.
+ * Returns `proposed` if it may follow `served`, otherwise `served`. It may if it is not earlier, its
+ * finalized block is not lower, and a reorg explains any lower head or safe block. The same position is
+ * allowed, because replicas may correct the head there.
  */
 export function nextAfter(
   served: GroupHead,
@@ -421,8 +438,8 @@ function issueLease(view: Coordinator, [to, gateway]: readonly [string, MemberSt
 }
 
 /**
- * C1: checks that the head record lists a gateway or its predecessor, whether or not a pending write has
- * taken effect.
+ * C1: checks that the head record lists a gateway, or an earlier incarnation whose state on disk it has,
+ * whether or not a pending write has taken effect.
  */
 export function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): boolean {
   return [ledger, writing].every(({ members }) => members.some((member) => continues(id, member)))

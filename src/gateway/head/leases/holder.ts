@@ -1,7 +1,11 @@
 /**
- * State machine of a lease holder, the gateway's side of the head switch protocol. It holds a read lease and
- * binds requests to the leased head (rules G1 to G6 in README.md). All times are readings of this gateway's
- * monotonic clock.
+ * State machine of one gateway in the read lease protocol (rules G1 to G6 in README.md). The gateway holds a
+ * lease on its group's head, and *binds* requests to that head, which makes it their `latest`. All times are
+ * readings of this gateway's monotonic clock.
+ *
+ * Before the coordinator moves to another head, it recalls the leases with a `close` message that names that
+ * head. Each message has a *round*: the coordinator's *term*, and a step that grows whenever it recalls the
+ * leases or issues them again.
  */
 import { sameHead } from '#ethereum/chain/block/decided-head.ts'
 import {

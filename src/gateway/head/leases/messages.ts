@@ -1,6 +1,11 @@
 /**
  * Messages of the read lease protocol between the gateways of a group and their coordinator. No rule relies
- * on ordering or on reliable delivery.
+ * on ordering or on reliable delivery. Rule numbers such as A7 refer to README.md.
+ *
+ * A *term* is one gateway's time as the coordinator. While the head is *open*, the coordinator issues leases
+ * on it, with which gateways *bind* requests to that head as their `latest`. While it is *closing*, the
+ * coordinator waits for those leases to end, so that it can open the next head. It has the *authority* to do
+ * so while every voter has promised not to start a term.
  */
 import {
   compareHeads,
@@ -20,8 +25,8 @@ export interface GroupHead extends DecidedHead {
 }
 
 /**
- * The range of indexes for each feed. It is enough for 100 records per second over 30 years, and leaves room
- * for 90,000 feed switches.
+ * The range of indexes for each feed. It is enough for 100 records per second over 30 years (9.5e10), and
+ * leaves room for 2^53 / 1e11 = 90,000 *feed switches*, in which the group moves to another feed.
  */
 const POSITIONS_PER_FEED = 1e11
 
@@ -62,9 +67,12 @@ export function latest(first: GroupHead, ...others: readonly (GroupHead | undefi
 }
 
 /**
- * Returns a head that is not older than any of these, which may come from different terms (rule T4 in
- * README.md). A node head with higher blocks may be the newest despite an earlier position, so it is moved to
- * the latest position.
+ * Returns a head that is not older than any of these, which may come from different terms (T4).
+ *
+ * That is normally the one with the latest index. But a coordinator that could not read the feed may have
+ * opened a node head at an earlier position. Such a head can win only if its head and finalized blocks are
+ * not lower. It wins if its finalized block is higher, or if its head or safe block is higher and no reorg in
+ * `rollbacks` explains that. It is then moved to the latest position.
  */
 export function mergeHeads(
   first: GroupHead,
@@ -135,23 +143,26 @@ export interface Lease {
   readonly round: Round
   readonly head: GroupHead
   /**
-   * Nonce of the request that this lease fulfils. With 0 it allows no responses, and only advances
-   * subscriptions.
+   * Nonce of the request that this lease fulfils, or 0 if the gateway has not requested it. Such a lease
+   * allows no responses, and only lets the gateway notify its subscribers of the head.
    */
   readonly nonce: number
   /** Lease duration, measured from when that request was sent. */
   readonly forMs: number
 }
 
-/** One incarnation of a gateway. Its id is its `--id`, a slash and a suffix that no other incarnation has. */
+/**
+ * One *incarnation* of a gateway: one run of its process. Its id is its `--id`, a slash and a suffix that no
+ * other incarnation has.
+ */
 export interface Peer {
   readonly id: string
   readonly address: string
 }
 
 /**
- * Returns true if `id` is the incarnation `earlier`, or a later one that has its hard state (A7). The ids of such
- * incarnations differ only in the number after the last dot.
+ * Returns true if `id` is the incarnation `earlier`, or a later one that has restored its *hard state*, the
+ * election state on its disk (A7). The ids of such incarnations differ only in the number after the last dot.
  */
 export function continues(id: string, earlier: string): boolean {
   const startsOf = (one: string): number => Number(one.slice(one.lastIndexOf('.') + 1))

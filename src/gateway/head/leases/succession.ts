@@ -1,6 +1,6 @@
 /**
- * Safety check for a feed switch: decides whether a head of another feed may follow the served head. Two
- * feeds share no order of positions, so their blocks are compared.
+ * Safety check for a gateway group that moves to another feed: decides whether a head of that feed may follow
+ * the served head. Two feeds share no order of positions, so their blocks are compared.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'

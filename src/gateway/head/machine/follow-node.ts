@@ -30,7 +30,8 @@ export const SETTLE_MS = 2_000
 /** N3: how long a block waits to be proven by a master that has proven its parent. */
 const PROOF_WAIT_MS = 1_000
 /**
- * N2: the highest load at which `auto` follows a node, as a fraction of the master's cap on forwarded calls.
+ * N2: the highest load at which `--follow-node auto` follows a node, as a fraction of the master's cap on
+ * forwarded calls.
  */
 const LOAD_SHARE = 1 / 2
 /** N1: the lead that another branch needs while a node stays on the served one, as in fork choice. */
@@ -63,6 +64,7 @@ export interface NodesView {
 export interface ReplicasView {
   /** The newest head that enough replicas have had. */
   readonly head: DecidedHead | undefined
+  /** A summary of the reorgs that have lowered the head or the safe block on the feed. */
   readonly rollbacks?: Rollbacks | undefined
   /** Returns true if a live replica can serve a head. */
   readonly hold: (head: DecidedHead) => boolean
@@ -208,8 +210,8 @@ export class FollowNode {
   }
 
   /**
-   * Makes `first` derive its bound from the nodes' current heads. Call it when another gateway may have moved
-   * the head.
+   * Makes `first` wait for the nodes' current heads, in place of those that they had at its first call. Call
+   * it when another gateway may have moved the head.
    */
   forgetBound(): void {
     this.#bound = undefined
@@ -238,7 +240,11 @@ export class FollowNode {
     return nowMs < this.#awaitedMs + STALL.minMs ? undefined : head
   }
 
-  /** N6: chooses the first head from the replicas and the available nodes. */
+  /**
+   * N6: chooses the first head from the replicas and the available nodes. It is the replicas' head if that
+   * has reached both the end of the feed and the nodes' block at the start. Otherwise it is a node head,
+   * after `SETTLE_MS`.
+   */
   #firstOfAvailable(
     known: DecidedHead | undefined,
     replicas: ReplicasView,
@@ -280,7 +286,13 @@ export class FollowNode {
     return nodeHeadAfter({ ...before, position, step: earlier[0]?.step }, candidate)
   }
 
-  /** N5: returns true if the replicas' head may follow the served one. */
+  /**
+   * N5: returns true if the replicas' head `own` may follow the served one.
+   *
+   * Its position and its finalized block must not be lower. After a head from the feed, a reorg must explain
+   * any lower block. After a node head, `own` must be that block or a higher one, a replica must be able to
+   * serve it, and the nodes must not have left its branch.
+   */
   #mayReturn(served: DecidedHead, own: DecidedHead, { hold, rollbacks }: ReplicasView): boolean {
     if (own.position < served.position || own.finalized.number < served.finalized.number) return false
     if (!isNodeHead(served)) return !fallsShortOf(served, own, rollbacks)
@@ -295,7 +307,11 @@ export class FollowNode {
     )
   }
 
-  /** Returns true if the head should move to the candidate now. */
+  /**
+   * Returns true if the head should move to the candidate, a node's newest block, now. It normally leaves the
+   * replicas once a node's block has been unserved for `#stallMs` (N2). If it has already left them,
+   * `#isNextNodeHeadDue` decides.
+   */
   #isDue(served: DecidedHead, candidate: Candidate, replicas: ReplicasView): boolean {
     const isOnReplicas = replicas.hold(served)
     if (!isOnReplicas && isNodeHead(served)) return this.#isNextNodeHeadDue(served, candidate, replicas)
@@ -364,7 +380,11 @@ export class FollowNode {
     })
   }
 
-  /** Returns false for a node that is merely behind the served head, or that contradicts its finalized block. */
+  /**
+   * Returns true if the head may follow this node from the served head. The node must not contradict the
+   * served finalized block. It must also be at least as high as the served head, unless it has had that block
+   * and left it in a reorg.
+   */
   #mayLead(node: Node, { head, finalized }: DecidedHead): boolean {
     const [own] = node.blocks
     const isFinalElsewhere =

@@ -1,8 +1,8 @@
 /**
- * Head switch: the monotonicity check that a head must pass to be served, once it is decided and enough
- * replicas have it. Nothing is served below the end of the feed as read after this gateway started, because
- * earlier runs may have served up to that end. The served position and the finalized block number never
- * decrease.
+ * The monotonicity check that a head must pass to be served, once the members have agreed on it and enough
+ * replicas have it. The served position and the finalized block number never decrease. Nothing is served
+ * below the end of the feed as read after this gateway started, because earlier runs may have served up to
+ * that end.
  *
  * A standalone gateway serves such a head at once. In a gateway group it is only a proposal, and the protocol
  * in `../leases/` switches all gateways together.
@@ -43,8 +43,8 @@ export function stepHeadSwitch(view: HeadSwitch, input: HeadSwitchInput): readon
 }
 
 /**
- * Returns whether a head may be served next. A different head at the served position is a correction: the
- * majority has overruled an earlier minority claim.
+ * Returns whether a head may be served next. A different head at the served position is a correction: most
+ * replicas report another head there than the minority whose report was served.
  */
 function mayFollow({ from, served }: HeadSwitch, head: DecidedHead): boolean {
   if (from === undefined || head.position < from) return false

@@ -1,8 +1,8 @@
 /**
- * Failure detector for replicas. Every status counts as a heartbeat, and only a tick declares a replica
- * silent. Other inputs do not, because after a pause of this process unread statuses may still be waiting in
- * the sockets. The first tick that finds a replica overdue only suspects it. The next tick follows
- * immediately, and all ready sockets are read in between.
+ * Failure detector for replicas. Every status message counts as a heartbeat, and only a timer's *tick*
+ * declares a replica silent. Other inputs do not, because after a pause of this process unread statuses may
+ * still be waiting in the sockets. The first tick that finds a replica overdue only suspects it. The next
+ * tick follows immediately, and all ready sockets are read in between.
  */
 
 /** Bounds of the time without a status after which a replica is silent. The lower one applies on a quiet LAN. */

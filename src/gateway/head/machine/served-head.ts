@@ -1,9 +1,13 @@
 /**
- * State machine that derives the served head, the block that a gateway calls `latest`, from the statuses of
- * replicas and masters (see README.md). It combines three machines: `liveness.ts` detects silent replicas,
- * `claims.ts` decides which head belongs to a feed position, and `head-switch.ts` enforces monotonicity. This
- * file requests the end of the feed and proposes decided heads. A head is proposed once half of the live
- * replicas have it, or once one has had it for the quorum timeout (`quorum-timeout.ts`).
+ * State machine that derives the served head, the block that a gateway calls `latest`, from the status
+ * messages of replicas and masters (see README.md). Each RPC thread of a replica sends its own statuses, and
+ * is called a *stream*. A `group` is the member to which a stream belongs. A status *claims* a head for a
+ * feed position, and a vote among the claims *decides* that position.
+ *
+ * This file combines three machines: `liveness.ts` detects silent replicas, `claims.ts` counts the votes, and
+ * `head-switch.ts` enforces monotonicity. It requests the end of the feed, and proposes decided heads to the
+ * last of them. A head is proposed once half of the live replicas have it, or once one has had it for the
+ * quorum timeout, which is at most 100 ms.
  *
  * A replica at a later position can also serve every earlier head from its history. If a reorg has removed
  * that head, the replica responds that it does not have it, and another replica is tried.
@@ -90,8 +94,12 @@ export interface ServedHead extends Streams {
   readonly blockTime: BlockTimeEstimate
   /** The end of the feed at startup. Nothing is served until it is known. */
   startEnd: number | undefined
-  /** The feed's rollbacks, as reported by a replica that had the served head when it was chosen. */
+  /**
+   * The summary of the reorgs that have lowered the feed's head, as reported by a replica that had the served
+   * head when it was chosen.
+   */
   rollbacks?: Rollbacks | undefined
+  /** Set if only one replica has reached the served head, so that it may turn out to be wrong. */
   soleClaim?: SoleClaim | undefined
   /** When the end of the feed was last requested. */
   requestedMs: number
@@ -233,8 +241,8 @@ function readEndAgain(view: ServedHead, nonce: number): void {
 }
 
 /**
- * Returns true if the feed may have lost its tail: no replica is at the served position, although one has as
- * high a block. Reading the feed's end settles the question.
+ * Returns true if the feed may have lost its newest records: no replica is at the served position, although
+ * one has as high a block. Reading the feed's end settles the question.
  */
 function mayBeTruncated(view: ServedHead): boolean {
   const { from, served } = view.headSwitch
@@ -247,7 +255,10 @@ function mayBeTruncated(view: ServedHead): boolean {
   )
 }
 
-/** Returns the routable streams, without those that have read records which the feed has lost. */
+/**
+ * Returns the streams that may receive requests, without those that have read records which the feed has
+ * lost.
+ */
 function streamsOnFeed(view: ServedHead): readonly Entry[] {
   return routableStreams(view).filter(([, { isAheadOfFeed }]) => !isAheadOfFeed)
 }
@@ -280,7 +291,10 @@ function countClaims(view: ServedHead, nowMs: number, effects: HeadEffect[]): re
   return heads
 }
 
-/** Proposes the newest head that may be served and that enough replicas have. */
+/**
+ * Proposes the newest head that may be served and that enough replicas have. A head also waits up to
+ * `CLAIM_TIMEOUT_MS` for a replica whose data no other one has (`losesPart`).
+ */
 function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
   const onFeed = streamsOnFeed(view)
   applyFeedEnd(view, onFeed, nowMs)
@@ -314,7 +328,8 @@ function applyFeedEnd(view: ServedHead, streams: readonly Entry[], nowMs: number
   const positions = streams.filter(([, { applied }]) => applied >= end).map(([, { head }]) => head.position)
   if (positions.length === 0) return
 
-  // Forget the served head if the whole feed leads to an earlier position, because the feed has then lost its tail.
+  // Forget the served head if the whole feed leads to an earlier position, because the feed has then lost its
+  // newest records.
   if (Math.max(...positions) < (servedHead(view)?.position ?? 0)) view.headSwitch.served = undefined
 
   stepHeadSwitch(view.headSwitch, { kind: 'endApplied', position: Math.min(...positions) })

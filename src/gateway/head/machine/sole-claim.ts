@@ -2,9 +2,10 @@
  * Distinguishes two reasons why the replicas' head can drop below the served one: a single faulty replica has
  * reported too high a head, or the feed has lost the records that decided it.
  *
- * A replica that has read lost records reports that before it applies any more. So if the only replica that
- * claimed the head applies more records after it has been outvoted, or has itself gone back, then the feed
- * has lost nothing. Its claim is *overruled*, and the served head may move down as after a reorg.
+ * A replica that has read lost records reports that before it applies any more. Suppose that only one replica
+ * has reported (*claimed*) the head, and that the other replicas have outvoted it or it has itself gone back.
+ * If it then applies more records, the feed has lost nothing. Its claim is *overruled*, and the served head
+ * may move down as after a reorg.
  */
 import type { DecidedHead, Rollbacks } from '#ethereum/chain/block/decided-head.ts'
 import { isTrusted } from './claims.ts'
@@ -16,8 +17,8 @@ export interface SoleClaim {
   /** The replica that has claimed it. */
   readonly group: string
   /**
-   * The replica's entry in `Claims`, which is compared by identity. It is replaced when the replica
-   * disconnects, or finds that the feed has lost records.
+   * The replica's entry in the table of votes (`Claims`), which is compared by identity. It is replaced when
+   * the replica disconnects, or finds that the feed has lost records.
    */
   readonly entry: unknown
   /** How far the replica had read when it was first contradicted. */
@@ -26,7 +27,8 @@ export interface SoleClaim {
 }
 
 /**
- * Returns the sole claim to keep track of, or undefined if there is none.
+ * Returns the sole claim to keep track of, or undefined if there is none. A claim begins when a new head is
+ * served that only one member has reached, and ends when a second one reaches it.
  *
  * @param before the claim that was tracked so far
  * @param head the head that the replicas have now, and `isNew` whether this step has chosen it
@@ -77,7 +79,10 @@ function streamsAsHighAs(view: Streams, { head }: DecidedHead): Stream[] {
   return [...view.streams.values()].filter((one) => one.head.head.number >= head.number)
 }
 
-/** Adds an overruled claim to the feed's rollbacks. */
+/**
+ * Adds an overruled claim to `rollbacks`, the summary of the reorgs that have lowered the feed's head, so
+ * that the lower head counts as explained.
+ */
 export function withOverruled(
   rollbacks: Rollbacks | undefined,
   claim: SoleClaim | undefined,

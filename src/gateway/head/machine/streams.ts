@@ -1,6 +1,9 @@
 /**
- * Tracks the status streams from replicas and masters: which of them may vote on heads, and which may receive
- * requests.
+ * Tracks the status messages of replicas and masters: which members may vote on heads, and which may receive
+ * requests. A master has one *stream* of statuses, and a replica has one for each RPC thread.
+ *
+ * A status *claims* a head for a feed position, and the replicas' claims are the votes. A member is *trusted*
+ * unless it has recently claimed another head than the one that won.
  */
 import { type NeededPart, type Part, unionOf } from '#ethereum/chain/part.ts'
 import { type Claims, createClaims, isTrusted, type Role, stepClaims, vouchesFor } from './claims.ts'
@@ -27,7 +30,10 @@ export interface Status {
   readonly group: string
   /** A master only confirms heads. It serves none and has no vote. */
   readonly role: Role
-  /** The part of the chain that it stores. Undefined means all of it. */
+  /**
+   * The part of the chain that it stores: the `state`, the `index` of transactions, receipts and logs, or by
+   * default `all`.
+   */
   readonly holds?: Part | undefined
   readonly hasFullState?: boolean | undefined
   /** Every head decided before this feed position is applied. */
@@ -44,6 +50,7 @@ export interface Status {
   readonly isStale?: boolean | undefined
   /** Set if the feed has lost records that it has read. Its positions then mean nothing, and it has no vote. */
   readonly isAheadOfFeed?: boolean | undefined
+  /** A summary of the reorgs that have lowered the head or the safe block on its feed. */
   readonly rollbacks?: Rollbacks | undefined
   /** How long the stream may now be silent. Default: as long as on a LAN. */
   readonly timeoutMs?: number
