@@ -10,7 +10,10 @@ import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { pauseAfterPass } from '#service/repair/scrub-schedule.ts'
 
-/** The pause after each read of a scrub, which limits it to about 1 MiB/s. */
+/**
+ * The pause after each read of a scrub, the slow verification of all files. A feed host reads 256 KiB at a
+ * time, so this limits it to 256 KiB / 0.25 s = 1 MiB/s.
+ */
 const READ_PAUSE_MS = 250
 /** The pause before damaged files are read again. */
 const RETRY_MS = 5_000

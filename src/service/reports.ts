@@ -1,4 +1,8 @@
-/** Serves this process's report for the cluster's status at its internal port (cluster/status/reports/). */
+/**
+ * Serves this process's *report* at its internal port (cluster/status/reports/). A report describes the
+ * process's conditions, load and connections, and the cluster's status is built from the reports of all
+ * members.
+ */
 import { resolve } from 'node:path'
 import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { describeSelf } from '#service/runtime/about.ts'
@@ -35,7 +39,10 @@ const MEASURE_EVERY_MS = 2_000
  * long is no longer needed.
  */
 const FAILURE_MAX_AGE_MS = 8_000
-/** Pause between two collections for HTTP callers, each of which costs a handshake with every member. */
+/**
+ * Pause between two collections of all members' reports for HTTP callers. Each collection costs a handshake
+ * with every member.
+ */
 const COLLECT_PAUSE_MS = 250
 
 type DataDirectory = FloorOptions & { readonly dataPath: string }
@@ -219,8 +226,9 @@ function identifyIn(members: readonly MemberAddress[]): (row: PeerStatus) => Pee
 }
 
 /**
- * Converts the rows of the peer table into one entry for each peer and service. A peer that has a row for each of its
- * threads counts as connected if any of them is connected.
+ * Converts the rows of the peer table, this process's list of its connections, into one entry for each peer
+ * and service. A peer that has a row for each of its threads counts as connected if any of them is connected.
+ * Inbound connections that have closed, and old failures, are left out.
  */
 function describePeers(rows: readonly PeerStatus[], nowMs: number): PeerReport[] {
   const peers = new Map<string, PeerReport>()

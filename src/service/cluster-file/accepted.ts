@@ -1,6 +1,6 @@
 /**
- * Keeps the last accepted version of a cluster file, so that a rejected edit cannot keep a process from
- * restarting.
+ * Keeps the last accepted version of a cluster file, which is the last text that passed all checks on this
+ * machine. If an operator makes an invalid edit, a process can still restart with that version.
  *
  * `drover run` passes that version to its children in an environment variable. The processes that systemd
  * starts, and other commands, read a copy on disk. Under systemd, the accepted secrets and certificates have
@@ -126,9 +126,12 @@ function readAccepted(
 }
 
 /**
- * Checks the variables, files and directories that the cluster file refers to, as far as the command needs
- * them.
+ * Checks the environment variables and files that the cluster file refers to, as far as the command uses
+ * them. After an edit, a command that starts roles also checks their directories and the files with the
+ * chain's rules.
  *
+ * @param given returns the value of a flag or its environment variable
+ * @param isEdited true if the file differs from its last accepted version
  * @throws Fault options/config-file, options/machine
  */
 function checkFor(

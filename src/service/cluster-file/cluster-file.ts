@@ -70,7 +70,7 @@ export function parseClusterFile(
   const document = valid(readDocument(text, where, report))
   const topology = valid(readTopology(document, { ...where, path: resolve(where.path) }, report))
 
-  // Skip the placeholder host of a file without machines, which has no name or address.
+  // A file that lists no machines has one placeholder host, without a name or an address. Skip it.
   const machines: Machine[] = []
   for (const { name, address, ...rest } of topology.hosts) {
     if (name === undefined || address === undefined) continue

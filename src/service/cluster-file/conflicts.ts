@@ -1,6 +1,6 @@
 /**
- * The last step in reading a cluster file. It checks the derived options of each process, and that no two
- * processes use the same port, directory, address or id.
+ * The last step in reading a cluster file. It checks the options that the file gives each process, and that
+ * no two processes use the same port, directory, address or id.
  */
 import { type FileOptions, resolveOptions } from '#service/options/parse.ts'
 import { checkProcesses } from '#service/options/roles/gateway-workers.ts'
@@ -183,7 +183,10 @@ function checkDashboard(process: Process, report: Report): void {
     )
 }
 
-/** Runs the role's own checks of its values, and reports the first failure with keys in place of flags. */
+/**
+ * Parses the values that a role parses only at its start, such as lists of addresses, and reports the first
+ * failure. The message then names keys of the cluster file in place of flags.
+ */
 function checkValues(process: Process, report: Report): void {
   let flag = ''
   try {
@@ -320,7 +323,10 @@ function claimsOf(process: Process): Claim[] {
   return claims
 }
 
-/** Returns true if listeners on these two hosts could not share a port. */
+/**
+ * Returns true if listeners bound to these two addresses would conflict on the same port: the addresses are
+ * equal, or one is a wildcard.
+ */
 function overlap(a = '', b = ''): boolean {
   const plain = (host: string): string => host.replace('localhost', '127.0.0.1').replaceAll(/[[\]]/g, '')
   return plain(a) === plain(b) || isWildcard(a) || isWildcard(b)

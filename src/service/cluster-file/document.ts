@@ -51,8 +51,8 @@ const FILE_SHAPE: Shape = {
 }
 
 /**
- * A valid name of a machine. Its limit of 36 characters ensures that the default id, `NAME-ROLE`, fits into the 45
- * characters that a gateway group keeps of an id.
+ * A valid name of a machine. With at most 36 characters, a gateway's default id, `NAME-gateway`, has at most
+ * 36 + 8 = 44. That fits into the 45 characters to which a gateway shortens its id within its gateway group.
  */
 const MACHINE_NAME = /^[A-Za-z0-9][\w.-]{0,35}$/
 /** Matches `$$`, `${NAME}` and `${NAME:-default}`, and a `${` that begins neither. */
@@ -232,7 +232,11 @@ function expand(
   return { text, unset }
 }
 
-/** Resolves a value that is a path against the directory of the file. */
+/**
+ * Resolves a value that is a path against the directory of the cluster file, and returns any other value
+ * unchanged. Four options take a path only in some forms: a node's IPC socket, a file of API keys, a
+ * directory of snapshots, and a file with the chain's rules.
+ */
 function absolute({ flag, value, address }: OptionSpec, text: string, directory: string): string {
   if (address === 'client') {
     const [, scheme = '', path] = /^(ipc:|unix:)?([^:~][^:]*)$/.exec(text) ?? []

@@ -1,4 +1,6 @@
-/** Checks the variables and files that the cluster file refers to, which differ between machines. */
+/**
+ * Checks the environment variables and files that the cluster file refers to, which differ between machines.
+ */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { accessSync, constants } from 'node:fs'
 import { dirname } from 'node:path'
@@ -94,7 +96,8 @@ export function outputsOf({ role, options }: Pick<Process, 'role' | 'options'>) 
 }
 
 /**
- * Checks the directories and the chain's rules of a cluster file that would replace an accepted one. A first
+ * Checks an edited cluster file before it replaces the last version that this machine accepted. The processes
+ * must be able to write to their directories, and the files with the chain's rules must be valid. A first
  * start skips these checks, so that a mistake there stops only the role that it concerns.
  *
  * @throws Fault options/config-file
@@ -123,8 +126,9 @@ function checkRules(processes: readonly Pick<Process, 'options'>[], mistakes = n
 }
 
 /**
- * Makes the checks that a reload needs beyond `checkMachine`. A start does not check the file of API keys,
- * because a gateway can start with the last accepted keys.
+ * Makes the checks that a reload needs beyond `checkMachine`: of the directories, the files with the chain's
+ * rules, and the file of API keys. A start does not check the API keys, because a gateway can start with its
+ * cached copy of the last valid ones.
  *
  * @throws Fault options/config-file, options/keys
  */
@@ -133,7 +137,11 @@ export async function checkReload({ processes }: Machine): Promise<void> {
   await checkKeys(processes)
 }
 
-/** Checks the files that `checkReload` does, but not the directories. @throws Fault options/config-file, options/keys */
+/**
+ * Checks the files with the chain's rules, and the file of API keys.
+ *
+ * @throws Fault options/config-file, options/keys
+ */
 export async function checkContents({ processes }: Machine): Promise<void> {
   checkRules(processes)
   await checkKeys(processes)

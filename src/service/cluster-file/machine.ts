@@ -153,7 +153,11 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
   )
 }
 
-/** Returns the options of a command that runs no role: how to reach the cluster, and some of this machine's options. */
+/**
+ * Returns the options of a command that runs no role, such as `drover status`. They say how to reach the
+ * cluster and its snapshots. Some come from this machine's roles, such as the master's node or the replica's
+ * data directory.
+ */
 function operatorOptions(command: string, file: ClusterFile, host: Host | undefined): FileOptions {
   const local = (role: Role, flags: RegExp): FileOptions =>
     host?.roles.includes(role) ? pick(memberOptions(file, host, role), flags) : {}
@@ -176,8 +180,8 @@ function operatorOptions(command: string, file: ClusterFile, host: Host | undefi
 }
 
 /**
- * Returns the URL of a gateway and, for `drover maintain`, of a master. It prefers the process on the machine `from`,
- * and then one whose port other machines can reach.
+ * Returns the URL of a gateway and, for `drover maintain`, of a master. It prefers the process on `from`, the
+ * machine on which the command runs, and then one whose port other machines can reach.
  */
 function endpointsFor(command: string, file: ClusterFile, from: Host | undefined): FileOptions {
   const bestUrlOf = (role: Role): string | undefined => {

@@ -18,9 +18,12 @@ const DEPENDENT_KEYS = [
 ]
 
 /**
- * Returns the file's options without those that must not be combined with the given flags and variables.
- * These are the options that depend on an overridden address, a secret if its `-file` option is given, and a
- * `-file` option if its secret is given.
+ * Returns the cluster file's options without those that must not be combined with the given flags and
+ * environment variables.
+ *
+ * If an address is overridden, the options that belong to the file's address are dropped. For example, the
+ * file's Kafka password is not sent to other brokers. A secret has two forms that exclude each other, such as
+ * `--secret` and `--secret-file`. If one form is given, the file's value of the other is dropped.
  *
  * @param given returns the value of a flag or its variable
  * @param options the command's options
@@ -41,8 +44,9 @@ export function withoutOverridden(
     return overridden.some(({ keys }) => keys.test(flag)) || given(otherForm) !== undefined
   }
 
-  // Never drop `keep` in favour of a lower default. The given address may be another spelling of the file's, and the
-  // command would then delete snapshots that the file keeps.
+  // `keep` is the number of snapshots to keep. Never drop it in favour of a lower default. The given
+  // `--snapshots` may be another spelling of the file's location, and the command would then delete snapshots
+  // that the file keeps.
   const keepsMore = Number(file['keep']?.text) > Number(options['keep']?.default ?? Infinity)
   return Object.fromEntries(
     Object.entries(file).filter(([flag]) => (flag === 'keep' && keepsMore) || !isDropped(flag)),
@@ -51,6 +55,8 @@ export function withoutOverridden(
 
 /**
  * Returns the flag of a given address that belongs to another cluster than the file's, if there is one.
+ * `--feed` and `--control` must have the file's path, and share a server with the file's address. `--join`
+ * and `--master` must name one of the file's machines, or loopback.
  *
  * `--gateway` is not checked, because it may name a load balancer that the file does not know. That is safe,
  * because a gateway receives no credentials, and a command that acts on its response checks the cluster's

@@ -1,10 +1,10 @@
 /**
- * Derives the options of every process from a cluster's topology. A machine's entry overrides the role's section, which
- * overrides what is derived here.
+ * Derives the options of every process from the machines, the feed and the control store in a cluster file. A
+ * machine's entry in the file overrides the role's section, which overrides what is derived here.
  *
- * Internal ports listen on all addresses, because they authenticate their callers. So does a master's HTTP
- * port, which authenticates admin requests, and the gateway's public port. Any other port needs no
- * credentials, and so listens on loopback.
+ * Internal ports, on which members connect to each other, listen on all addresses, because they authenticate
+ * their callers. So does a master's HTTP port, which authenticates admin requests, and the gateway's public
+ * port. Any other port needs no credentials, and so listens on loopback.
  */
 import { join } from 'node:path'
 import { LOW_FLOOR_BYTES } from '#base/io/storage/disk-floor.ts'
@@ -18,7 +18,10 @@ import { type Host, isLoopback, optionsIn, servedBy, splitAddress, type Topology
 /** A process with an internal port. */
 export type Member = Role | 'feed' | 'control'
 
-/** A process that `drover run` starts: a member, or a scheduled snapshot job. */
+/**
+ * A process that `drover run` starts: a member, or one of two scheduled snapshot jobs. The job `snapshot`
+ * takes snapshots, and `retain` trims the feed behind them.
+ */
 export interface Process {
   readonly role: Member | 'snapshot' | 'retain'
   readonly machine: string | undefined
@@ -86,7 +89,8 @@ export function memberOptions(topology: Topology, host: Host, role: Member): Fil
     ...writtenOptions(topology, host, role),
   }
 
-  // Drop an admin port that equals the public port. Without one, a gateway serves the admin endpoints on the latter.
+  // Drop an admin port that equals the public port. A gateway without an admin port serves the admin
+  // endpoints on its public port.
   if (Number(options['admin-port']?.text) > 0 && options['admin-port']?.text === options['port']?.text)
     delete options['admin-port']
 
@@ -196,7 +200,10 @@ export function pick(options: FileOptions, flags: RegExp): FileOptions {
   return Object.fromEntries(Object.entries(options).filter(([flag]) => flags.test(flag)))
 }
 
-/** Marks values as derived from the file, and drops those that are undefined. */
+/**
+ * Converts values to options whose source is "derived from FILE", for messages. It drops those that are
+ * undefined.
+ */
 export function derived(
   { path }: Topology,
   values: Readonly<Record<string, string | number | boolean | undefined>>,
@@ -208,9 +215,9 @@ export function derived(
 }
 
 /**
- * Returns a low default for `--min-free-disk` if the machine is known to run no node, whose disk the usual
- * default protects. That is known if every master is on another machine, and reaches its node there over IPC
- * or loopback.
+ * Returns a low default for `--min-free-disk` if the machine is known to run no node. The usual default is
+ * higher, so that Drover never fills a disk that it shares with a node. A machine is known to run none if
+ * every master is on another machine, and reaches its node there over IPC or loopback.
  */
 function defaultFloor(topology: Topology, host: Host): FileOptions {
   const masters = topology.hosts.filter(({ roles }) => roles.includes('master'))
@@ -318,14 +325,18 @@ export function snapshotJobsOn(
   }))
 }
 
-/** Returns the machines that run the snapshot jobs. Replicas with `serve: none` are preferred, if there are any. */
+/**
+ * Returns the machines that run the snapshot jobs, each of which needs a replica. Replicas with `serve: none`
+ * are preferred, because they store everything and get no requests from gateways.
+ */
 function snapshotHosts(topology: Topology): Host[] {
   const serving = (data: string): Host[] =>
     topology.hosts.filter((one) => servedBy(one, topology.document) === data)
   const dedicated = serving('none')
   const replicas = dedicated.length > 0 ? dedicated : serving('all')
 
-  // Skip on-demand replicas, unless there are no others. The jobs then report that no replica has the state.
+  // Skip on-demand replicas, because they lack the full state. If all replicas are on-demand, use them
+  // anyway, so that the jobs run and report that no replica has the state.
   const complete = replicas.filter(
     (one) => writtenOptions(topology, one, 'replica')['state']?.text !== 'on-demand',
   )
@@ -339,7 +350,8 @@ function snapshotProcesses(topology: Topology, host: Host): Process[] {
   const everyMs = parseDuration(written[every.flag]?.text ?? every.default) ?? 0
   const retainMs = parseDuration(written[retentionTime.flag]?.text ?? retentionTime.default) ?? 0
 
-  // Trim no more often than the retention time, because each trim first restores a snapshot, which is costly.
+  // Trim no more often than the retention time, for which the feed keeps its records in any case. Each trim
+  // is costly, because it first restores a snapshot as a test.
   const trimMs = Math.min(Math.max(everyMs, retainMs), every.max)
 
   return snapshotJobsOn(topology, host).map(({ role, ...metrics }) => ({
@@ -382,7 +394,10 @@ function dataPathOf({ document, hosts }: Topology, host: Host): string {
   return hosts.length > 1 && isLoopback(host) ? join(shared, host.name ?? '') : shared
 }
 
-/** Returns the address to listen on for a port that other machines use: all addresses, except on a loopback machine. */
+/**
+ * Returns the address to listen on for a port that other machines use. That is the wildcard address, unless
+ * the machine's own address is a loopback one.
+ */
 function publicHost(host: Host): string {
   if (host.address !== undefined && isLoopback(host)) return host.address
   return host.address?.startsWith('[') ? '[::]' : '0.0.0.0'

@@ -1,6 +1,9 @@
 /**
  * Reads and checks the topology of a cluster file: its machines and their roles, its feed and its control
  * store.
+ *
+ * The feed is on Kafka, or *embedded*, which means on Drover's own feed host. The control store is etcd or
+ * Drover's own, which is either *built in* to the gateways or runs *standalone*, as one process.
  */
 import { isIP } from 'node:net'
 import { nearest } from '#service/options/nearest.ts'
@@ -102,7 +105,10 @@ export function optionsIn(document: Section, name: SectionName): FileOptions {
   return document.sections[name]?.options ?? {}
 }
 
-/** Returns the `serve` option of a host's replica, or undefined if the host has no replica. */
+/**
+ * Returns the `serve` option of a host's replica, which selects the data that it serves, such as `all` or
+ * `none`. Returns undefined if the host has no replica.
+ */
 export function servedBy({ roles, entry }: Host, document: Section): string | undefined {
   const { serve } = { ...optionsIn(document, 'replica'), ...entry.sections['replica']?.options }
   return roles.includes('replica') ? serve?.text || 'all' : undefined
@@ -183,9 +189,12 @@ export function warningsOf({ hosts, feed, control, document }: Topology): string
 }
 
 /**
- * Returns the warning for a built-in control store on two gateways, if one applies. The gateway whose address sorts
- * first is the store's only voter. While its machine is down, the other gateway's head advances only if it has session
- * consistency and the feed is still up, because it cannot follow the node without the store.
+ * Returns the warning for a built-in control store on two gateways, if one applies. The gateway whose address
+ * sorts first is the store's only voter, so the store is down whenever that machine is.
+ *
+ * The other gateway's head then advances only under two conditions. It must have `consistency: session`,
+ * which lets it serve its own head without a read lease. The feed must also be on another machine than the
+ * voter, because a gateway cannot follow the node without the store.
  */
 function twoGatewaysWarning(
   gateways: readonly Host[],

@@ -1,4 +1,7 @@
-/** The member of the built-in control store that a gateway with `--control-datadir` runs in its own process. */
+/**
+ * The member of Drover's own control store, a Raft cluster, that a gateway with `--control-datadir` runs in
+ * its own process.
+ */
 import { preparePort, type ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { identifyMember, maintainMembership } from '#cluster/control/client/bootstrap.ts'
@@ -23,8 +26,8 @@ export interface EmbeddedMember {
 }
 
 /**
- * Opens the gateway's internal port and starts a member there, until the scope closes. The member has its own runtime, so
- * its failure does not stop the gateway.
+ * Opens the gateway's internal port and starts a member there, until the scope closes. The member's tasks run
+ * in a separate scope, so its failure does not stop the gateway.
  *
  * @throws Fault options/*, net/port-in-use, control/locked
  */

@@ -120,8 +120,9 @@ async function directoryOf(name: string, values: Partial<ControlSettings>): Prom
 }
 
 /**
- * Locks the directory, which proves that the gateway's previous process has ended, and opens the hard state
- * in it.
+ * Opens the gateway's hard state. As in Raft, that is what it must remember across a restart: its term, its
+ * commitments in the group's elections, and its peers. The directory is locked first, which proves that the
+ * gateway's previous process has ended.
  *
  * @param store the address of the control store
  * @returns undefined if the directory is locked by another process, or cannot be used

@@ -1,4 +1,7 @@
-/** Starts a member of the control store, either for `drover control serve` or embedded in another process. */
+/**
+ * Starts a member of Drover's own control store, which is a Raft cluster. A member is either standalone, in
+ * the process of `drover control serve`, or embedded in a gateway.
+ */
 import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#service/runtime/runtime.ts'
 import { controlLimits } from '#cluster/control/client/limits.ts'
@@ -54,7 +57,10 @@ interface Startup {
   identify(deps: DiskDeps): Promise<Pick<MemberSettings, 'id' | 'initialMembers'>>
   /** The address under which the store knows this member, and the addresses of all members. */
   readonly candidate: Candidate
-  /** Connections to the other members. If those have a quorum, a member with damaged files discards them and rejoins. */
+  /**
+   * Connections to the other members. If those have a quorum, a member with damaged files discards the files
+   * and rejoins.
+   */
   readonly bootstrap: BootstrapDeps
   /** Called whenever the start is delayed by damaged files. */
   onDamage?(): void

@@ -16,7 +16,7 @@ import { findReplacement } from '#cluster/control/server/disk/data-dir.ts'
 
 /** Runs a member of the control store until the process is stopped. */
 export async function runControlMember({ values }: Invocation<typeof controlCommandOptions>): Promise<void> {
-  // A small heap costs a sixth of the CPU time under load, so use one only if memory is scarce.
+  // Keeping the heap small costs a sixth of the CPU time under load, so do it only if memory is scarce.
   if (!hasAmpleMemory(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
 
   const id = values.controlId

@@ -23,7 +23,10 @@ export function expectedMembers(cluster: ClusterContext | undefined): ExpectedMe
   return members
 }
 
-/** Returns the dependencies of `followCluster`. */
+/**
+ * Returns the dependencies of `followCluster`, which periodically collects the members' status reports,
+ * directly or through the gateway at `gatewayUrl`.
+ */
 export function clusterDeps(gatewayUrl: string, runtime: Runtime): ClusterDeps {
   return {
     clock: runtime.clock,

@@ -1,4 +1,7 @@
-/** Obtains the reports of all members for `drover status`, from the members themselves or from a gateway. */
+/**
+ * Obtains the status reports of all members for `drover status`, from the members themselves or from a
+ * gateway.
+ */
 import { resolveHost } from '#service/cluster-file/machine.ts'
 import { listNames } from '#cluster/status/problems.ts'
 import { httpRequest } from '#service/runtime/ports/http-request.ts'

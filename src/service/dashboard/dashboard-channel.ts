@@ -1,6 +1,7 @@
 /**
- * The IPC protocol between `drover dev` and its dashboard. `drover dev` announces which faults it can inject,
- * and the dashboard sends commands to trigger them. Only a child process of `drover dev` has this channel.
+ * The IPC protocol between `drover dev` and its dashboard. `drover dev` announces its *capabilities*, the
+ * faults that it can inject, and the dashboard sends commands to trigger them. Only a child process of
+ * `drover dev` has this channel.
  */
 import type { DevCapabilities } from '#cluster/status/contract.ts'
 import type { DevControl, DevCommand } from '#cluster/status/page/dev-commands.ts'
@@ -21,7 +22,8 @@ interface DevMethods {
 /**
  * Attaches the dashboard's end of the channel.
  *
- * @returns a getter for the dev controls, which are undefined until `drover dev` has sent its capabilities
+ * @returns a getter for the capabilities and the function that sends a command. It returns undefined until
+ * `drover dev` has announced its capabilities
  */
 export function connectDevControl(mailbox: ChannelMailbox): () => DevControl | undefined {
   const dev = new Channel<DashboardMethods, DevMethods>(mailbox)

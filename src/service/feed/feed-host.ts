@@ -1,4 +1,8 @@
-/** Wires up the process that hosts the embedded feed: its log on disk, its server and its retention. */
+/**
+ * Wires up the feed host, the process that stores the feed if there is no Kafka. It opens the log, which is a
+ * series of segment files on disk, serves it to other members, and deletes the records that exceed its
+ * retention limits.
+ */
 import { generationName } from '#service/runtime/feed.ts'
 import { createRuntime } from '#service/runtime/runtime.ts'
 import { runService } from '#service/runtime/lifecycle/service.ts'

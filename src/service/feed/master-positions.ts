@@ -1,6 +1,7 @@
 /**
- * Reads the feed positions of masters from their HTTP ports. Retention must keep the records that they need
- * after a restart.
+ * Reads the feed positions of masters from their HTTP ports. A master regularly saves its view of the feed in
+ * a *checkpoint* file, and after a restart reads only the later records. Whoever trims the feed must keep
+ * those records.
  */
 import { sendAdminRequest, describeAuthFailure } from '#service/runtime/ports/master-port.ts'
 import { messageOf } from '#base/lib/fault.ts'

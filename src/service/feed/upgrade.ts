@@ -1,4 +1,4 @@
-/** Decides whether a feed may switch to a newer record schema. */
+/** Decides whether a feed may switch to a newer schema, the version of its records' format. */
 import { assert } from '#base/lib/assert.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'

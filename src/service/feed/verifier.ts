@@ -1,4 +1,7 @@
-/** Validates the records of a feed, for `drover feed verify`. */
+/**
+ * Validates the records of a feed, for `drover feed verify`. A frame may be split into several records, its
+ * *parts*, and the master that appends them is their *producer*.
+ */
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { concatBytes } from '#base/lib/bytes.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'

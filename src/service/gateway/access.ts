@@ -21,7 +21,10 @@ import { followKeys } from './key-sources.ts'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import { watchFiles } from '#service/watch-files.ts'
 
-/** The inputs of access control. A worker process implements this through its primary, instead of `openAccess`. */
+/**
+ * The inputs of access control. A gateway with `--processes` serves requests in worker processes. A worker
+ * does not call `openAccess`, but gets these inputs from the gateway's main process, the primary.
+ */
 export interface Access {
   /** Undefined without `--keys`. */
   readonly accounts: Accounts | undefined

@@ -1,4 +1,7 @@
-/** Connects a gateway to servers outside the cluster: its upstreams and private relays. */
+/**
+ * Connects a gateway to servers outside the cluster: its upstreams, and the private relays that keep
+ * transactions out of the public mempool.
+ */
 import { createHttpClient } from '#base/io/node/http/client.ts'
 import type { OptionValues } from '#base/lib/options.ts'
 import type { Scope } from '#base/lib/scope.ts'

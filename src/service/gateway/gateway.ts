@@ -63,8 +63,9 @@ export async function runGateway(
     ? async () => opened
     : preparePort({ kind: 'group', name: values.id, services: ['head-switch'] }, addressed, runtime)
 
-  // Discover replicas and masters through gossip if `--join` is set, or if this gateway is a seed. A seed has no
-  // `--replicas`, but a known address through which the other members join.
+  // Discover replicas and masters through gossip if `--join` is set, or if this gateway is a seed. A seed is
+  // a gateway without `--replicas` that has a fixed internal address, which the other members can name in
+  // their `--join`.
   const isSeed = values.replicas.length === 0 && (opened ?? values.listen) !== undefined
   const discovers = values.join.length > 0 || isSeed
 
@@ -133,8 +134,8 @@ async function serveAlone(
 }
 
 /**
- * Returns the gateway's part of the process's report. It lists the voters of the gateway's group as members,
- * because gossip may not know them.
+ * Returns the gateway's part of the process's status report. It lists the voters of the gateway's group as
+ * members, because gossip may not know them.
  */
 function describeGateway(
   status: GatewayStatus | undefined,

@@ -26,7 +26,8 @@ const CHAIN_PAGE = /^\/status\/chain(?:\?block=(0x[\da-f]{64}))?$/
 /**
  * Starts listening on the public port, and on the admin port if one is set.
  *
- * @param runtime also has `access` in a worker process, where keys and certificates come from the primary
+ * @param runtime also has `access` in a worker process (`--processes`), which gets the API keys and the
+ * certificate from the gateway's main process
  * @returns the listeners, and their URLs as `http` and `admin`
  * @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed
  */
@@ -73,7 +74,7 @@ export async function openPorts(
   const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
 
-  // Open the admin port. It bypasses the guard, and also serves the usage of API keys.
+  // Open the admin port. It checks no API keys or rate limits, and also serves each key's usage at `/keys`.
   const handle = withStatusPages(runtime.collectReports)
   const handleAdmin: typeof rpc = (request) =>
     request.target === '/keys'
@@ -97,8 +98,9 @@ function createGuard(
   const costs = parseCosts(values.costs, values.forwardMethods)
   const audit = append && createAudit({ level, costs }, { clock, append })
 
-  // Share the limits of API keys with other gateways only if there is a control store. Without one, the group
-  // consists of this gateway's workers, whose limits the primary enforces.
+  // Share the limits of API keys with other gateways only if there is a control store. Without one, the
+  // gateway group consists of this gateway's own worker processes, and its main process enforces the limits
+  // for them.
   const isShared = accounts !== undefined && (values as Partial<ControlSettings>).control !== undefined
   const groupLimits = isShared ? new GroupLimits(gatewayIdOf(values), clock) : undefined
   if (groupLimits !== undefined) gateway.shareLimits(groupLimits)

@@ -1,4 +1,7 @@
-/** Starts the part of a gateway that serves requests, in the gateway's only process or in one of its workers. */
+/**
+ * Starts the part of a gateway that serves requests, in the gateway's only process or, with `--processes`, in
+ * one of its worker processes.
+ */
 import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { tracerFor } from '#service/runtime/telemetry/traces.ts'
@@ -28,7 +31,9 @@ import { checksum } from '#base/io/node/checksum/crc32c.ts'
  */
 const COMPRESSION_NICE = 10
 
-/** The directory of replicas and masters, and whether gossip fills it. */
+/**
+ * The directory, which lists the current addresses of the replicas and masters, and whether gossip fills it.
+ */
 export type MemberSources = Required<Pick<GatewayDeps, 'directory' | 'usesGossip'>>
 
 /** How a gateway's main process is connected to the cluster. */
@@ -76,7 +81,8 @@ export async function startGatewayIn(
 
   const guard = startMemoryGuard({ memory, clock, log, meter }, scope)
 
-  // With a cluster file, the lists of methods follow the changes of that file.
+  // With a cluster file, options that list methods, such as `--prefer-node`, follow the file's changes
+  // without a restart.
   let methodLists: GatewayDeps['methodLists'] = () => values
   if (values.listSource) {
     const { followOptions } = await import('#service/live-options.ts')

@@ -1,6 +1,6 @@
 /**
  * Broadcasts the peers that a replica has discovered through gossip from the main thread to its worker
- * threads.
+ * threads. These peers are the masters, and the replicas that can supply state, snapshots or old blocks.
  */
 import { BroadcastChannel } from 'node:worker_threads'
 import type { Scope } from '#base/lib/scope.ts'

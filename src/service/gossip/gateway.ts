@@ -16,7 +16,8 @@ const TREND_EVERY_MS = 10_000
 const UNLINKED_SECONDS_MAX = 60
 
 /**
- * Returns a directory of replicas and masters that tracks the gossip membership.
+ * Returns a directory, a live list of the addresses of replicas and masters, that tracks the gossip
+ * membership.
  *
  * @param status returns the gateway's status, or undefined until the gateway has started
  */
@@ -31,8 +32,9 @@ export function followDirectory(member: Member, status: () => GatewayStatus | un
     // The table also has the records that a newer member with the same name has superseded.
     const remembered = new Set([...membership.table.rows.values()].map(({ record }) => record.link))
 
-    // Keep an address that gossip no longer lists while the gateway's link to it is up. A superseded member, for
-    // example, may be a second live process with the same name. Only a forgotten member also gets a grace period.
+    // Keep an address that gossip no longer lists while the gateway's link to it is up. A superseded member,
+    // for example, may be a second live process with the same name. Once the link is down, drop a superseded
+    // member's address at once, and that of a member that gossip has forgotten after `UNLINKED_SECONDS_MAX`.
     const shouldKeep = (link: string): boolean =>
       !current.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
     const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(shouldKeep)]
@@ -85,7 +87,10 @@ function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: n
   ].some(({ address }) => address === link)
 }
 
-/** Publishes a summary of the gateway's usage samples through gossip every ten seconds. */
+/**
+ * Publishes the methods and contracts that the gateway's callers have requested most, through gossip every
+ * ten seconds. `takeSamples` returns the sampled counts since its previous call.
+ */
 export function publishTrends(
   member: Member,
   takeSamples: () => UsageCounts | Promise<UsageCounts>,

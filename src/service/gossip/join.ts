@@ -1,4 +1,7 @@
-/** Joins this process to the gossip network. Every process is a member, so any of them can be the seed of `--join`. */
+/**
+ * Joins this process to the gossip network, through its *contacts*: the addresses of known members in
+ * `--join`. Every process of the cluster takes part in gossip, so any of them can be a contact.
+ */
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import { type AddressOptions, isWildcard, withHost } from '#service/runtime/ports/addresses.ts'
@@ -79,7 +82,10 @@ export function prepareJoin(
   return Object.assign(join, { cache })
 }
 
-/** Returns gossip's part of the process's report: its conditions, and the members that can be asked for a report. */
+/**
+ * Returns gossip's part of the process's status report: its conditions, and the members that can be asked for
+ * their own reports.
+ */
 function describeGossip(member: Member): ReturnType<ReportPart> {
   return {
     conditions: member.conditions(),

@@ -1,6 +1,9 @@
 /**
  * Gossip integration of a master: announces the cluster, feed and genesis, and discovers the replicas that
  * have the full state or a snapshot.
+ *
+ * Each member describes itself in a gossip *record*, with its name, its role and the address for links. A
+ * *state server* is a replica from which the state can be copied.
  */
 import { toJsonInteger } from '#base/lib/json-integer.ts'
 import { genesisTextReader } from '#service/runtime/genesis-file.ts'
@@ -33,7 +36,10 @@ import type { FaultCode } from '#base/lib/fault-codes.ts'
 const DISCOVERY_TIMEOUT_MS = 10_000
 /** The longest wait for the other members' records before the feed's address is announced. */
 const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
-/** How long a master waits for the cluster ID from its feed before it joins gossip without a link. */
+/**
+ * How long a master waits for the cluster ID from its feed. It then joins gossip without a link address, so
+ * that it appears in the cluster's status, but gateways and replicas do not use it yet.
+ */
 const UNLISTED_MS_MAX = 3_000
 const POLL_INTERVAL_MS = 50
 
@@ -111,8 +117,13 @@ export function createMasterMember(
     },
 
     /**
-     * Returns a function that lists the members from which the local store may be filled, as a replica with the same
-     * options would. It holds a slot on one of them while `progress` returns a number and `storeScope` is open.
+     * Returns a function that lists the members from which the master's local store may be filled.
+     *
+     * A state server admits only a few copying members at once, by leasing each a *slot*. If replicas are the
+     * store's only source, this function also holds such a slot while the store needs state and `storeScope`
+     * is open.
+     *
+     * @param progress returns the share of the state that is copied, or undefined while the store needs none
      */
     findSources(
       store: Pick<StateSyncOptions, 'stateFrom' | 'stateMode'> &
@@ -148,8 +159,9 @@ export function createMasterMember(
     },
 
     /**
-     * Announces this master once the cluster ID has been read from the feed, so that another cluster never uses it.
-     * If that takes long, it first joins without a link, so that the cluster's status shows what it waits for.
+     * Announces this master once the cluster ID has been read from the feed, so that another cluster never
+     * uses it. If that takes long, it first joins without a link address, so that the cluster's status shows
+     * what it waits for.
      */
     async run(port: ProcessPort, statusSource: Master['statusSource'], signal: AbortSignal): Promise<void> {
       const { id: name, feed, genesisPath } = options
@@ -187,8 +199,8 @@ export function createMasterMember(
       member.watch(() => updateServers(member))
       joined = member
 
-      // A master that expects no members delays the rest until one joins, because offering the genesis reads the
-      // whole file.
+      // A master that expects no members announces its genesis and its feed only once one has joined, because
+      // offering the genesis reads the whole file.
       if (genesisPath !== undefined && !expectsMembers) {
         const found = Promise.withResolvers<void>()
         member.watch(() => {

@@ -1,4 +1,7 @@
-/** `drover status --members`: queries one gossip member for its settings and trends, without joining the cluster. */
+/**
+ * `drover status --members`: queries one gossip member, without joining the cluster. The member returns the
+ * settings that all members share, and the trends: the methods and contracts that callers request most.
+ */
 import { checkGossipAddress } from './join.ts'
 import { resolveSecret, type SecretSettings } from '#service/runtime/credentials/secret.ts'
 import { type TlsSettings, transportFor } from '#service/runtime/credentials/tls.ts'

@@ -1,6 +1,10 @@
 /**
  * Gossip integration of a replica: discovers whatever its options leave unset. That can be the feed, the
  * genesis, the masters, and the members that serve the full state or a snapshot.
+ *
+ * Each member describes itself in a gossip *record*, with its name, its role and what it serves. A *state
+ * server* is a replica from which the state can be copied. It admits only a few copying replicas at once, by
+ * leasing each of them a *slot*.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
@@ -49,7 +53,7 @@ const POLL_INTERVAL_MS = 50
  * cached feed address may then start without an announcement.
  */
 const DISCOVERY_TIMEOUT_MS = 10_000
-/** Longest wait for the member records to be synced. */
+/** The longest wait for the other members' records to arrive. */
 const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
 /** The file in the data directory that holds a genesis fetched from another member. */
 const GENESIS_FILE = 'fetched-genesis.json'
@@ -87,9 +91,11 @@ interface DiscoveryPlan {
 
 /**
  * Joins gossip as a replica, waits until the missing options have been discovered, and then keeps the
- * replica's readiness, state and snapshots announced. Without `--join` it only announces, and discovers nothing.
+ * replica's readiness, state and snapshots announced. Without `--join` it only announces, and discovers
+ * nothing.
  *
- * @throws Fault handshake/* if all contacts reject this replica, and the Faults of `Join`
+ * @param configured has `isUnlisted` set if gateways must not route requests to this replica
+ * @throws Fault handshake/* if all members in `--join` reject this replica, and the Faults of `Join`
  */
 export async function joinAsReplica(
   configured: ConfiguredOptions & { readonly isUnlisted: boolean; readonly isTemporary?: boolean },
@@ -199,7 +205,8 @@ class ReplicaGossip {
     offerSnapshots(snapshots, member, this.#runtime)
     member.watch(() => member.announce({ isComplete: this.#isComplete() || undefined }))
 
-    // Report that the full state is awaited only while it has a source, so that a rollout does not wait in vain.
+    // Report that the replica awaits the full state only while it has a source for it. A rollout waits for a
+    // replica that reports this, and would otherwise wait in vain.
     if (syncsState)
       member.watch(() => sharedStatus.setAwaitsState(!this.#isComplete() && this.#canGetState()))
   }
@@ -231,7 +238,10 @@ class ReplicaGossip {
     return [...this.#configured.stateFrom, ...discovered]
   }
 
-  /** Reads the progress of state sync, updates the election, and announces what state this replica can serve. */
+  /**
+   * Reads the progress of state sync, decides again whether this replica or another downloads from the node,
+   * and announces what state this replica can serve.
+   */
   #announceSyncProgress(): void {
     const { clock, meter } = this.#runtime
     this.#syncedRatio = meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
@@ -307,11 +317,12 @@ class ReplicaGossip {
 }
 
 /**
- * Returns the `--state` mode to use: the configured one, or one that needs no node if the replica knows no way to reach
- * a node.
+ * Returns the `--state` mode to use. That is the configured one, unless the replica uses gossip and knows no
+ * way to reach a node: no master, enode or reth database. It then copies the state only from replicas if the
+ * configured mode allows that, and otherwise fetches keys on demand.
  *
- * @param masters the configured or discovered masters. There are none if they all follow dev nodes, or if discovery was
- *   skipped for a feed that starts at genesis.
+ * @param masters the configured or discovered masters. There are none if they all follow dev nodes, or if
+ * discovery was skipped for a feed that starts at genesis.
  */
 function chooseStateMode(
   configured: ConfiguredOptions,
@@ -328,9 +339,12 @@ function chooseStateMode(
 /**
  * Decides whether to discover snapshots through gossip.
  *
- * A replica with `--snapshots` does so if that option lists `gossip`, or, unless it has a genesis, as a fallback for the
- * listed locations. Any other replica does so unless an option selects the source of its state, or it has no use for a
- * snapshot because it keeps all state history or only an index.
+ * A replica with `--snapshots` does so if that option lists `gossip`. If it has no genesis, it does so in any
+ * case, as a fallback for the listed locations.
+ *
+ * A replica without `--snapshots` does so if `--state` is `from-replicas` and `--state-from` is not set. The
+ * exceptions are replicas that cannot use a snapshot: one that keeps all state history, and one with `--serve
+ * index`, which stores no state.
  */
 async function shouldDiscoverSnapshots(
   configured: ConfiguredOptions,
@@ -396,10 +410,11 @@ async function fillOptions(
 }
 
 /**
- * Returns the chain configuration that the masters announce, or after `untilMs` the one that an earlier run cached.
+ * Returns the chain configuration that the masters announce, or after `untilMs` the one that an earlier run
+ * cached.
  *
  * @returns undefined to keep waiting, or `unknown` to start with the configured options alone
- * @throws Fault handshake/* if all contacts reject this replica
+ * @throws Fault handshake/* if all members in `--join` reject this replica
  */
 function pollChain(
   configured: ConfiguredOptions,

@@ -1,4 +1,8 @@
-/** Announces the snapshots that a member can serve in its member record, and keeps that list up to date. */
+/**
+ * Announces through gossip which snapshots a member can serve, and keeps that list up to date. The member
+ * keeps them in a *repository*, a directory of chunks and *manifests*. A manifest lists the chunks of one
+ * snapshot.
+ */
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import type { Member } from '#cluster/gossip/member.ts'

@@ -1,6 +1,10 @@
 /**
  * Builds the dependencies of a master's follower, which is the part that follows the node and publishes its
- * blocks: its options, the feed, the executor thread, the data directory and the sources of state.
+ * blocks. These are its options, the feed, the executor thread that executes blocks, the data directory and
+ * the sources of state.
+ *
+ * The data directory holds the master's *checkpoint*: its saved view of the feed, with which a restart reads
+ * only the newer records.
  */
 import { MessageChannel } from 'node:worker_threads'
 import type { Invocation } from '#service/cluster-file/machine.ts'
@@ -54,8 +58,9 @@ export function followerOptions(values: MasterOptions & FeedSettings): FollowerO
 }
 
 /**
- * Validates the feed's options, and returns a function that opens the feed. With `--snapshots`, that function
- * first restores the master's checkpoint from a snapshot if necessary, once.
+ * Validates the feed's options, and returns a function that opens the feed. With `--snapshots`, the first
+ * call of that function also restores the master's checkpoint from a snapshot, if the master needs one to
+ * join the feed.
  */
 export function masterFeedOpener(values: Values, runtime: Runtime): FollowerDeps['openLog'] {
   const openerFor = (chainId: bigint): FeedOpener =>

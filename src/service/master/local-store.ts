@@ -1,6 +1,7 @@
 /**
  * Hosts a master's local store. Its directory is a replica's data directory, and a replica's applier and
- * state sync threads write it, so it is filled, proven, repaired and kept in sync by the same code.
+ * state sync threads write it. The same code as in a replica therefore fills it, checks it against the state
+ * root, repairs it and keeps it in sync with the feed.
  */
 import { existsSync, globSync, lstatSync, renameSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -61,7 +62,8 @@ type Settings = MasterOptions &
   LogSettings
 
 /**
- * Creates the host of the local store, or returns undefined if this master can never have one.
+ * Creates the host of the local store, through which the master starts the store, deletes it, and checks
+ * whether it has a source and enough disk space. Returns undefined with `--local-proving off`.
  *
  * @throws Fault options/invalid, peer/address
  */

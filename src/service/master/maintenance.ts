@@ -1,4 +1,8 @@
-/** The operator's side of a maintenance lease: acquires it from a master, runs a command under it, and ends it. */
+/**
+ * The operator's side of a *maintenance lease*, the cluster's permission for one node to stall, as it does
+ * during a restart. This module acquires the lease from the node's master, runs a command under it, and ends
+ * it.
+ */
 import { sendAdminRequest, describeAuthFailure } from '#service/runtime/ports/master-port.ts'
 import { spawn } from 'node:child_process'
 import { constants } from 'node:os'
@@ -45,8 +49,8 @@ export async function acquireLease(
   let lastMessage = ''
 
   for (;;) {
-    // Retry if the master is unreachable, because it may be restarting. If it granted a lease and the response was
-    // lost, it revokes that lease, because nobody reports on it.
+    // Retry if the master is unreachable, because it may be restarting. If it granted a lease and the
+    // response was lost, the master revokes that lease, because no status request reports it as in use.
     const response = await master.post(request).catch((error: unknown) => {
       if (faultCode(error) !== 'maintain/no-master') throw error
       return error as Fault

@@ -9,8 +9,9 @@ import { fromHex } from '#base/lib/bytes.ts'
 import { CHECKPOINT_FILE, decodeCheckpoint } from '#master/publish/checkpoint.ts'
 
 /**
- * Returns the format of `trace_*` responses in the previous generation, or undefined if this master cannot
- * read its checkpoint of that generation.
+ * Returns the format of `trace_*` responses in the previous generation. It is read from this master's
+ * checkpoint of that generation, the file with its saved view of the feed. Returns undefined if that file
+ * cannot be read.
  */
 export function previousTraceFormat(dataPath: string, generation: number): TraceFormat | undefined {
   const path = join(generationPath(dirname(dataPath), generation - 1), CHECKPOINT_FILE)

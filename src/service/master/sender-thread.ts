@@ -1,4 +1,7 @@
-/** The thread that recovers the senders of transactions ahead of a master's executor. */
+/**
+ * The thread that recovers the senders of a block's transactions, while a master's executor thread executes
+ * that block. It writes them to shared memory, and the executor recovers only those that are not there yet.
+ */
 import { availableParallelism } from 'node:os'
 import type { SenderMethods } from '#service/master/workers/senders.ts'
 import type { Scope } from '#base/lib/scope.ts'

@@ -25,7 +25,7 @@ interface Expectation {
   readonly text: string
   /** The server is usually someone else's, so it is not probed if it uses TLS. */
   readonly isExternal?: true
-  /** The port expects Drover's handshake, not HTTP. */
+  /** The port expects the handshake with which members connect to each other, not HTTP. */
   readonly isHandshake?: boolean
 }
 
@@ -65,7 +65,10 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
   },
 }
 
-/** Returns the expectation for an option that must point at a Drover port of this kind, or of one of the others. */
+/**
+ * Returns the expectation for an option that must point at a Drover port of the kind `kind`, or of a kind in
+ * `others`.
+ */
 function drover(kind: PortKind, ...others: readonly PortKind[]): Expectation {
   return {
     accepts: [kind, ...others],
@@ -75,10 +78,12 @@ function drover(kind: PortKind, ...others: readonly PortKind[]): Expectation {
 }
 
 /**
- * Probes all addresses in the options concurrently, for at most a second.
+ * Probes all addresses in the options concurrently, for at most a second, and throws if an option cannot
+ * work.
  *
- * A wrong address is only logged if the option has others, so that one stale entry in a list cannot prevent a restart.
- * The same holds for a default, which the command may not use.
+ * An option cannot work if all of its addresses point at the wrong kind of port. If only some do, they are
+ * logged, so that one stale entry in a list cannot prevent a restart. A wrong default is only logged too,
+ * because the command may not use it.
  *
  * @throws Fault options/wrong-port
  */
@@ -115,8 +120,8 @@ function addressesIn(value: string | readonly string[] | undefined, kind: Addres
     case 'control-members':
       return items.map((item) => item.slice(item.indexOf('=') + 1))
     case 'snapshots':
-      // Keep each location that is not a peer as an empty address, which passes the check. A wrong peer is
-      // then only logged, because the option has an alternative.
+      // Only a `peer:ADDRESS` location can be probed. Keep each directory or bucket as an empty address,
+      // which passes the check. A wrong peer is then only logged, because the option has an alternative.
       return items.map((item) => (item.startsWith('peer:') ? item.slice('peer:'.length) : ''))
     default:
       return items

@@ -1,4 +1,7 @@
-/** Adapts option tables to commander, which splits the command line into flags and operands. */
+/**
+ * Adapts Drover's option tables, which declare each command's flags, to the `commander` package, which splits
+ * the command line into flags and operands.
+ */
 import { Command, CommanderError, Option } from 'commander'
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionSpec, OptionTable } from '#base/lib/options.ts'

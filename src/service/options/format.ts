@@ -14,7 +14,10 @@ export function formatValue(spec: OptionSpec, value: unknown): string {
   return formatText(spec, String(value))
 }
 
-/** Formats a horizon as a text that `parseHorizon` accepts. */
+/**
+ * Formats a horizon, which is a limit on history in blocks, time or bytes, as a text that `parseHorizon`
+ * accepts.
+ */
 function formatHorizon(horizon: Horizon): string {
   if (horizon.kind === 'all') return 'all'
 

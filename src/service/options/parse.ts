@@ -1,6 +1,6 @@
 /**
- * Resolves an option table to typed values, and records the origin of each. In order of precedence, the sources are
- * flags, the environment, the cluster file and the default.
+ * Resolves an option table, the declaration of a command's options, to typed values, and records the origin
+ * of each. In order of precedence, the sources are flags, the environment, the cluster file and the default.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#base/lib/options.ts'

@@ -1,10 +1,14 @@
 /**
  * Opens the LMDB stores of a data directory, and handles damage at the read that finds it. Each of these
- * stores can be refilled from its sources.
+ * stores can be refilled, from the feed, a snapshot, other replicas or a node.
  *
- * Any process that finds damage marks the store (store/lmdb/set-aside.ts). In a replica, the read also never
- * returns: its thread blocks, and the process ends. No `catch` block or cache can therefore turn damage into
- * a result, and gateways and peers fail over as after any crash.
+ * Any process that finds damage *marks* the store, by writing a marker file into its directory
+ * (store/lmdb/set-aside.ts). The next writer that opens a marked store moves its data file aside, and starts
+ * with an empty one.
+ *
+ * In a replica, the read that finds the damage also never returns: its thread blocks, and the process ends.
+ * No `catch` block or cache can therefore turn damage into a result, and gateways and peers fail over as
+ * after any crash.
  */
 import { statSync } from 'node:fs'
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads'

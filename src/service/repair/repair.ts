@@ -2,9 +2,12 @@
  * Repairs the data directory of a replica, or the local store of a master
  * (docs/concepts/failures.md#damaged-files).
  *
- * The unit of repair is one store or one snapshot chunk, which is refilled from its ordinary sources. This
- * module sets damaged stores aside before any thread opens them. It then runs the scrub (a slow read of all
- * files), reacts to the damage that other threads and processes have marked, and reports `store/damaged`
+ * The unit of repair is one store or one snapshot chunk, which is refilled from the sources that first filled
+ * it. A thread or process that finds damage in a store leaves a *marker* file there. This module *sets aside*
+ * each marked store before any thread opens it, which means that it moves the data file away and lets an
+ * empty store take its place.
+ *
+ * It then runs the *scrub*, a slow read of all files, reacts to new markers, and reports `store/damaged`
  * until the repair is complete.
  */
 import { existsSync } from 'node:fs'
@@ -125,7 +128,10 @@ async function watch(options: RepairOptions, deps: RepairDeps, signal: AbortSign
   }
 }
 
-/** Deletes a store's damaged files once a source is replacing them, and ends its repair once it is complete. */
+/**
+ * Advances the repair of one store. It deletes the damaged files once a source is refilling the new store,
+ * and ends the repair once that store is complete and those files are gone.
+ */
 async function advanceRepair(path: string, options: RepairOptions, deps: RepairDeps): Promise<void> {
   const { status } = deps
   const copied = copiedShare(path, options, deps)
@@ -133,8 +139,8 @@ async function advanceRepair(path: string, options: RepairOptions, deps: RepairD
   // Keep the damaged files until there is evidence of a source: the new store has opened, or has run out of
   // disk space. Neither happens to an empty store without a source.
   const hasSource = copied > 0 && (status.sequence() > 0 || status.conditions().includes('store/disk-low'))
-  // Keep those of an archive unless the feed is untrimmed, because nothing else can restore its state history.
-  // Discarding that history is left to the operator.
+  // An archive is a store that keeps all state history. Keep its damaged files unless the feed is untrimmed,
+  // because nothing else can restore that history. Discarding it is left to the operator.
   const isArchive = options.horizon.kind === 'all' && path === join(options.dataPath, 'store')
   const canBeRefilled = hasSource && (!isArchive || status.feedRetention()?.first === 0)
   if (canBeRefilled) await Promise.allSettled(setAsideFiles(path).map((file) => rm(file)))
@@ -161,7 +167,8 @@ function copiedShare(path: string, directory: Directory, { meter, status }: Repa
 async function runScrub(data: ScrubThreadData, deps: RepairDeps, signal: AbortSignal): Promise<void> {
   const { status, clock, log, scope } = deps
 
-  // Wait until the applier has published a sequence number, because the writers must open their stores first.
+  // Wait until the applier has opened its store, because the writers must open their stores first. The
+  // applier shows that by publishing the sequence number of a commit.
   do await clock.sleep(SCRUB_DELAY_MS, signal)
   while (status.sequence() === 0)
 

@@ -1,14 +1,14 @@
 /**
  * Paces the scrub, which reads all stored files to find damage, so that it takes a bounded share of the
- * disk's bandwidth.
+ * disk's bandwidth. A *pass* is one complete read of one store or directory.
  */
 import { hasFaultCode, messageOf } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 
 /**
- * The read rate of the scrub, for all stores of a process together. 4 MB/s is about 1,000 reads a second, and
- * a terabyte in three days.
+ * The read rate of the scrub, for all stores of a process together. 4 MB/s is about 1,000 reads of 4 KB pages
+ * a second, and a terabyte in three days.
  */
 const BYTES_PER_MS = 4_000
 /** The pause after a pass is `factor` times the duration of that pass, within these bounds. */
@@ -38,7 +38,8 @@ export function repeatPasses(
   passes: readonly Pass[],
   { clock, log, scope }: Pick<Runtime, 'clock' | 'log' | 'scope'>,
 ): void {
-  // All passes share one read rate: each step waits until the bytes read so far are due.
+  // All passes share one read rate. After each step, a pass waits until the time that all bytes read so far
+  // would have taken at that rate.
   let busyUntilMs = 0
   const pace = (bytes: number): Promise<void> => {
     const nowMs = clock.nowMs()

@@ -1,7 +1,7 @@
 /**
- * The scrub: reads a whole store or chunk directory, so that damage is found even in data that nothing else
- * reads. The storage layer checks each read and reports damage. A cursor file in the same directory lets a
- * pass continue after a restart.
+ * The scrub: reads a whole store or a directory of snapshot chunks, so that damage is found even in data that
+ * nothing else reads. The storage layer checks each read and reports damage. One complete read is a *pass*. A
+ * cursor file in the same directory lets a pass continue after a restart.
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -85,7 +85,10 @@ export function* scanStore(kv: Pick<KeyValue, 'read'>, cursor = ''): Generator<S
   }
 }
 
-/** Reads every manifest and chunk of a replica's snapshot directory, and collects the faults of the damaged ones. */
+/**
+ * Reads every chunk of a replica's snapshot directory, and every manifest, the file that lists a snapshot's
+ * chunks. It adds the faults of the damaged ones to `faults`.
+ */
 export async function* scanChunks(
   local: Repository,
   cursor = '',

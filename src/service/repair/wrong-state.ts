@@ -1,9 +1,10 @@
 /**
  * Replaces a replica's store whose own rows do not match the state root, in the same way as a damaged store.
+ * A marker file in the store's directory records the stage and the reason of such a repair.
  *
  * The sources of the new store may supply the same wrong value. Until the replica's trie has verified the new
- * store, the replica therefore serves no state from it, and does not replace it again. The repair's marker
- * file records this unverified status by holding `REASON`, because that file survives the replacement of the
+ * store, the replica therefore serves no state from it, and does not replace it again. The marker file
+ * records this unverified status by holding `REASON`, because that file survives the replacement of the
  * store.
  */
 import { writeFileSync } from 'node:fs'
@@ -42,7 +43,10 @@ export function acceptReplacement(path: string): void {
     ifPossible(() => writeFileSync(join(path, stage), 'the previous store did not match the state root'))
 }
 
-/** Returns the marker files which show that the store is a replacement that the trie has not verified yet. */
+/**
+ * Returns the stages whose marker files show that the store is a replacement that the trie has not verified
+ * yet.
+ */
 function stagesAwaitingTrie(path: string): string[] {
   return STAGES.filter((stage) => repairReason(path, stage) === REASON)
 }

@@ -1,6 +1,9 @@
 /**
- * The threads that prepare ranges of blocks for backfill. They start on demand and run at low priority. No range
- * has a deadline, so a starved thread only slows backfill down. A thread that fails is replaced for the next range.
+ * The threads of backfill, which fills a replica's block history with older blocks. A thread *prepares* a
+ * range of blocks: it fetches and verifies them, and encodes the rows that the applier then stores.
+ *
+ * The threads start on demand and run at low priority. No range has a deadline, so a starved thread only
+ * slows backfill down. A thread that fails is replaced for the next range.
  */
 import { availableParallelism } from 'node:os'
 import type { BackfillThreadData, BackfillMethods } from '#service/replica/workers/backfill.ts'
@@ -14,7 +17,8 @@ import { ThreadPool } from '#service/runtime/threads/thread-pool.ts'
 
 /**
  * The most backfill threads. Storing a range's rows takes the applier about a sixth of the time that a thread
- * needs to prepare them, and the applier must keep most of its time for new blocks.
+ * needs to prepare them. Four threads can thus occupy 4 / 6 of the applier's time, and it needs the rest for
+ * new blocks.
  */
 const THREADS_MAX = 4
 /**

@@ -1,6 +1,7 @@
 /**
- * Starts the block backfill (`--block-history`). The applier thread coordinates the backfill, because it is
- * the only writer of the store.
+ * Starts the backfill, which fetches the older blocks that a replica's block history should have
+ * (`--block-history`). The applier thread coordinates the backfill, because it is the only writer of the
+ * store.
  */
 import type { FeedSettings } from '#service/runtime/feed.ts'
 import { waitForTick } from '#base/io/ticks.ts'

@@ -1,6 +1,7 @@
 /**
- * Checks a stopped data directory: reads every table and chunk, and then recomputes the state root from the flat state.
- * Damage is marked, so that the next start repairs it.
+ * Checks the data directory of a stopped replica or master. It reads every table and chunk, and then
+ * recomputes the state root from the stored accounts and slots. A damaged file is marked as such, so that the
+ * next start repairs it.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -66,7 +67,8 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
       'the files are intact, but there is no state root to check: a replica with --serve index stores no state',
     )
 
-  // The check of a store with the full state reads its tables directly, so all changes must be in them.
+  // The check of a store with the full state reads its tables directly. Recent changes are kept in separate
+  // diff layers, so merge those into the tables first.
   if (!store.hasPartialState()) store.flushDiffLayers()
 
   const progress = startProgress(process.stderr)
@@ -79,7 +81,8 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
       ),
   }
 
-  // Recompute the state root from wherever the store keeps its state: a snapshot, synced state or its own tables.
+  // Recompute the state root from wherever the store keeps its state: a snapshot, the database that state
+  // sync has filled, or its own tables.
   let result: CheckResult
   if (withView(store, (view) => view.baseMarker())) {
     const stateDeps = { kv, base: openLocalChunks(values), scratch: deps.scratch() }
@@ -120,7 +123,11 @@ async function checkFiles(values: OptionValues<typeof checkOptions>): Promise<vo
   if (faults[0] !== undefined) throw faults[0]
 }
 
-/** Checks a store whose base layer is a snapshot. @throws Fault snapshot/* */
+/**
+ * Recomputes the state root of a store whose base state is a snapshot, and compares it with the head's.
+ *
+ * @throws Fault snapshot/*
+ */
 async function checkSnapshotBacked(
   store: Store,
   deps: Omit<StateDeps, 'copy' | 'step'>,

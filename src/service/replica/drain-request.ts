@@ -1,7 +1,8 @@
 /**
- * Asks a running replica to drain, without opening a port. The sender writes the command to a file
- * in the data directory and sends SIGUSR2, so it needs permission to signal the process. The pid comes from a
- * lock file that the replica holds, so the signal never reaches another process that has reused the pid.
+ * Asks a running replica to drain, which means to finish its open requests and exit. This needs no port. The
+ * sender writes the command to a file in the data directory and sends SIGUSR2, so it needs permission to
+ * signal the process. The pid comes from a lock file that the replica holds, so the signal never reaches
+ * another process that has reused the pid.
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,8 +16,8 @@ import { replaceFile } from '#base/io/node/disk/small-file.ts'
 const COMMAND = 'drain'
 const SIGNAL = 'SIGUSR2'
 /**
- * How long the sender waits for the replica to exit. It is longer than the drain notice, the drain and the
- * shutdown together.
+ * How long the sender waits for the replica to exit. It covers three steps: the time for which the replica
+ * still accepts requests, the time to finish the open ones, and the shutdown.
  */
 const COMMAND_TIMEOUT_MS = 120_000
 const POLL_INTERVAL_MS = 50

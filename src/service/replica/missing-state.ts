@@ -31,7 +31,7 @@ const POOLED_BYTES_MAX = 4 * 1024 * 1024
 export interface MissingStateFetcher {
   /** Creates a port on which one thread reports missing keys. That thread must close it. */
   connect(): MessagePort
-  /** Creates the state supplier for one call, which waits for the state that it is missing. */
+  /** Creates the supplier with which one call fetches the state that it lacks, and waits for that state. */
   readonly supply: (account: FetchAccount) => StateSupplier
   /** Replaces the addresses of the complete replicas. */
   setPeers(addresses: readonly string[]): void
@@ -55,7 +55,8 @@ export function startMissingStateFetcher(
   const { clock, log, meter, scope } = runtime
 
   // An on-demand replica on a feed from genesis can fetch from complete replicas even if it has no masters.
-  // That is the case with a dev node, whose masters are never a source of state.
+  // It has none with a dev node, because such a node can change its state without a block, so its masters are
+  // never a source of state.
   const hasPeers = replica.isOnDemand && replica.genesisPath !== undefined
   if (replica.masters.length === 0 && !hasPeers) return undefined
 

@@ -17,7 +17,8 @@ import { openSyncedStateReader } from './synced-state.ts'
  * Returns a function that opens the store, which must not be called before the applier has created the store.
  * The store is closed with the scope.
  *
- * @param hasBase whether the replica fetches missing state from masters into a base store
+ * @param hasBase whether the replica fetches missing state on demand. The store then also reads the separate
+ * database that caches the fetched keys
  */
 export function storeOpener(
   options: Pick<ReplicaOptions, 'dataPath'> &

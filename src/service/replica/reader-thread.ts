@@ -1,6 +1,7 @@
 /**
- * Starts the threads that read the feed ahead of an applier that is far behind. They end when the applier has
- * caught up.
+ * Starts the threads that read the feed ahead of an applier that is far behind. They decode records into a
+ * read-ahead buffer of limited size, from which the applier takes them. They end when the applier has caught
+ * up.
  */
 import { MessageChannel } from 'node:worker_threads'
 import type { ReaderThreadData } from '#service/replica/workers/reader.ts'

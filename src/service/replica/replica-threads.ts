@@ -1,8 +1,9 @@
 /**
- * Starts and connects the threads of a replica: the applier, state sync, compute and RPC threads.
+ * Starts and connects the threads of a replica: the applier, state sync, compute and RPC threads. The main
+ * thread runs the *compute queue*, which assigns the calls that RPC threads offload to the compute threads.
  *
- * Each RPC thread has a channel for its share of the internal port's sockets, a mailbox to the applier, a mailbox to the
- * compute queue, and a port for its metrics.
+ * Each RPC thread has four connections. It receives its share of the internal port's sockets from the main
+ * thread, exchanges messages with the applier and with the compute queue, and sends its metrics.
  */
 import { availableParallelism, totalmem } from 'node:os'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -48,8 +49,8 @@ const COMPUTE_HEAP_MB = 512
  */
 const COMPUTE_YOUNG_MB = 3
 /**
- * The limits of an RPC thread's young generation: a size in MB, and a share of the process's memory, which
- * applies if that is small. A larger young generation saves no CPU.
+ * The limits of an RPC thread's young generation: a size in MB, and a share of the process's memory. The
+ * lower of the two applies. A larger young generation saves no CPU.
  */
 const RPC_YOUNG = { mbMax: YOUNG_GENERATION_MB, share: 0.02 }
 
@@ -119,7 +120,8 @@ export async function startReplicaThreads(
   // first (store/lmdb), so the other threads wait for a message from the applier.
   const data = { options: replica, sharedStatus, memory: options.memory }
   const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
-  // Wait for the state sync thread, because it is the writer of the synced state and must open it first.
+  // Wait for the state sync thread. It is the writer of the database into which the full state is downloaded,
+  // and must open that database first.
   await stateSyncThread?.started
 
   const { address, localAddress } = options.internalPort

@@ -69,8 +69,8 @@ export async function runReplica({
   const { log, scope } = runtime
   if (given.dataPath === undefined) log.info('using a temporary directory', { path: dataPath })
 
-  // Accept the outcomes of this machine's scheduled jobs from the supervisor, because the replica reports
-  // them in its status.
+  // The supervisor, `drover run`, sends the outcomes of this machine's scheduled snapshot jobs. Record them,
+  // because the replica reports them in its status.
   if (process.connected)
     new Channel<JobReporterMethods>(createProcessMailbox(process)).serve({
       recordJob: (result) => recordJob(...result),

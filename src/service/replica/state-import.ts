@@ -1,9 +1,11 @@
 /**
- * Gives a replica the full state from a dump (docs/reference/state-dump.md).
+ * Gives a replica the full state from a dump, a set of JSON files with reth's state tables
+ * (docs/reference/state-dump.md).
  *
- * An import stages the dump in a database of its own, computes its state root, finds the block with that root
- * and waits until it is finalized. It then renames the database, and the replica's state sync loads it from
- * there. It never writes to the replica's store, and may be killed at any point.
+ * An import first loads the dump into a *staging* database of its own. It computes the state root, finds the
+ * block with that root, and waits until that block is finalized. It then renames the database, and the
+ * replica's state sync loads it from there. It never writes to the replica's store, and may be killed at any
+ * point.
  */
 import { existsSync, readdirSync, readFileSync, renameSync, rmdirSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -186,8 +188,9 @@ async function verify(
       rmSync(join(paths.staging, ORIGIN_FILE), { force: true })
       resetStaging(staging)
 
-      // Check that the state fits twice, because the replica copies it from the staging database. The
-      // existing files of both databases count towards that space, because they are reused.
+      // Check that the state fits on the disk twice: once in the staging database, and once in the database
+      // into which the replica copies it. The existing files of both count towards that space, because they
+      // are reused.
       const { stateBytes } = estimateStore(store.identity()?.genesisHash ?? '')
       let bytes = 0
       for (const path of [paths.staging, syncedStatePath(values)])
@@ -263,8 +266,9 @@ async function waitUntilLoaded(store: Store, values: Values): Promise<void> {
         'the dump is verified. The replica is stopped or runs without state sync, and loads it at its next start',
       )
 
-    // If the dump is gone but the state is incomplete, the replica has discarded the dump. Draw no such conclusion
-    // during a commit of several transactions, in which the store reports no synced state.
+    // If the dump is gone but the state is incomplete, the replica has discarded the dump. Do not conclude
+    // that while `catchingUpTo` is set. The applier is then in a commit of several transactions, during which
+    // the store reports none of the loaded state.
     const wasDiscarded =
       !hasDump && withView(store, (view) => view.catchingUpTo === undefined && loadedShare(store) < 1)
     if (wasDiscarded)

@@ -1,6 +1,6 @@
 /**
- * Opens two directories in a replica's data directory: `synced-state`, which holds the full state from before
- * the feed began, and `state-import`, through which a dump reaches the replica.
+ * Opens two directories in a replica's data directory. `synced-state` holds the full state from before the
+ * feed began. `state-import` receives a dump, an export of reth's state tables, from `drover state import`.
  */
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -24,8 +24,9 @@ export function syncedStatePath({ dataPath }: DataDirOptions): string {
 }
 
 /**
- * Returns the directories of an import. `drover state import` renames `staging` to `verified`, which the replica
- * loads and removes. `root` remains, and makes the replica serve its state even without state sync options.
+ * Returns the directories of an import. `drover state import` writes the dump to `staging`, and renames that
+ * to `verified` once it matches a state root. The replica loads and removes `verified`. The parent directory
+ * `root` remains, and makes the replica serve its state even without state sync options.
  */
 export function importPaths({ dataPath }: DataDirOptions) {
   const root = join(dataPath, 'state-import')
@@ -104,7 +105,8 @@ export function openSyncedState(
   })
   scope.defer(() => kv.close())
 
-  // Read the marker, only because that throws if the database has an unsupported format.
+  // Read the row that records the progress of state sync, only because that throws if the database has an
+  // unsupported format.
   reading(kv, readSyncMarker)
   return kv
 }

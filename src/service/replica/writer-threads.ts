@@ -55,7 +55,10 @@ export function downloadsState(options: ApplierThreadData['options']): boolean {
   return syncsState(options) || (usesSnapshots(options) && !options.isOnDemand)
 }
 
-/** Checks whether the replica gets the full state through state sync: from a node, another replica or a dump. */
+/**
+ * Checks whether the replica gets the full state through state sync: from a node, another replica, or a dump
+ * that `drover state import` has read.
+ */
 function syncsState(options: ApplierThreadData['options']): boolean {
   if (options.isOnDemand) return false
   return isStateSyncEnabled(options) || options.found?.state !== undefined || hasImported(options)

@@ -1,4 +1,8 @@
-/** Decides which changes of the cluster file restart a process, and which of those may interrupt the run of a scheduled job. */
+/**
+ * Decides which changes of the cluster file restart a process, and which of those may interrupt the run of a
+ * scheduled job. The two jobs are `snapshot`, which takes snapshots, and `retain`, which trims the feed
+ * behind them.
+ */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { tryReadText } from '#base/io/node/memory/cgroup.ts'
 import { type Process, snapshotOptions } from '#service/cluster-file/processes.ts'
@@ -11,8 +15,8 @@ import { liveMasterOptions } from '#master/options.ts'
  */
 const CREDENTIAL_FILES = /^(.*(secret|token)-file|(tls|etcd|kafka)-(cert|key|ca)|engine-jwt)$/
 /**
- * The flags whose change needs no restart. The gossip seeds matter only at the start, and a gateway or a
- * master reloads the other options while it runs.
+ * The flags whose change needs no restart. The gossip seeds in `--join` matter only at the start. The other
+ * flags, such as `--prefer-node`, are reloaded by a gateway or a master while it runs.
  */
 const WITHOUT_RESTART = [
   'join',
@@ -50,7 +54,10 @@ export function fingerprintOf({ role, machine, args, options }: Process): string
   return JSON.stringify([role, machine, args, values.sort()])
 }
 
-/** Returns true if a job may finish its run, which can take a day, before `file` restarts it or moves it to another machine. */
+/**
+ * Returns true if a job may finish its current run, which can take a day, before the changed `file` restarts
+ * it or moves it to another machine. It may unless one of its `INTERRUPTING` flags has changed.
+ */
 export function mayFinishRun({ role, machine, options }: Process, file: ClusterFile): boolean {
   if (role !== 'snapshot' && role !== 'retain') return false
 

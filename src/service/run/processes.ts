@@ -1,7 +1,11 @@
 /**
- * Supervises the processes of a cluster file, for `drover run` and `drover dev`. Each is started as
- * `drover ROLE --config FILE --machine NAME` and gets the accepted text of the file in a variable, so
- * no secret appears on a command line. They stop one after another, each before those that it depends on.
+ * Supervises the processes of a cluster file, for `drover run` and `drover dev`. Each is started as `drover
+ * ROLE --config FILE --machine NAME`. It gets the last valid text of the file in an environment variable, so
+ * no secret appears on a command line. The processes stop one after another, each before those that it
+ * depends on.
+ *
+ * Two of them are *scheduled jobs*, which are idle between their runs: `snapshot` takes snapshots, and
+ * `retain` trims the feed behind them.
  */
 import type { ChildProcess } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
@@ -43,7 +47,10 @@ interface Settings {
 /** A supervised process. */
 export interface Running {
   readonly process: Process
-  /** The result of `fingerprintOf` when the process was started. */
+  /**
+   * A text that identifies the options and credentials with which the process was started. If it changes, the
+   * process needs a restart.
+   */
   readonly fingerprint: string
   readonly child: Child
   /** The state that a scheduled job has last reported. */
@@ -214,8 +221,9 @@ function isSame(a: Process, b: Pick<Process, 'role' | 'machine'>): boolean {
 }
 
 /**
- * Returns the name of a process in logs. That is its role or, if all machines share one host and the supervisor may
- * therefore run a role several times, its id. A default id is not used where the role alone is unambiguous.
+ * Returns the name of a process in logs, which is usually its role. If all machines share one host, the
+ * supervisor may run a role several times, so the name is the process's id. Even then, a role that runs only
+ * once is named by its role, unless the file sets its id.
  */
 function nameOf({ role, machine, options }: Process, { hosts }: ClusterFile): string {
   if (!isOneHost(hosts)) return role

@@ -38,8 +38,9 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
     return { machine: machine.name }
   }
 
-  // A reload finds this machine by its name. Machines that were merged because they share an address have no entry
-  // of their own here, so they are merged again, including any that the reload adds.
+  // A reload finds this machine by its name. If all machines of the file share a loopback address,
+  // `cluster.machine` is a merge of them, and `name` is undefined. The reload then merges them again,
+  // including any that it adds.
   const name = cluster.file.machines.find((one) => one === cluster.machine)?.name
   const chainId = chainIdOf(cluster)
   const reload = async (): Promise<void> => {

@@ -1,6 +1,6 @@
 /**
- * Opens the feed from command-line options: an embedded feed through its feed host, or a Kafka topic. The
- * rest of the code sees the same record log interface for both.
+ * Opens the feed from command-line options. It is either a Kafka topic, or *embedded*, which means that
+ * Drover's own feed host stores it. The rest of the code sees the same record log interface for both.
  */
 import { X509Certificate } from 'node:crypto'
 import { hostname } from 'node:os'
@@ -80,8 +80,8 @@ export type FeedSettings = OptionValues<typeof feedOptions>
 export type FeedOpener = () => Promise<TrimmableLog>
 
 /**
- * Validates the feed options and returns a function that connects to the feed. An embedded feed requires
- * `installPrebuiltWasm` in this thread.
+ * Validates the feed options and returns a function that connects to the feed. For an embedded feed, this
+ * thread must have called `installPrebuiltWasm`, because the handshake needs its hash functions.
  *
  * @param mayCreate whether to create a missing Kafka topic, as masters do
  * @param role the role of this process, for the feed host's log

@@ -5,7 +5,8 @@ import { createDirectory, type Directory } from '#cluster/link/directory.ts'
 import type { GatewayOptions } from '#gateway/options.ts'
 
 /**
- * Creates a gateway's member directory from `--replicas` and `--masters`.
+ * Creates a gateway's directory, the live list of the addresses of its replicas and masters, from
+ * `--replicas` and `--masters`.
  *
  * @param found the members discovered through gossip, used for any role that the options leave empty
  * @throws Fault options/members

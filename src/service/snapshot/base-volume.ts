@@ -1,6 +1,9 @@
 /**
- * Puts a replica's chunk directory on the volume of `--base-datadir`, by means of symbolic links, so that all other code
- * and commands need only the data directory. No object is opened, because the volume may load its blocks lazily.
+ * Puts a replica's chunk directory on the volume of `--base-datadir`, by means of symbolic links, so that all
+ * other code and commands need only the data directory.
+ *
+ * That directory holds the *objects* of the replica's snapshot: its chunks, and the *manifest* that lists
+ * them. No object is opened here, because the volume may load its disk blocks lazily.
  */
 import {
   accessSync,

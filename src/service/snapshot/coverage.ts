@@ -1,6 +1,9 @@
 /**
  * Builds the messages that describe how much of a snapshot was verified, and which snapshots share a base
  * layer.
+ *
+ * A snapshot's state is a *base layer* with all keys, and further layers with only the keys that have changed
+ * since. A new snapshot can reuse the layers of an earlier one.
  */
 import { isChecked, lastCheckMs, type Manifest } from '#store/chunks/manifest.ts'
 import { formatDuration } from './progress.ts'

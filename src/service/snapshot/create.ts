@@ -1,6 +1,9 @@
 /**
- * Takes a snapshot of a replica's store. This runs as a separate process, so that it uses none of the replica's
- * threads or memory.
+ * Takes a snapshot of a replica's store, and writes it to the *repository*, the directory or bucket in
+ * `--snapshots`. This runs as a separate process, so that it uses none of the replica's threads or memory.
+ *
+ * With `--feed`, the snapshot also includes a *checkpoint*: a master's view of the feed at the snapshot's
+ * position, from which a master can start without the older records.
  */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -45,8 +48,9 @@ import {
 import { lastCommon } from '#cluster/feed/codec/truncation.ts'
 
 /**
- * The pause before this command places its hold (hold.ts) on the replica. In a series of runs, it lets the
- * replica rebase onto the previous snapshot.
+ * The pause before this command places its hold on the replica, a file that stops the replica from rebasing
+ * while the snapshot is taken. If one run follows another at once, the pause lets the replica rebase onto the
+ * previous snapshot.
  */
 const REBASE_PAUSE_MS = 2_000
 
@@ -101,7 +105,8 @@ export async function createAndPrune(
   const wasStopped = faults[0]?.code === 'snapshot/stopped' || task.scope.signal.aborted
   if (values.keep !== undefined && !wasStopped)
     await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
-      // Only print the error if the repository is busy, or if it would hide the failure of the run.
+      // If another job has locked the repository, only print that. Also only print an error that would hide
+      // the failure of the run.
       if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
       printLine(`skipped pruning: ${messageOf(error)}`)
     })
@@ -190,9 +195,10 @@ function printCreated(snapshot: Manifest, { existedBefore, elapsedMs, nowMs }: R
 }
 
 /**
- * Chooses the checkpoint from which to read the feed, and returns a function that advances it to the
- * snapshot. This happens before the state is read, so that a missing checkpoint does not waste hours of work,
- * and a running master's checkpoint file cannot move past the snapshot in the meantime.
+ * Chooses an earlier checkpoint, and returns a function that replays the feed from there to build the new
+ * snapshot's checkpoint. The choice is made before the state is read, for two reasons. A missing checkpoint
+ * then does not waste hours of work, and a running master's checkpoint file cannot move past the snapshot in
+ * the meantime.
  *
  * @throws Fault snapshot/not-ready
  */

@@ -1,6 +1,7 @@
 /**
- * Starts each run of a scheduled job in a child process (scheduled-run.ts). The scheduler lives for months and is idle
- * for most of a day, so it should neither keep the memory of its last run nor die with a run that crashes.
+ * Starts each run of a scheduled job, `drover snapshot create` or `retain` with `--interval`, in a child
+ * process (scheduled-run.ts). The parent, which is the scheduler, lives for months and is idle for most of a
+ * day. It should neither keep the memory of its last run nor die with a run that crashes.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,10 +1,14 @@
 /**
  * The hold file, with which `drover snapshot create` stops a replica from rebasing while a snapshot is taken.
+ * A hold has two phases.
  *
- * While the command reads the replica's local layer (the state changes since its base), the file holds the
- * number of the oldest block whose state history the command needs. Afterwards the file's text is empty, and
- * the replica prunes no blocks, because the command is reading them. The command keeps renewing the file, so
- * the hold expires if the command is killed.
+ * First the command reads the replica's *local layer*, the rows that blocks have written on top of its base
+ * state. The file then holds the number of the oldest block whose state history the command needs.
+ *
+ * Afterwards the file's text is empty. The replica may then prune its state history, but no blocks, because
+ * the command is reading them.
+ *
+ * The command keeps renewing the file, so the hold expires if the command is killed.
  */
 import { existsSync, rmSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
@@ -61,10 +65,11 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
 }
 
 /**
- * Polls the hold file and pins the state history that it requests, up to a size limit. Runs in the applier
- * thread.
+ * Polls the hold file, and keeps the state history that it requests from being pruned, up to a size limit.
+ * Runs in the applier thread.
  *
- * @returns a function that reports which layer is held, if any
+ * @returns a function that reports the phase of the hold: `localLayer` for the first, `base` for the second,
+ * and undefined if there is no hold
  */
 export function watchHolds(
   dataPath: string,

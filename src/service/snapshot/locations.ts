@@ -1,6 +1,10 @@
 /**
  * Opens the storage locations that `--snapshots` names (a directory, S3 or a peer), and a replica's local
  * chunk directory (`snapshot` in its data directory).
+ *
+ * A location holds *objects*: chunks, and manifests that each list the chunks of one snapshot. A *repository*
+ * reads and verifies the objects of one or more locations. The *chunk fetcher* is the task in a replica's
+ * state sync thread that downloads chunks into the local directory.
  */
 import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'

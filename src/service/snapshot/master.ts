@@ -1,4 +1,8 @@
-/** Snapshot support for masters: builds and restores the feed checkpoint. */
+/**
+ * Snapshot support for masters: builds and restores the feed checkpoint. A checkpoint is a master's saved
+ * view of the feed up to some position. With one, a master can join a feed whose older records have been
+ * trimmed.
+ */
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { floorOf } from '#base/io/storage/disk-floor.ts'
@@ -44,8 +48,8 @@ export async function restoreMaster(
   const disk = createDisk(options.dataPath, floorOf('metadata'))
   const repository = await openRepository({ ...options, failsFast: true }, scope.signal)
 
-  // Find the master's saved checkpoint. If it is of this feed, use the newest one that the feed still agrees
-  // with.
+  // Find the master's saved checkpoint. If it is of this feed, use the newest of the saved ones whose last
+  // record the feed still has, because a feed can lose its tail.
   const newest = await readCheckpoint(disk)
   const isOfThisFeed = newest?.identity === (await feed.identity())
   const saved = newest && isOfThisFeed ? await commonCheckpoint(newest, { folder: disk, feed }) : newest

@@ -59,11 +59,15 @@ export function createRunMetrics(meter: Meter) {
       interval.set(everyMs / 1_000, { task })
       lastSuccess.set(Math.floor(lastAtMs / 1_000), { task })
     },
-    /** Updates the gauges from the repository, so that a stale snapshot stays visible after a restart. */
+    /**
+     * Updates the gauges of the newest snapshot from the stored snapshots, so that a stale one stays visible
+     * after a restart.
+     */
     async measureNewest(repository: Repository): Promise<void> {
       const { found, faults } = await repository.list()
       const [newest] = found
-      // Leave the gauges as they are if no manifest is readable. The run itself reports those faults.
+      // Leave the gauges as they are if the manifests, which describe the snapshots, are all unreadable. The
+      // run itself reports those faults.
       if (newest === undefined && faults.length > 0) return
 
       block.set(newest?.block.number ?? 0)

@@ -20,7 +20,7 @@ const DAY_MS = 86_400_000
  * there is no logger, and sleeps to keep to the duty cycle. Once the signal aborts, it throws Fault
  * snapshot/stopped.
  *
- * @param loadPercent the duty cycle, in percent
+ * @param loadPercent the duty cycle: the share of time that is spent working, in percent
  */
 export function createProgressCallback(
   signal: AbortSignal,

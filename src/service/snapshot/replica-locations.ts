@@ -1,6 +1,9 @@
 /**
- * Opens the snapshot locations of a replica. Unlike a command, a replica waits for a download slot at busy
- * peers, and falls back to the peers that gossip finds.
+ * Opens the *locations* from which a replica reads snapshots: directories, S3 buckets and other replicas
+ * (peers). A *repository* reads from several locations as if they were one.
+ *
+ * A peer serves only a few replicas at once, each in a *download slot*. Unlike a command, a replica waits for
+ * a slot at busy peers, and falls back to the peers that gossip finds.
  */
 import { Fault } from '#base/lib/fault.ts'
 import { checksum } from '#base/io/node/checksum/crc32c.ts'

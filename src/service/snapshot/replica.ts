@@ -1,6 +1,7 @@
 /**
  * Snapshot support in a replica's threads. The applier restores the store and rebases it onto newer
- * snapshots. The state sync thread downloads the chunks and serves them to peers.
+ * snapshots. The state sync thread runs the *chunk fetcher*, which downloads the chunks, and also serves them
+ * to other replicas (peers).
  */
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { createSpaceClaim, freeDiskBytes } from '#base/io/node/disk/free-space.ts'
@@ -38,8 +39,8 @@ import { openReplicaRepository, type LocationDeps, defaultsToGossip } from './re
 import { createProgressCallback } from './progress.ts'
 
 /**
- * How often a chunk is requested while all peers are busy, before `state-sync/stalled` is reported. That
- * takes about a minute.
+ * How often a chunk is requested while all peers are busy, before `state-sync/stalled` is reported. With
+ * pauses of 1.5 s on average, that takes 40 × 1.5 s = one minute.
  */
 const BUSY_RETRIES_MAX = 40
 const POLL_INTERVAL_MS = 50
@@ -56,10 +57,11 @@ interface SyncDeps extends Deps, Pick<RebaseDeps, 'commit' | 'held'> {
 }
 
 /**
- * Starts the applier's task that rebases the store, and restores the blocks of its block history window.
+ * Starts the applier's task that rebases the store, and stores the snapshot's blocks as far back as the limit
+ * on block history (`window`) allows.
  *
  * @returns a function that restores the store from a snapshot if needed, which the applier calls before it
- *   opens the store to readers. Undefined if the replica uses no snapshots.
+ * opens the store to readers. Undefined if the replica uses no snapshots.
  */
 export function startSnapshotSync(
   options: Settings & { readonly window: Horizon },
@@ -109,7 +111,8 @@ export function startSnapshotSync(
       return
     }
 
-    // Wait for a download slot indefinitely, because a restore that gave up would have to start over.
+    // A peer serves only a few replicas at once. Wait for a turn indefinitely, because a restore that gave up
+    // would have to start over.
     const done = new AbortController()
     const withoutWaitLimit = { ...options, pausesMax: Number.POSITIVE_INFINITY }
     const remote = await openReplicaRepository(withoutWaitLimit, deps, anySignal(scope.signal, done.signal))
@@ -145,8 +148,9 @@ function createRestorer(
   }
 
   return (snapshot: Manifest) => {
-    // Write the manifest under the lower disk floor of blocks, because a base layer needs nothing else to start.
-    // The replica then fetches state on demand until there is space for the chunks.
+    // A snapshot can serve as the base state as soon as its manifest, the list of its chunks, is on disk. So
+    // allow that write down to the free space that new blocks must leave, which is less than chunks must
+    // leave. The replica then fetches state on demand until there is space for the chunks.
     const base = openLocalChunks(options, 'blocks')
     return restoreStore(
       snapshot,
@@ -156,7 +160,7 @@ function createRestorer(
   }
 }
 
-/** Imports the trie of the store's base snapshot from the replica's locations, if that snapshot has one. */
+/** Imports the state trie from the snapshot that is the store's base state, if that snapshot has one. */
 export async function importSnapshotTrie(
   options: Settings,
   deps: LocationDeps & Omit<TrieImportDeps, 'repository'>,

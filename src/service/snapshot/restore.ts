@@ -32,8 +32,8 @@ export async function restoreReplica(
   const kv = openRefillable({ path, mode: 'writer', durable: false, floorBytes })
   task.scope.defer(() => kv.close())
 
-  // A snapshot without plain keys becomes the store's base layer, so its chunks are kept in the data
-  // directory.
+  // Only a snapshot of a cluster that started at genesis has plain (unhashed) keys. Any other becomes the
+  // store's base state, so its chunks are kept in the data directory.
   if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
   const base = openLocalChunks(values)
   const space = createSpaceClaim(path, floorBytes)

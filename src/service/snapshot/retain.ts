@@ -1,7 +1,10 @@
 /**
- * Trims an embedded or Kafka feed safely. It deletes only records that precede the newest snapshot whose
- * state root has been verified in full, and it first test-restores that snapshot on this machine. Any failure
- * leaves the feed untouched.
+ * Trims the feed safely, on Kafka or on a feed host. It deletes only records that precede the newest snapshot
+ * which has had the *full check*. That check reads all of the snapshot's state, recomputes the state root and
+ * compares it with the block's.
+ *
+ * Before trimming, it *test-restores* that snapshot on this machine: it restores it into a scratch directory,
+ * and applies the next records of the feed. Any failure leaves the feed untouched.
  */
 import { join } from 'node:path'
 import { datadirOption } from '#service/options/datadir.ts'
@@ -49,8 +52,8 @@ import {
 } from './task.ts'
 
 /**
- * The number of feed records that a test restore applies: a few hundred blocks, with the heartbeats between
- * them.
+ * The number of feed records that a test restore applies: a few hundred blocks, with the masters' heartbeat
+ * records between them.
  */
 const TEST_RECORDS = 5_000
 
@@ -87,15 +90,16 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   const [newest] = usable
   const checked = usable.find(isChecked) ?? newest
 
-  // Test-restore that snapshot. A test reads the whole state, so skip it if newer snapshots exist, this one has
-  // passed the last test, and all of its objects are still there.
+  // Test-restore that snapshot. A test reads the whole state, so skip it if three conditions hold: newer
+  // snapshots exist, this one has passed the last test, and all of its files are still there.
   const last = await lastTestRestore(repository)
   const isTested =
     checked !== newest && last?.id === checked.id && blobsOf(checked).every(await repository.inventory())
   const verifyInPlace = async (error: Error): Promise<undefined> => {
     if (!isDiskShortage(error)) throw error
 
-    // Verify the snapshot in its repository instead. Trimming frees disk space, so it must not require space for a copy.
+    // Verify the snapshot where it is stored instead. Trimming frees disk space, so it must not require space
+    // for a copy.
     task.log.warn('no room for a test restore: verifying the snapshot in its repository', {
       reason: error.message,
     })
@@ -189,7 +193,10 @@ async function testRestore(
   return restoreMs
 }
 
-/** Checks that a master can follow the feed from a snapshot. */
+/**
+ * Checks that a master can follow the feed from the snapshot's checkpoint, which is a master's saved view of
+ * the feed at that position.
+ */
 async function testCheckpoint(
   snapshot: Manifest,
   { repository, step, feed }: SnapshotTask & { readonly feed: RecordLog },

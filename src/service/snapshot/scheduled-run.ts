@@ -1,4 +1,7 @@
-/** Entry point of the process that performs one run of a scheduled job (forked-run.ts). */
+/**
+ * Entry point of the process that performs one run of `drover snapshot create` or `retain` with `--interval`.
+ * Its parent, the scheduler, forks it for each run (forked-run.ts).
+ */
 import { exitOnBrokenPipe, exitWhenIdle, raiseSignal } from '#service/runtime/lifecycle/exit.ts'
 import { reportFatal } from '#service/runtime/output/fatal.ts'
 import { setProcessTitle } from '#service/runtime/lifecycle/process-title.ts'

@@ -1,6 +1,9 @@
 /**
- * Code shared by the `drover snapshot` commands: their options, access to the repository and the feed, and
- * scheduled runs.
+ * Code shared by the `drover snapshot` commands: their options, access to the feed and to the *repository*,
+ * the location that stores the snapshots, and scheduled runs.
+ *
+ * With `--interval`, a command becomes a *scheduler*, which starts each run of its *job* in a child process.
+ * The job `create` takes a snapshot, and `retain` trims the feed.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { FEED_ADDRESS_HELP } from '#service/options/roles/feed.ts'
@@ -48,8 +51,8 @@ const RETRY_MS = 600_000
  */
 const PROBE_RETRY_MS = 60_000
 /**
- * The time that two runs take on mainnet. A job that hangs or is postponed counts as failing once it has not
- * succeeded for two intervals plus this time.
+ * The time that two runs take on mainnet, at 18 hours each. A job that hangs or is postponed counts as
+ * failing once it has not succeeded for two intervals plus this time.
  */
 const TWO_RUNS_MS = 36 * 3_600_000
 /**
@@ -245,8 +248,8 @@ export async function chooseSnapshot(repository: Repository, id = ''): Promise<M
   const { found, faults } = await repository.list()
   const chosen = found.find((one) => one.id.startsWith(id))
 
-  // Throw the fault of an unreadable manifest if it may be the one that was asked for: the newest, or one
-  // whose ID was not found.
+  // Each snapshot is described by a manifest file. Throw the fault of an unreadable manifest if it may be the
+  // one that was asked for: the newest, or one whose ID was not found.
   if (faults[0] !== undefined && (id === '' || chosen === undefined)) throw faults[0]
   if (chosen !== undefined) return chosen
 
@@ -259,7 +262,7 @@ export async function chooseSnapshot(repository: Repository, id = ''): Promise<M
 /** Returns the prefix of a snapshot's ID that commands print. */
 export const shortId = ({ id }: { readonly id: string }): string => id.slice(0, 12)
 
-/** Prunes the repository under its lock, and prints a summary. */
+/** Deletes old snapshots and their unused chunks under the repository's lock, and prints a summary. */
 export async function pruneAndReport(options: PruneOptions, task: SnapshotTask): Promise<void> {
   await using lock = await lockRepository(task.repository.first, 'prune', task)
   const { removed, kept, freedBytes } = await prune(task.repository, options, lock)

@@ -1,4 +1,8 @@
-/** The record of the last test restore, which is kept in the repository. */
+/**
+ * The record of the last test restore. Before `drover snapshot retain` trims the feed, it restores a snapshot
+ * into a scratch directory as a test. The record is kept in the repository, the location that stores the
+ * snapshots.
+ */
 import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 
 /** Name of the repository object that records the last test restore. */

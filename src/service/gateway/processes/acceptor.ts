@@ -1,9 +1,11 @@
 /**
- * Accepts a gateway's connections in the primary, and passes each to the worker that has the fewest. The ports are bound
- * exclusively, so no other process can share them, and they stay open while a worker is replaced.
+ * Distributes the connections of a gateway with `--processes`. Its main process, the *primary*, accepts them,
+ * and passes each to the *worker* process that has the fewest. The ports are bound exclusively, so no other
+ * process can share them, and they stay open while a worker is replaced.
  *
- * A worker receives one connection at a time, and the primary keeps its copy until the worker confirms it. A stalled
- * worker therefore holds up at most one new connection, which another worker gets if the first one dies.
+ * A worker receives one connection at a time, and the primary keeps its copy of the socket until the worker
+ * confirms it. A stalled worker therefore holds up at most one new connection, which another worker gets if
+ * the first one dies.
  */
 import { createServer, type Server, type Socket } from 'node:net'
 import type { Clock } from '#base/io/clock.ts'
@@ -98,8 +100,9 @@ export class Acceptor {
   }
 
   /**
-   * Returns the worker for the next connection, or undefined if none can take one now. Workers that are not ready are
-   * considered only if no worker is ready.
+   * Returns the worker for the next connection: the one with the fewest connections, among those that have
+   * confirmed their last one. Workers whose `/ready` fails are considered only if it fails for all. Returns
+   * undefined if none can take a connection now.
    */
   #choose(): Worker | undefined {
     const serving = this.#workers().filter((worker) => worker.phase === 'serving' && worker.isResponsive)

@@ -1,7 +1,12 @@
 /**
- * The primary of a gateway with `--processes` (docs/reference/gateway-processes.md). It serves no requests. It accepts connections for its
- * workers, supervises them, and holds what a gateway has only once: the limits of API keys, the order of changes to the
- * tracked transactions, the audit log and, without `--control`, the head record of the workers' gateway group.
+ * The *primary*, the main process of a gateway with `--processes` (docs/reference/gateway-processes.md). It
+ * serves no requests. It accepts connections for its *workers*, the child processes that serve them, and
+ * supervises those workers.
+ *
+ * It also holds what a gateway has only once: the limits of API keys, the audit log, and the order of changes
+ * to the *tracked transactions*, which are those that callers have sent through this gateway. The workers are
+ * members of a gateway group. Without `--control`, the primary takes the place of the control store, and
+ * holds the record of that group's coordinator and voters.
  */
 import { type Access, openAccess } from '#service/gateway/access.ts'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
@@ -34,8 +39,8 @@ import { workerOptions } from '#service/options/roles/gateway-workers.ts'
 /** How long `/status` and `/keys` wait for a busy worker before they use its previous report. */
 const GATHER_MS = 250
 /**
- * The most sockets of the internal port that may await one worker's confirmation. Further peers are rejected,
- * and retry.
+ * The most sockets of the internal port that the primary may have passed to one worker without getting its
+ * confirmation. Further peers are rejected, and retry.
  */
 const PASSING_PEERS_MAX = 32
 /** Size of the secret with which the workers authenticate each other if there is no control store. */
@@ -82,7 +87,10 @@ class Primary {
   readonly #subscribers = new Set<Worker>()
   /** For each worker, the number of sockets of the internal port that it has not confirmed yet. */
   readonly #passingPeers = new WeakMap<Worker, number>()
-  /** For each worker, the functions that abandon the filter calls which were relayed to it and await its reply. */
+  /**
+   * For each worker, the functions that abandon the filter calls which await its reply. Each polling filter
+   * is owned by one worker, and the primary relays the other workers' calls for it there.
+   */
   readonly #relayed = new Map<Worker, Set<() => void>>()
   /** Requests a new report from every responsive worker. Concurrent callers share one round of requests. */
   readonly #gather = shareFreshRead(() => this.#askAll(GATHER_MS, (worker) => this.#requestReport(worker)))
@@ -167,7 +175,10 @@ class Primary {
     return mergeConsumers(this.#responsive().flatMap(({ report }) => report?.consumers ?? []))
   }
 
-  /** Takes the usage samples of all workers, and returns their sum. */
+  /**
+   * Takes each worker's sampled counts of the methods and contracts that callers have requested, and returns
+   * their sum.
+   */
   async takeUsageSamples(): Promise<UsageCounts> {
     const all: UsageCounts = { methods: new Map(), contracts: new Map() }
     await this.#askAll(GATHER_MS, async ({ channel }) => {
@@ -217,7 +228,10 @@ class Primary {
     this.#acceptor.dispatch()
   }
 
-  /** Returns the handlers for one worker's calls (see `PrimaryMethods`). The supervisor serves the remaining two. */
+  /**
+   * Returns the handlers for one worker's calls (see `PrimaryMethods`). The supervisor serves `started` and
+   * `failed`.
+   */
   #methodsFor(worker: Worker): Omit<PrimaryMethods, 'started' | 'failed'> {
     const { index, channel } = worker
     return {
@@ -271,8 +285,9 @@ class Primary {
   }
 
   /**
-   * Passes a socket of the internal port to the worker that its preamble names, counted from 1. Returns false
-   * if the preamble names no running worker, or if too many sockets already wait for that worker.
+   * Passes a socket of the internal port to the worker that the peer asks for. The connection's first bytes
+   * name that worker in `thread`, counted from 1. Returns false if no such worker is running, or if too many
+   * sockets already wait for it.
    */
   #passPeer({ socket, head, thread }: Arrival): boolean {
     const worker = this.#supervisor.at(thread - 1)
@@ -296,7 +311,10 @@ class Primary {
     for (const { channel } of this.#subscribers) channel.notify('update', settings)
   }
 
-  /** Sends a worker the gateway's totals and its grant of request slots, and records the report that it returns. */
+  /**
+   * Requests a worker's report, and records it. The request carries the traffic totals of all workers, and
+   * the worker's slots: how many requests it may have in flight, out of the gateway's limit.
+   */
   async #requestReport(worker: Worker): Promise<void> {
     const checkConfirmed = this.#acceptor.expectConfirmation(worker)
     const known = {

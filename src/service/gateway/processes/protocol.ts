@@ -1,4 +1,8 @@
-/** The calls between a gateway's primary and its workers. Both run the same release, so they are not versioned. */
+/**
+ * The calls within a gateway with `--processes`: between its *primary*, the main process that accepts
+ * connections and holds the shared state, and its *workers*, the child processes that serve requests. Both
+ * run the same release, so the calls are not versioned.
+ */
 import type { Socket } from 'node:net'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import type { ProcessPort } from '#service/runtime/ports/port.ts'
@@ -47,7 +51,7 @@ export interface LiveSettings extends Choices {
   readonly certificate?: ServerCertificate
 }
 
-/** A worker's reply to each heartbeat. */
+/** A worker's reply to each heartbeat, the primary's periodic call of `report`. */
 export interface WorkerReport {
   readonly status: GatewayStatus
   readonly isReady: boolean
@@ -63,8 +67,8 @@ export interface WorkerReport {
 export interface PrimaryMethods {
   setup(): WorkerSetup
   /**
-   * Subscribes the worker to the settings and the tracked transactions. The current ones arrive before the
-   * reply, and each change after it.
+   * Subscribes the worker to the settings, and to the tracked transactions, which are those that callers have
+   * sent through this gateway. The current ones arrive before the reply, and each change after it.
    */
   subscribe(): void
   /** Reports that the worker is able to serve connections. */
@@ -78,8 +82,8 @@ export interface PrimaryMethods {
   retire(): boolean
 
   /**
-   * Proposes a value for all workers. The primary keeps the first chain that is proposed, and the latest
-   * master.
+   * Proposes a value for all workers. The primary keeps the first `chain` that any worker proposes, and the
+   * latest `pendingMaster`.
    */
   propose(choices: Choices): void
   /** Reads the store of the workers' gateway group, which the primary holds if there is no control store. */
@@ -94,7 +98,10 @@ export interface PrimaryMethods {
    * change, the call only waits until the earlier changes have arrived.
    */
   track(change: TrackerChange | undefined): void
-  /** Relays a filter call to the worker with the index `to`. Returns undefined if that worker is unavailable. */
+  /**
+   * Relays a call for a polling filter to the worker that owns the filter, whose index is `to`. Returns
+   * undefined if that worker is unavailable.
+   */
   relay(sent: { readonly to: number; readonly message: FilterMessage }): Promise<FilterReply | undefined>
   audit(lines: readonly string[]): void
 
@@ -119,8 +126,8 @@ export interface WorkerMethods {
   filter(received: { readonly from: number; readonly message: FilterMessage }): Promise<FilterReply>
 
   /**
-   * Updates the gateway's totals and the worker's request slots, and returns its report. This is also the
-   * heartbeat.
+   * Returns the worker's report, and so serves as the heartbeat. It also tells the worker the traffic totals
+   * of all workers, and its slots: how many requests it may have in flight, out of the gateway's limit.
    */
   report(known: { readonly totals: Totals | undefined; readonly slots: SlotGrants }): WorkerReport
   metrics(): MetricsSnapshot

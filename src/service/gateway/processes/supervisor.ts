@@ -1,5 +1,7 @@
 /**
- * Starts a gateway's workers, and replaces any that exits or stops responding. Silence is counted in heartbeats, so that a
+ * Starts the worker processes of a gateway with `--processes`, and replaces any that exits or stops
+ * responding. This code runs in the gateway's main process, the *primary*, which asks each worker for a
+ * report at each *heartbeat*. A worker's silence is counted in heartbeats instead of elapsed time, so that a
  * pause of the primary is not blamed on the workers.
  */
 import { type ChildProcess, fork } from 'node:child_process'
@@ -27,7 +29,7 @@ const DEAD_BEATS = processLimits.workerTimeoutMs.value / HEARTBEAT_MS
 const START_BEATS = 120_000 / HEARTBEAT_MS
 /** The backoff of restarts. It resets as soon as a worker has started, because callers are waiting for the replacement. */
 const RESTART = { minMs: 50, maxMs: 5_000, stableMs: 0 }
-/** Time for a worker to leave its group before it is killed. */
+/** Time for a worker to leave its gateway group before it is killed. */
 const STOP_MS = 3_000
 
 /** One worker process. When it is restarted, a new object with the same index replaces this one. */
@@ -183,7 +185,11 @@ export class Supervisor {
     }
   }
 
-  /** Returns true if this worker's exit must fail the gateway, by the rule that `start` describes. */
+  /**
+   * Returns true if this worker's exit must fail the gateway, which is possible only if the worker was still
+   * starting. During the gateway's first start, every such exit is fatal. Later, it is fatal only if the
+   * worker has reported a Fault and no other worker is running.
+   */
   #isFatalExit({ phase, fault }: Worker): boolean {
     if (phase !== 'starting') return false
     if (!this.#hasStarted) return true

@@ -1,6 +1,7 @@
 /**
- * A worker of a gateway with `--processes`. It runs a complete gateway as a member of a gateway group, but
- * gets its connections and settings from its primary, and stops at the primary's request.
+ * A worker process of a gateway with `--processes`. It runs a complete gateway as a member of a gateway
+ * group. It gets its connections and settings from the gateway's main process, the *primary*, and stops at
+ * the primary's request.
  */
 import type { Socket } from 'node:net'
 import { openDurableHead, openGroupConfig } from '#service/control/gateway-group.ts'
@@ -33,9 +34,9 @@ import type { Channel } from '#base/io/channel.ts'
 import type { Choices, PrimaryMethods, WorkerMethods, WorkerSetup } from './protocol.ts'
 
 /**
- * How long a worker waits after a signal before it asks to retire. A terminal or systemd signals all
- * processes at once, and the primary must notice its own signal first, so that the whole gateway drains
- * together.
+ * How long a worker waits after a signal before it asks the primary whether it should drain and exit. A
+ * terminal or systemd signals all processes at once, and the primary must notice its own signal first, so
+ * that the whole gateway drains together.
  */
 const SIGNAL_DELAY_MS = 200
 /** How long audit lines are collected before they are sent to the primary. */
@@ -186,7 +187,10 @@ function receiveConnections(primary: PrimaryChannel) {
   return { source, count: () => count }
 }
 
-/** Opens this worker's share of the gateway's internal port. */
+/**
+ * Opens this worker's end of the gateway's internal port. The primary listens on that port, and passes on the
+ * connections that are addressed to this worker.
+ */
 async function openWorkerPort(
   { index, values, port: { address, localAddress } }: WorkerSetup,
   primary: PrimaryChannel,
@@ -206,8 +210,8 @@ async function openWorkerPort(
 }
 
 /**
- * Configures the gateway group that the workers form if there is no control store. The primary keeps its head
- * record.
+ * Configures the gateway group that the workers form if there is no control store. The primary takes the
+ * store's place, and keeps the record of the group's coordinator and voters.
  */
 function groupOfWorkers(
   { values, groupSecret }: WorkerSetup,

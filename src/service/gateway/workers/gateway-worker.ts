@@ -1,4 +1,7 @@
-/** Entry point of a gateway's worker process (../processes/primary.ts). */
+/**
+ * Entry point of a worker process, which serves requests for a gateway with `--processes`. Its parent is the
+ * gateway's main process, the *primary* (../processes/primary.ts).
+ */
 import { Channel } from '#base/io/channel.ts'
 import { type PrimaryChannel, runWorker } from '#service/gateway/processes/worker.ts'
 import { exitWhenIdle, raiseSignal } from '#service/runtime/lifecycle/exit.ts'

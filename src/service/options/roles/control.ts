@@ -116,7 +116,7 @@ export function loadControlToken(path: string | undefined, secret: string | unde
   })
 }
 
-/** The options from which `createRuntime` builds a process's runtime. */
+/** The options that every process needs: for the cluster's secret, for TLS and for its log. */
 export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 
 /** All options of `drover control serve`. */

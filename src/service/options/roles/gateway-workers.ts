@@ -1,4 +1,7 @@
-/** Derives the options of each worker from those of the gateway, so that its limits hold for all workers together. */
+/**
+ * Derives the options of each worker process of a gateway with `--processes`, so that the gateway's limits
+ * hold for all workers together.
+ */
 import { shortenId } from '#gateway/group/short-id.ts'
 import { shareOf } from '#gateway/routing/shared-slots.ts'
 import { memoryOptions } from '#base/io/memory-guard.ts'

@@ -130,10 +130,16 @@ export const commandOptions = {
   ...gatewayGroupOptions,
 } as const satisfies OptionTable
 
-/** The parsed options. They are plain data, because a primary sends them to its workers. */
+/**
+ * The parsed options. They are plain data, because a gateway with `--processes` sends them to its worker
+ * processes.
+ */
 export type GatewayValues = OptionValues<typeof commandOptions> & {
   readonly id: string
   readonly maxLag: MaxLag | undefined
-  /** The cluster file to watch for changes to the lists of methods. Undefined if the gateway has none. */
+  /**
+   * The cluster file to watch for changes to the options that list methods, such as `--prefer-node`.
+   * Undefined if the gateway has none.
+   */
   readonly listSource?: LiveSource | undefined
 }

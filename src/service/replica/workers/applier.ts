@@ -74,13 +74,13 @@ export interface ApplierThreadData {
    */
   readonly stateSyncPort?: MessagePort | undefined
   /**
-   * Connects the applier's backfill to its source of blocks in the state sync thread. Undefined without that
-   * thread.
+   * Connects the applier's backfill, which fetches older blocks, to its source of blocks in the state sync
+   * thread. Undefined without that thread.
    */
   readonly backfillPort?: MessagePort | undefined
 }
 
-/** The interval between calls of the database's `maintain`. */
+/** The interval at which the database frees the LMDB reader slots of dead processes and threads. */
 const MAINTAIN_EVERY_MS = 60_000
 /** The replica warns if the feed's retention would not cover an outage of this length. */
 const FEED_RETENTION_MIN_MS = 3_600_000
@@ -89,9 +89,9 @@ const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } 
   workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onCommand }) => {
-  // Run a master's local store at low priority, because no new block waits for it, unlike for the node, the
-  // executor and any replica on the machine. A store that starts at genesis is the exception: it limits the
-  // speed of the master's catch-up.
+  // Run a master's local store at low priority. New blocks wait for the node, the master's executor and any
+  // replica on the machine, but not for this store. A store that starts at genesis is the exception, because
+  // it limits the speed of the master's catch-up.
   if (options.isLocalStore && options.genesisPath === undefined) lowerOwnPriority()
 
   installPrebuiltWasm()
@@ -161,8 +161,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
     ? undefined
     : startSnapshotSync({ ...options, window }, { ...taskDeps, kv, held }, scope)
 
-  // A replica replaces a store whose rows are wrong. A master replaces the whole directory of its local store
-  // instead, so these handlers do nothing for it.
+  // If the store's own rows do not match the state root, a replica replaces the store. A master replaces the
+  // whole directory of its local store instead, so these handlers do nothing for it.
   const onWrongRows = (): void => {
     if (!options.isLocalStore) replaceWrongStore(path)
   }
@@ -186,10 +186,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
       {
         store,
         sharedStatus: status,
-        // Prune no blocks while a snapshot reads them, which it does after it has read the local layer.
+        // `drover snapshot create` first reads the store's own state rows, and then its blocks. During the
+        // second step, `held` returns `base`, and no blocks may be pruned.
         blockWindow: () => (held() === 'base' ? undefined : window),
-        // Lower the limit by up to a quarter at random, so that replicas which started together do not all drop
-        // their state at the same block.
+        // An on-demand replica drops its stored state once that exceeds this size. Lower the limit by up to a
+        // quarter at random, so that replicas which started together do not all drop their state at the same
+        // block.
         stateBytesMax: isOnDemand && syncLimits.onDemandStateBytesMax.value * (1 - createRandom().unit() / 4),
         onApplier(next) {
           applier = next
@@ -221,7 +223,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   )
 })
 
-/** Returns the window of blocks that the store keeps, and logs a hint if it is unlimited by default. */
+/** Returns the limit on the store's block history, and logs a hint if it is unlimited by default. */
 function chooseBlockWindow(store: Store, log: Logger): Horizon {
   const configured = options.isOnDemand ? options.horizon : blockWindowOf(options, store)
   const window = options.isLocalStore ? SHORTEST_WINDOW : configured
@@ -249,7 +251,8 @@ function joinPointFetcher(deps: Pick<CallDeps, 'clock' | 'found'> & Required<Pic
 }
 
 /**
- * Opens the store for writing. A damaged store is set aside, and then refilled from a snapshot or the feed.
+ * Opens the store for writing. A damaged store is replaced with an empty one, which is then refilled from a
+ * snapshot or the feed.
  */
 function openWriter(path: string, log: Logger): LmdbKeyValue {
   const onRecovered = (): void =>

@@ -1,4 +1,7 @@
-/** Entry file of a backfill thread. It fetches and verifies ranges of old blocks, and returns their store rows. */
+/**
+ * Entry file of a backfill thread, which helps to fill a replica's block history with older blocks. It
+ * fetches and verifies ranges of them, and returns the rows that the applier stores.
+ */
 import { type MessagePort, workerData } from 'node:worker_threads'
 import type { FeedSettings } from '#service/runtime/feed.ts'
 import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'

@@ -1,4 +1,8 @@
-/** Starts the exchange of old blocks with other replicas and snapshots, in a replica's state sync thread. */
+/**
+ * Starts the exchange of old blocks in a replica's state sync thread. It fetches blocks from snapshots and
+ * other replicas for the *backfill*, the applier's task that fills the block history. It also serves this
+ * replica's blocks to other replicas.
+ */
 import type { MessagePort } from 'node:worker_threads'
 import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { locationKind } from '#service/options/roles/snapshot.ts'
@@ -80,9 +84,9 @@ export async function startBlockExchange(
     return deps.openStore().view()
   }
 
-  // A replica that knows no other replica will fetch its blocks from the node in any case. It claims to be
-  // fetching even before it begins, so that the replicas which know it copy its blocks instead of electing
-  // another fetcher.
+  // If no replica has a block, the replicas elect one that fetches it from the node. A replica that knows no
+  // other replica will fetch its blocks from the node in any case. It therefore claims to be fetching even
+  // before it begins, so that the replicas which know it copy its blocks instead of electing another.
   const willFetch = (): boolean =>
     isAlone &&
     wantsBackfill(options) &&

@@ -33,7 +33,10 @@ export interface ComputeThreadData {
   readonly clientVersion: string
   readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
-  /** The flag with which the compute queue cancels the running call. */
+  /**
+   * The flag with which the compute queue, which assigns calls from the main thread, cancels the running
+   * call.
+   */
   readonly cancelled: SharedArrayBuffer
   readonly queue: MessagePort
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */

@@ -1,6 +1,6 @@
 /**
- * Entry file of a replica's RPC thread. It serves JSON-RPC from views of the store, to callers over HTTP
- * and WebSocket and to gateways over the link.
+ * Entry file of a replica's RPC thread. It serves JSON-RPC from the store, to callers over HTTP and WebSocket
+ * and to gateways over the link.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installPrebuiltWasm, loadAddon } from '#service/runtime/wasm.ts'
@@ -51,7 +51,10 @@ export interface RpcThreadData {
   readonly applier: MessagePort
   /** Relays other members' state requests to the state sync thread. Undefined without that thread. */
   readonly stateSyncPort: MessagePort | undefined
-  /** Port to the compute queue, for heavy calls. Undefined without compute threads. */
+  /**
+   * Port to the main thread's queue that assigns heavy calls to compute threads. Undefined without compute
+   * threads.
+   */
   readonly compute: MessagePort | undefined
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly missingKeysPort: MessagePort | undefined

@@ -47,7 +47,10 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
 
   let store: Store | undefined
-  /** Returns the bytes in a local store's file that its next trie can reuse. Returns 0 for a replica. */
+  /**
+   * Returns the bytes in the file of a master's local store that a rebuilt trie can reuse: those of the
+   * current trie, and the free pages. Returns 0 for a replica.
+   */
   let trieSpace = (): number => 0
   /** Opens the replica's store read-only on first use, because the applier must have created it by then. */
   const openStoreOnce = (): Store => {
@@ -61,8 +64,9 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     return store
   }
 
-  // Count the files of a damaged copy as reusable, because they are deleted as soon as the first range of the new
-  // copy has arrived.
+  // `copy` is the database into which the full state is downloaded. If a damaged one has been moved aside,
+  // count its files as reusable space, because they are deleted as soon as the first range of keys has
+  // arrived in the new one.
   const reusableBytes = (): number =>
     (copy?.reusableBytes?.() ?? 0) + trieSpace() + setAsideBytes(syncedStatePath(options))
 

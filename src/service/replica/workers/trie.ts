@@ -1,6 +1,7 @@
 /**
- * Starts the trie builder (`--trie`). The builder runs in the applier thread, because that thread is the only
- * writer of the store.
+ * Starts the trie builder (`--trie`), which builds the state's Merkle trie in the background and so checks
+ * the state against its root. The builder runs in the applier thread, because that thread is the only writer
+ * of the store.
  */
 import { openSyncedStateReader } from '#service/replica/synced-state.ts'
 import { type LocationSettings, openChunkReader, usesSnapshots } from '#service/snapshot/locations.ts'
@@ -28,8 +29,9 @@ const POLL_INTERVAL_MS = 50
 type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings & TrieBuilderOptions
 
 /**
- * Opens the sources of the base state, from which the applier builds a trie. The synced state is opened even
- * without `--trie`, because pruning reads its marker.
+ * Opens the sources of the base state, from which the applier builds a trie: the database that state sync
+ * fills, and a snapshot's chunks. The database is opened even without `--trie`, because pruning reads its
+ * record of the sync's progress.
  */
 export async function openBaseSources(
   options: Settings,

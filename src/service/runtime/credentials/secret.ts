@@ -72,7 +72,7 @@ export function resolveSecret({ secret, secretPath }: SecretSettings): string | 
 }
 
 /**
- * Returns the trim secret, or undefined if none is configured.
+ * Returns the secret that authorizes trimming the feed on a feed host, or undefined if none is configured.
  *
  * @param clusterSecret the secret from which it must differ
  * @throws Fault options/secret

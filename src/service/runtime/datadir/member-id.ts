@@ -13,7 +13,10 @@ import { loggerFor } from '#service/runtime/output/logging.ts'
 import { readOrDamaged } from '#base/io/storage/unreadable.ts'
 
 const ID_FILE = 'id'
-/** A file that every master has written once it has joined a feed. It marks a directory as used before. */
+/**
+ * The file in which a master saves its view of the feed. Every master has written it once it has joined a
+ * feed, so it shows that a directory has been used before.
+ */
 const CHECKPOINT_FILE = 'feed-checkpoint'
 /** Matches the id file of earlier builds, which has no checksum. */
 const PLAIN_ID = /^([\w-]+)\n$/

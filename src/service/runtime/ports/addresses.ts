@@ -1,4 +1,7 @@
-/** The addresses of a process's internal port: the one that it binds, the one that it advertises, and its local one. */
+/**
+ * The addresses of a process's internal port, on which other members connect to it. There are three: the one
+ * that it binds, the one that it advertises to other members, and the local one at which it reaches itself.
+ */
 import { isIP } from 'node:net'
 import { resolve } from 'node:path'
 import { splitThread, threadAddress } from '#base/io/net/transport.ts'
@@ -61,8 +64,9 @@ export function localAddressOf(bound: string): string {
 }
 
 /**
- * Returns a function that replaces this process's `--advertise` address with its local one. A gateway dials its own
- * address to reach its workers and its embedded control store member, and not every NAT forwards from the inside.
+ * Returns a function that replaces this process's `--advertise` address with its local one. A gateway dials
+ * its own address to reach its worker processes and its embedded member of the control store. Behind a NAT,
+ * the advertised address may not be reachable from the inside.
  */
 export function bypassOwnAddress({
   listen,

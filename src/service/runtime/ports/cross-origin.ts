@@ -1,10 +1,10 @@
 /**
  * Cross-origin protection, which keeps web pages from using the ports that their visitors can reach
- * (docs/operations/security.md#browsers-and-origins). It is the first gate of every HTTP listener.
+ * (docs/operations/security.md#browsers-and-origins). Every HTTP listener makes these checks first.
  *
  * - On loopback, `Host` must be an IP address or a known name, as with geth's `--http.vhosts`. This prevents DNS
  *   rebinding, in which a site points its own name at the port.
- * - A request with an `Origin` is rejected, unless the listener has `origins`.
+ * - A request with an `Origin` is rejected, unless the listener's option `origins` allows web pages.
  */
 import { isIP } from 'node:net'
 import { type HttpGate, type HttpHead, type HttpServer, offersUpgrade, plain } from '#base/io/net/http.ts'
@@ -13,7 +13,10 @@ import { createCorsHeaders } from '#ethereum/rpc/server/cors.ts'
 
 type ListenOptions = Parameters<HttpServer['listen']>[0]
 
-/** Returns a listener's options with the checks in front of its gate, and with the CORS headers of its `origins`. */
+/**
+ * Returns a listener's options with these checks in front of its `gate`, the admission control that runs
+ * before a body is read. It also adds the CORS headers for its `origins`.
+ */
 export async function protectListener(
   options: ListenOptions,
   vhosts: readonly string[],
@@ -48,7 +51,13 @@ function checkHost({ headers: { host } }: HttpHead, names: ReadonlySet<string>):
   return 'invalid host specified: the operator can add its name, without a port, to --vhosts'
 }
 
-/** Returns the reason to reject a request's `Origin`, or undefined if it is acceptable. */
+/**
+ * Returns the reason to reject a request's `Origin`, or undefined if it is acceptable. A request without one
+ * always passes.
+ *
+ * @param origins the web pages that may use the port: none if it is undefined, only the port's own with
+ * `same-origin`, or else those that it `allows`
+ */
 function checkOrigin(head: HttpHead, origins: ListenOptions['origins']): string | undefined {
   const { origin, host } = head.headers
   if (origin === undefined) return undefined

@@ -21,8 +21,8 @@ export function describeAuthFailure(secret: string | undefined): string {
 }
 
 /**
- * Sends a request to a master's HTTP port, and signs it if challenged. Requires `installPrebuiltWasm` in
- * this thread.
+ * Sends a request to a master's HTTP port, and signs it if challenged. This thread must have called
+ * `installPrebuiltWasm`, because the signature needs its hash functions.
  *
  * @throws the faults of `httpRequest`
  */

@@ -1,8 +1,11 @@
 /**
- * Opens the internal port of a process from `--listen` and `--advertise` (docs/reference/ports.md).
+ * Opens the internal port of a process, on which other members connect to it, from `--listen` and
+ * `--advertise` (docs/reference/ports.md). Each connection begins by naming a *service*, such as `gossip`,
+ * `status` or `link`.
  *
- * The main thread listens and serves gossip. It diverts the sockets of other services to the threads or worker processes
- * that serve them, each of which has a port of its own that binds nothing.
+ * The main thread listens and serves gossip. It *diverts* the sockets of other services, which means that it
+ * passes them to the threads or worker processes that serve them. Each of those has a port object of its own,
+ * which binds no address.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'

@@ -1,6 +1,10 @@
 /**
- * Tracks the background jobs that keep failing, for `drover status` and an alert. Any thread records outcomes through its
- * logger. A scheduled job is a process without an internal port, so it reports to its supervisor, which informs the replica.
+ * Tracks the background jobs that keep failing, for `drover status` and an alert. Any thread records outcomes
+ * through its logger.
+ *
+ * A scheduled snapshot job is a separate process, which has no internal port on which to report its status.
+ * It sends its state to its supervisor, `drover run`, which passes the outcome to the replica on the same
+ * machine.
  */
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads'
 import { BACKGROUND_JOBS, type BackgroundJob, type JobOutcome } from '#base/io/logger.ts'

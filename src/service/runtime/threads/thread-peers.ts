@@ -1,4 +1,7 @@
-/** Adds the peers of worker threads to the main thread's table. Each thread broadcasts its rows once a second. */
+/**
+ * Adds the connections of worker threads to the main thread's table of peers, which has a row with the state
+ * of each connection to another member. Each thread broadcasts its rows once a second.
+ */
 import { BroadcastChannel, threadId } from 'node:worker_threads'
 import type { Scope } from '#base/lib/scope.ts'
 import type { Clock } from '#base/io/clock.ts'

@@ -1,6 +1,7 @@
 /**
- * A pool of identical worker threads, each behind a `Channel`. A thread starts when it is first used. If it
- * fails, its open calls reject with its error, and the next use of its index starts another.
+ * A pool of identical worker threads, whose methods are called through a `Channel`. A thread starts when it
+ * is first used. If it fails, its open calls reject with its error, and the next use of its index starts
+ * another.
  */
 import { MessageChannel } from 'node:worker_threads'
 import { Channel, type Methods, type NoMethods } from '#base/io/channel.ts'
