@@ -30,7 +30,8 @@ export function checkExpectedChain(
 
   const { name, chainId, genesis = client.genesis } = expected
   const hash = typeof genesis === 'string' ? genesis : genesis.hash
-  // Accept anvil's nonstandard block 0 from any node, because the node has not been probed yet and may be a dev node.
+  // Be lenient as for anvil, a development node whose block 0 has an empty state root and its own gas limit.
+  // The node has not been probed yet, so it may be anvil.
   const isSameGenesis =
     typeof genesis === 'string' ? hash === client.genesis.hash : matchesGenesis(client.genesis, genesis, true)
   if (chainId === client.chainId && isSameGenesis) return
@@ -47,7 +48,8 @@ export function checkExpectedChain(
 type OwnChain = Pick<Generation, 'chainId' | 'genesisHash'> & Partial<Pick<Generation, 'baseStateRoot'>>
 
 /**
- * Compares the feed's chain ID, genesis hash and base state root with the master's own.
+ * Compares the feed's chain ID, its genesis hash and the state root of the block at which it starts with the
+ * master's own.
  *
  * @throws Fault master/foreign-generation on a mismatch
  */

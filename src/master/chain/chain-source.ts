@@ -1,6 +1,11 @@
 /**
- * Binds a master to its node's chain: identifies the chain, creates or accepts a feed for it, tracks its rules, and
- * creates its provers. A master keeps no chain of its own, and always resumes at the end of the feed.
+ * Binds a master to its node's chain: identifies the chain, creates or accepts a feed for it, tracks its
+ * rules, and creates its *provers*, the alternative ways to turn a block into a verified frame. A master
+ * keeps no chain of its own, and always resumes at the end of the feed.
+ *
+ * A feed begins with a *generation record*, which names its chain and its start block. A *rebase* is a later
+ * record that skips a gap by naming a newer start block. The *executor* is the master's thread that executes
+ * blocks, and a *dev node* is a node for local development, such as anvil.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -76,13 +81,16 @@ export interface ChainSource extends ProvingChain {
 
 export interface ChainDeps extends Omit<ProverDeps, 'profile' | 'retention' | 'store' | 'isFarBehind'> {
   /**
-   * The host of the local store, and how long a gap waits for that store. Undefined if the master has none.
+   * What runs the local store (`host`), and how long a gap waits for that store to become ready. Undefined if
+   * the master has none.
    */
   readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
   readonly readReplicaTrie?: ReadReplicaTrie | undefined
   /** The chain that `--chain` names. */
   readonly expected?: ExpectedChain | undefined
-  /** The value of `--trust-rules-at`. */
+  /**
+   * The value of `--trust-rules-at`: the block from which the operator declares the chain's rules trusted.
+   */
   readonly trustRulesAt?: number | undefined
   /**
    * Set if this master has joined a feed before. It then starts even if it has no source of state, so that it can
@@ -197,7 +205,8 @@ async function examine(client: ExecutionClient, given: ChainDeps) {
   const { isDev } = profile.now()
   const genesis = file ? await identify(client, file, { isDev }) : reported
   const retention = new StateRetention(client, profile, clock)
-  // Do without a store for a dev node, unless there is a genesis file. Nothing else can fill it with that node's state.
+  // Do without a store for a dev node, unless there is a genesis file, because only that file can fill the
+  // store with a dev node's first state.
   const deps = { ...given, heavy, profile, retention, store: isDev && !file ? undefined : store }
 
   // If there is no state to execute blocks on, check whether the node can supply their state changes instead.
@@ -216,7 +225,11 @@ async function examine(client: ExecutionClient, given: ChainDeps) {
   return { chain, deps }
 }
 
-/** Returns whether the node offers a way to prove blocks, or the master can do without one. */
+/**
+ * Returns whether the master may start beside this node. It may if the node offers a way to prove blocks, or
+ * if a genesis file fills the local store. Otherwise the node must be ready (not syncing), and the master
+ * must either have joined a feed before, or be able to get a local store and recent blocks.
+ */
 function mayStart(tracker: ProfileTracker, { genesis, local, isMember = false }: ChainDeps): boolean {
   const profile = tracker.now()
   if (profile.isDev || canStart(profile) || tracker.servesChanges() || (genesis && local)) return true

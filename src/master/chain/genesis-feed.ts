@@ -10,9 +10,11 @@ import type { Generation } from '#cluster/feed/records/records.ts'
 import { checkSameChain, foreignFeedFault } from './chain-check.ts'
 
 /**
- * Builds the generation record of a feed that starts at genesis.
+ * Builds the generation record of a feed that starts at genesis. That is the feed's first record, which names
+ * its chain.
  *
- * @param baseHeader the node's block 0, which may differ from the file's (see `identify`)
+ * @param baseHeader the node's block 0, which may differ from the file's: anvil's has an empty state root
+ * @param isDev true for a development node, which may move its head back to an ancestor
  */
 export function genesisFeed(genesis: GenesisBlock, baseHeader: Header, isDev = false): Generation {
   return {

@@ -1,7 +1,10 @@
 /**
  * Chooses the start block: the block of a running node at which a new feed starts, or continues after a gap.
- * Masters must be able to prove its child, and then catch up with the node. The finalized block is therefore
- * chosen only if it is near the head. If a trial (prove/trial.ts) cannot prove the child, a newer block is
+ * The result is a *generation record*, the first record of a feed.
+ *
+ * Masters must be able to prove the start block's child, and then catch up with the node. The finalized block
+ * is therefore chosen only if it is near the head. The choice is tested by a *trial*, which here means
+ * proving a block after it and discarding the frame (prove/trial.ts). If the trial fails, a newer block is
  * chosen.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -36,7 +39,9 @@ const FINALIZED_DEPTH_MAX = 128
 const SPARE_BLOCKS = 16
 /** The largest share of the node's retained states that the margin may take. */
 const SPARE_SHARE = 1 / 8
-/** geth serves the tries of this many blocks over snap/1, even if it keeps older values. */
+/**
+ * geth serves the tries of this many recent blocks over snap/1, even if it keeps the values of older states.
+ */
 export const TRIE_DEPTH_BLOCKS = 128
 
 /** What the generation record of an attached feed needs to know about its chain. */
@@ -46,7 +51,7 @@ export interface AttachedChain {
   readonly chainConfig: string
   /** The timestamp from which `chainConfig` is right, if it lacks the chain's earlier forks. */
   readonly rulesSince?: number | undefined
-  /** True for a dev node (dev-node.ts). */
+  /** True for a node for local development, such as anvil (dev-node.ts). */
   readonly isDev: boolean
 }
 
@@ -67,7 +72,8 @@ interface Start {
 }
 
 /**
- * Chooses a start block and builds the generation record of an attached feed.
+ * Chooses a start block and builds the generation record of an attached feed. `occasion` is `gap` if an
+ * existing feed is to skip a gap and continue at that block (a rebase).
  *
  * @throws Fault master/client-error if the node is still syncing, its chain changes meanwhile, or no block can be proven,
  *   and the errors of ExecutionClient.call
@@ -123,8 +129,9 @@ export async function newAttachedFeed(
 }
 
 /**
- * Picks a start block such that a trial can prove the first state change after it. The head itself needs no
- * trial. No node reports how far back each source reaches, so the depth is halved after every failed trial.
+ * Picks a start block such that a trial can prove the first block after it that changes the state. The head
+ * itself needs no trial. No node reports how far back its witnesses, proofs and change sources reach, so the
+ * depth below the head is halved after every failed trial.
  *
  * @throws Fault master/client-error if not even the head can be proven, and the errors of ExecutionClient.request
  */
@@ -204,7 +211,9 @@ async function firstHeaderSince(
 }
 
 /**
- * Picks the number of the start block.
+ * Picks the number of the start block. That is the finalized block, if the node will keep its state for a
+ * while and it is at most `FINALIZED_DEPTH_MAX` deep. Otherwise it is `REORG_DEPTH_BLOCKS` below the head, or
+ * newer if the node is about to prune that state.
  *
  * @param numbers.oldest the oldest state that the node retains
  */

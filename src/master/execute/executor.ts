@@ -1,8 +1,11 @@
 /**
- * A master's executor: turns blocks into verified frames without writing anything. Each block
- * comes with the state that it reads, such as its witness, or is proven on the local store (`local-prover.ts`).
- * The executor keeps nothing on disk, so it has nothing to recover after a restart or a long outage. The
- * follower (the master's main thread) supplies the chain to continue from.
+ * A master's executor: the thread that turns blocks into verified frames. Each block comes with the state
+ * that it reads, such as its witness, or is proven on the local store (`local-prover.ts`).
+ *
+ * The executor's *head* is the last block that it has verified or was opened at. It keeps nothing on disk, so
+ * it has nothing to recover after a restart or a long outage. The follower (the master's main thread)
+ * supplies the chain to continue from. A request with `isTrial` only tests whether a block can be proven, and
+ * does not move the head.
  */
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
@@ -212,7 +215,8 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
 function derive({ block, witness, unprovenState, source }: DecodedInput, rules: Rules) {
   if (unprovenState !== undefined) {
     const outcome = deriveUnproven(block, rules, unprovenState)
-    // Keep the source `execute` for a block that was executed on a replica's state.
+    // Label the frame with the source `execute` if the state came from a replica. `deriveUnproven` labels
+    // every frame `trace`, the source for a development node's state.
     return 'frame' in outcome && source === 'execute' ? { frame: { ...outcome.frame, source } } : outcome
   }
 

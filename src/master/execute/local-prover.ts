@@ -1,17 +1,18 @@
 /**
  * Proves blocks on a master's local store, so that they need no witness.
  *
- * The store follows the feed in another thread, and is only read here. It may therefore lack the master's newest
- * blocks, or be on another master's branch. The blocks between the last common one and the master's head are laid
- * over it in memory, as geth does with its diff layers.
+ * The store follows the feed in another thread, and is only read here. It may therefore lack the master's
+ * newest blocks, or be on another master's branch. The blocks between the last common one and the master's
+ * head are laid over it in memory as *layers*, as geth does with its diff layers.
  *
- * Blocks are executed on the flat state, which no root covers. A block that fails there is executed again on the
- * trie's own leaves, so a wrong account or slot in the flat state only costs time. The leaves also supply the old
- * slots of a contract that the block destroys and creates again. A block that cannot be executed is proven from the
- * changes that the node claims for it, on the trie alone.
+ * The store has the state twice: as a trie, and as the *flat state*, a plain table of accounts and slots that
+ * is faster to read but that no root covers. Blocks are executed on the flat state. A block that fails there
+ * is executed again on the trie's own leaves, so a wrong account or slot in the flat state only costs time.
+ * The leaves also supply the old slots of a contract that the block destroys and creates again. A block that
+ * cannot be executed is proven from the changes that the node claims for it, on the trie alone.
  *
- * Invariant: a frame is returned only if its previous values are leaves of the parent's trie, and its delta turns
- * that trie into the state root of its header.
+ * Invariant: a frame is returned only if its previous values (those that the changed keys had before the
+ * block) are leaves of the parent's trie, and its delta turns that trie into the state root of its header.
  */
 import type { Address, BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { compareField, type Difference } from '#ethereum/chain/block/difference.ts'
@@ -160,8 +161,9 @@ export class LocalProver {
   }
 
   /**
-   * Executes a block of the feed again, for the requests and the access list that its frame lacks. The header commits to
-   * both, so the state need not be proven.
+   * Executes a block of the feed again, to get the execution requests (EIP-7685) and the block access list,
+   * which the Engine API needs and a frame lacks. The header commits to both, so the state need not be
+   * proven.
    */
   reexecute(block: Block, rules: Rules): PayloadExtras | { readonly reason: string } {
     const parent = { number: block.header.number - 1, hash: block.header.parentHash }
@@ -195,7 +197,7 @@ export class LocalProver {
     try {
       return withView(this.#store, read)
     } catch (error) {
-      // Pass on a trap, because it is a failure of the EVM and not of the store.
+      // Pass on a WebAssembly trap, because it is a failure of the EVM and not of the store.
       if (faultCode(error) === 'wasm/trap') throw error
 
       // A failed assertion is a bug, since damaged rows throw a Fault. Give up only this block, because restarting the
@@ -220,7 +222,8 @@ export class LocalProver {
     if (below === undefined)
       return { obstacle: 'block', reason: `the store has no trie as old as block ${branch.ancestor}` }
 
-    // Check the stored trie against its header, except at block 0, for which anvil reports a wrong root.
+    // Check the stored trie against its header, except at block 0, for which the development node anvil
+    // reports a wrong root.
     const { number, stateRoot } = storeView.header(branch.ancestor) as Header
     if (number > 0 && !equalBytes(trieRootOf(below, ACCOUNTS), stateRoot))
       return { obstacle: 'damaged', reason: `its trie does not match the state root of block ${number}` }
@@ -320,7 +323,7 @@ function proveOn(
     return { obstacle: 'block', reason: 'the store lacks state that the block reads' }
   }
 
-  // Apply the delta to a staged copy of the trie, and compare the resulting roots with the header.
+  // Apply the delta to an in-memory overlay of the trie, and compare the resulting roots with the header.
   const frame = frameOf(block, checked, { view: state.view, source: 'execute' })
   const rows = stagedRows(state.trie)
   const { root, isBeforeRight } = replaceLeaves(rows, frame.delta, frame.before as ValuesBefore)
@@ -360,7 +363,8 @@ function listSlots(
 
 /**
  * Wraps a view so that code which does not match its hash counts as missing. The EVM caches code by hash, so
- * corrupt code would also fail the block on its witness, and every later block that runs this code.
+ * corrupt code would outlast this attempt. The block would also fail when it is retried on a witness, and so
+ * would every later block that runs this code.
  */
 function withVerifiedCode(view: StateView, trie: TrieReader | undefined): StateView {
   return {

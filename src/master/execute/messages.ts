@@ -1,7 +1,9 @@
 /**
- * The protocol between the follower (the master's main thread) and the executor thread. Messages are plain
- * values that survive a structured clone. Each request has exactly one reply, and the executor replies in
- * order.
+ * The protocol between the follower (the master's main thread) and the executor, the thread that turns blocks
+ * into verified frames. The executor's *head* is the last block that it has verified or was opened at.
+ *
+ * Messages are plain values that survive a structured clone. Each request has exactly one reply, and the
+ * executor replies in order.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { RawBlock } from '#ethereum/chain/block/block-rlp.ts'
@@ -24,6 +26,7 @@ export interface EncodedFrame {
   readonly bytes: Uint8Array
   readonly deltaHash: Hex
   readonly level: Level
+  /** Set unless the block was executed under trusted rules, which are known to be the chain's. */
   readonly withoutRules?: true
   /** About how many rows a replica writes to apply it. */
   readonly rows: number
@@ -50,7 +53,11 @@ export interface BlockRejection {
 /** A block to execute, with the state that it reads unless it is executed on the local store. */
 export interface ExecutionInput {
   readonly block: Block | RawBlock
-  /** Where the state comes from, which the frame records. Undefined for a witness and for the local store. */
+  /**
+   * Where the state comes from, which the frame records: proofs of the keys in the block access list (`bal`),
+   * proofs of estimated keys (`proofs`), a development node (`trace`) or a replica (`execute`). Undefined for
+   * a witness and for the local store.
+   */
   readonly source?: 'bal' | 'proofs' | 'trace' | 'execute'
   /** The parent state. It may be incomplete if `source` is `bal` or `proofs`. */
   readonly witness?: Proofs
@@ -58,7 +65,10 @@ export interface ExecutionInput {
   readonly unprovenState?: UnprovenState
   /** The current chain config as in {@link ExecutorStart}, if it may have changed since the start. */
   readonly chainConfig?: string
-  /** Set if the rules are not trusted. The frame is then marked, and must prove its state root. */
+  /**
+   * Set if the rules are not trusted to be the chain's. The frame is then marked, and must prove its state
+   * root. `clientJson` records how the node's JSON for the block differs from Drover's.
+   */
   readonly withoutRules?: { readonly clientJson: Frame['clientJson'] }
 }
 
@@ -71,8 +81,8 @@ export type ClaimedBlock = Omit<ProvenBlock, 'delta' | 'before'> & {
 }
 
 /**
- * Marks a request as a trial, which only tests whether a block can be proven. The block need not be a child
- * of the head, and the head does not move.
+ * Marks a request as a trial, which here means a test of whether a block can be proven. The block need not be
+ * a child of the head, and the head does not move.
  */
 export interface Trial {
   readonly isTrial?: true
@@ -137,7 +147,7 @@ export interface ExecutorMethods {
 
   /** Undoes blocks down to `number`, which becomes the head. */
   undoTo(block: { number: number }): BlockRef
-  /** Returns the hash of the local block at `number`. */
+  /** Returns the hash of the block at `number` on the executor's chain. */
   hashAt(block: { number: number }): BlockHash | undefined
 }
 

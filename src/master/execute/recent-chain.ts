@@ -5,8 +5,8 @@ import { Fault } from '#base/lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 
 /**
- * The number of blocks that are kept, which is the deepest reorg that the chain walker follows. Finality does
- * not lower it, because a node may lose even finalized blocks.
+ * The number of blocks that are kept, which is the deepest reorg that a master follows. Finality does not
+ * lower it, because a node may lose even finalized blocks.
  */
 const BLOCKS_MAX = masterLimits.reorgDepthMax.value
 

@@ -1,6 +1,7 @@
 /**
- * The senders of a block's transactions, in memory that two threads share. A second thread recovers them
- * ahead of the executor. No thread ever waits: one that needs a sender which is not there yet recovers it itself.
+ * The senders of a block's transactions, in memory that two threads share. While the executor thread executes
+ * the block, a second thread recovers the senders ahead of it. No thread ever waits: one that needs a sender
+ * which is not there yet recovers it itself.
  *
  * With sizes in bytes, the buffer is `next unclaimed index 4 ‖ for each transaction: is recovered 1, sender 20`.
  */

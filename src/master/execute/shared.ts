@@ -1,4 +1,7 @@
-/** The steps of the executor's requests: rejecting blocks, encoding and comparing frames, and building payloads. */
+/**
+ * Helpers of the executor, the master's thread that turns blocks into verified frames. They execute or reject
+ * a block, encode and compare frames, and build the Engine API's payloads.
+ */
 import { type Block, type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { hasUnknownParts } from '#ethereum/chain/block/opaque.ts'
 import { requestsHash } from '#ethereum/chain/block/roots.ts'
@@ -105,7 +108,7 @@ function isMismatch(outcome: object): outcome is Mismatch {
 function lacksInput({ difference: { field }, ...executed }: Mismatch, rules: Rules): boolean {
   // The witness lacked state that execution needed.
   if (field === 'witness' && executed.deltaHash === undefined) return true
-  // The previous values came from a corrupt local store.
+  // The values that the changed keys had before the block came from a corrupt local store.
   if (field === 'before') return true
   // Before Cancun, a transaction may need all slots of a contract that it destroys and creates again.
   if (field === 'transactions' && !isActive(rules, 'cancun')) return true

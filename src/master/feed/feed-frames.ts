@@ -1,6 +1,6 @@
 /**
- * Random access to frames on the feed: reassembles a frame from the position of its first record. The caller
- * verifies it.
+ * Random access to frames on the feed. A frame is split into *parts*, one per record, which other records may
+ * separate. The reader reassembles a frame from the position of its first part, and does not verify it.
  */
 import { concatBytes } from '#base/lib/bytes.ts'
 import type { LogRecord } from '#base/io/record-log/record-log.ts'
@@ -56,7 +56,8 @@ export function createFrameReader(
         producer ??= record.producer
         if (record.producer !== producer || body.kind !== 'framePart') {
           if (first === undefined) return undefined
-          // Skip other masters' records and the producer's heartbeats, which may be interleaved with the parts.
+          // Skip other masters' records and the heartbeats of the frame's own master, which may lie between
+          // the parts.
           continue
         }
 

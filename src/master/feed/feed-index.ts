@@ -1,7 +1,11 @@
 /**
  * Maps each canonical block to the feed position of its frame, so that a master can read any block without
  * scanning the feed. Blocks that can still reorg are indexed by hash. For finalized ("settled") blocks only
- * the position is kept, at eight bytes each.
+ * the position is kept, at eight bytes each. A block that is more than 1,024 deep counts as finalized here.
+ *
+ * A *producer* is a master that writes to the feed. It splits a frame into several records, and the frame's
+ * position is that of the first. The index is built from the *effects* that fork choice reports for each
+ * record, such as a completed frame.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -184,7 +188,7 @@ export class FeedIndex {
     return []
   }
 
-  /** Empties the index after a rebase onto `base`. */
+  /** Empties the index once the feed has skipped a gap, and continues after the block `base`. */
   #restart(base: BlockRef): void {
     this.#recent.clear()
     this.#settled = []

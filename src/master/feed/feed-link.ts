@@ -93,7 +93,7 @@ export class FeedLink {
     this.#chooseStart = chooseStart
   }
 
-  /** Identity of the log that was opened first. Every reopened log must have the same one. */
+  /** The unique ID of the log that was opened first. Every reopened log must have the same one. */
   get identity(): string {
     assert(this.#identity !== undefined, 'an opened feed has an identity')
     return this.#identity
@@ -115,7 +115,7 @@ export class FeedLink {
       this.#deps.conditions.set('feed/unreachable', false)
       return positions.at(-1) ?? this.#next
     } catch (error) {
-      // Set the condition here, and clear it only when an append succeeds, because a host that rejects
+      // Set the condition here, and clear it only when an append succeeds, because a feed host that rejects
       // appends may still accept connections.
       if (isTransient(error))
         this.#deps.conditions.set('feed/unreachable', true, { reason: messageOf(error) })
@@ -325,6 +325,6 @@ export function isTransient(error: unknown): boolean {
   return TRANSIENT.some((area) => code.startsWith(area)) && !PERMANENT.includes(code)
 }
 
-/** The areas of the fault codes that reconnecting can fix, except for the codes in `PERMANENT`. */
+/** The prefixes of the fault codes that reconnecting can fix, except for the codes in `PERMANENT`. */
 const TRANSIENT: readonly string[] = ['feed/', 'net/', 'disk/']
 const PERMANENT: readonly FaultCode[] = ['feed/replaced', 'feed/truncated', 'feed/too-old', 'feed/foreign']

@@ -1,9 +1,10 @@
 /**
- * Finds the canonical frames that the feed still has, but the feed index lacks: a checkpoint saves only the newest
- * positions, so a master loses the others when it restarts.
+ * Finds the canonical frames that the feed still has, but that the master's index of frame positions lacks. A
+ * master saves only the newest positions on disk, so it loses the older ones when it restarts.
  *
- * The search reads the feed backwards from its end, in windows, and follows the parent hashes from the head. It keeps
- * the positions that it has passed, so a node that asks for one block after another causes only one search.
+ * The search reads the feed backwards from its end, in windows, and follows the parent hashes from the head.
+ * It keeps the positions that it has passed, so catching up a node with one block after another takes only
+ * one search.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { readRange } from '#base/io/record-log/read-range.ts'
@@ -72,7 +73,10 @@ export class OlderFrames {
     const { first, next } = await this.#feed.bounds()
     /** The complete frames that have been seen, and that the walk may still reach. */
     const frames = new Map<BlockHash, { number: number; parent: BlockHash; position: number }>()
-    /** For each producer, the digest of the frame whose last part has been seen, but not yet its first part. */
+    /**
+     * For each master, the digest of the frame whose last part (record) has been seen, but not yet its first
+     * part.
+     */
     const ended = new Map<string, string>()
     /** The newest canonical block whose frame has not been found yet. */
     let wanted = head

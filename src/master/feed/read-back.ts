@@ -1,11 +1,23 @@
 /**
- * A master's view of the cluster, built only from records that it has read back from the feed: the
- * generation, its own epoch and rank, and the complete frames with their deltas.
+ * A master's view of the cluster, built only from records that it has read back from the feed.
  *
  * This module alone decides whether a block is published, so an acknowledged append, an append with an
  * unknown outcome and another master's frame are all treated alike. It runs fork choice over every record, as
- * each replica does, to determine which blocks are finalized (docs/internals/fork-choice.md). It also detects a second
- * process with the same id.
+ * each replica does, to determine which blocks are finalized (docs/internals/fork-choice.md). It also detects
+ * a second process with the same id.
+ *
+ * The terms of the feed:
+ * - The *generation record* is its first record, which names the cluster and the start block.
+ * - A *rebase* is a record that skips a gap, and continues the feed at a newer block.
+ * - A *producer* is a master as the writer of records. Each of its runs has the next *epoch* and a random
+ *   *incarnation*.
+ * - A producer writes frames (split into *parts*), *head events* (reports of its node's head) and heartbeats.
+ * - A master's *rank* is its place in the order of publishing a frame. Rank 0 publishes at once, and the
+ *   others only if the frame is still missing after a delay. The first master to *claim* a block on the feed
+ *   has rank 0 for it.
+ * - A *maintenance lease* allows one node to pause while other nodes keep the feed going.
+ *
+ * A *checkpoint* is this view as saved on disk, from which a restarted master resumes.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { isHealFrame } from '#ethereum/chain/block/frame.ts'
@@ -43,7 +55,10 @@ const FAR_AHEAD_BLOCKS = 64
 /** The most finalized blocks whose feed position is saved in a checkpoint. */
 const CHECKPOINT_BLOCKS_MAX = 65_536
 
-/** Head decisions to retain: the newest, and the earlier ones that a status message lists with it. */
+/**
+ * How many *head decisions* (changes of the cluster's head, safe or finalized block) are retained. The
+ * master's status for gateways lists the newest one, and up to `PASSED_HEADS_MAX` before it.
+ */
 const DECISIONS_KEPT = PASSED_HEADS_MAX + 1
 /** The effects of fork choice that count as a head decision. */
 const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'finalityMoved', 'rebased']
@@ -52,7 +67,10 @@ const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'finalityMoved', 
 export interface LeaseView {
   open(): readonly OpenLease[]
   statuses(): ReturnType<Leases['clientStatuses']>
-  /** Returns why a lease for `client` would be denied now, or undefined if it would be granted. */
+  /**
+   * Returns why a lease for the node `client` would be denied now, or undefined if it would be granted.
+   * `others` is the number of other nodes that must be serving.
+   */
   rejectionReason(client: string, others: number): string | undefined
 }
 
@@ -72,7 +90,10 @@ export interface ReadBackState {
   readonly rules?: readonly (readonly [string, RulesRecord])[]
 }
 
-/** The block from which the feed's frames continue. `after` is set for a rebase: it is the last block before the gap. */
+/**
+ * The block from which the feed's frames continue. `after` is set for a rebase: it is the last block before
+ * the gap.
+ */
 export type Base = Pick<Generation, 'base' | 'baseHeader' | 'startBlock'> & Partial<Pick<Rebase, 'after'>>
 
 export interface ReadBackCallbacks {
@@ -194,7 +215,8 @@ export class ReadBack {
     for (const effect of effects) this.#applyEffect(effect, bytes)
     this.#recordHeads(position, record, effects)
 
-    // Skip a schema raise, because it comes from an operator's command and not from a master.
+    // Skip a record that raises the feed's format version, because it comes from an operator's command and
+    // not from a master.
     if (record.body.kind !== 'schemaRaise') this.#applyMasterRecord(position, record)
   }
 
@@ -243,9 +265,9 @@ export class ReadBack {
   }
 
   /**
-   * Returns whether this master, whose head is `own`, may be holding up the feed: another master's node is
-   * far ahead, but the feed's head has not moved since that master reported it. Such a master is at a gap,
-   * which it may cross only while no other master is serving.
+   * Returns whether this master, whose head is `own`, may be holding up the feed. That is so if another
+   * master's node is far ahead, but the feed's head has not moved since that master reported it. The other
+   * master is then at a gap, which it may cross only while no master besides it reports the phase `serving`.
    */
   isHoldingUp(own: BlockRef): boolean {
     return Math.max(...this.#syncingAt.values()) > own.number + FAR_AHEAD_BLOCKS
@@ -256,7 +278,7 @@ export class ReadBack {
     return this.#machine.mayRebase(this.#id)
   }
 
-  /** Returns the feed's record schema, or undefined until it has a generation. */
+  /** Returns the version of the feed's record format, or undefined until it has a generation. */
   schema(): number | undefined {
     return this.#machine.schema()
   }
@@ -435,7 +457,8 @@ export class ReadBack {
       else if (body.healing) this.#healingHeartbeats++
     }
 
-    // Forget a frame that fork choice has refused under its rules for healing, so that the block can be published again.
+    // While a gap is being healed, fork choice may refuse a complete frame, for example an ordinary one whose
+    // parent's state is not healed yet. Forget such a frame, so that its block can be published again.
     if (body.kind === 'framePart') {
       const involvesHealing = isHealFrame(body.level) || this.#machine.healingTo() >= 0
       if (involvesHealing && !this.#machine.hasCompleteFrame(body.block)) this.#frames.forget(body.block.hash)

@@ -1,9 +1,13 @@
 /**
  * Handles a gap: blocks that this master cannot execute, because its node keeps only recent states.
  *
- * Other masters (its peers) normally publish the missing frames. If none does, this master heals the gap
- * (healer.ts). If that is impossible too, it writes a rebase record, which continues the feed at a newer
- * block. Every master that reads a healing frame or a rebase reopens its executor at the feed's head.
+ * Other masters (its *peers*) normally publish the missing frames. If none does, this master heals the gap
+ * (healer.ts). If that is impossible too, it writes a *rebase* record, which skips the gap and continues the
+ * feed at a newer start block. Every master that reads a healing frame or a rebase reopens its *executor*,
+ * the thread that executes blocks, at the feed's head.
+ *
+ * The code wraps the *chain walker*, which proves the blocks from this master's head up to its node's head. A
+ * master is *serving* if its heartbeats report that phase, which they do once it has reached its node's head.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -39,8 +43,9 @@ export interface CrossGapDeps {
 /** Faults which show that waiting will not make healing possible. */
 const CANNOT_HEAL: readonly FaultCode[] = ['master/no-trie', 'peer/address', 'peer/no-snap']
 /**
- * The number of attempts with the same outcome that healing gets, even if its timeout has passed. Failed
- * attempts move the healer's pivot, so that by then it is near the node's head.
+ * The number of attempts with the same outcome that healing gets, even if its timeout has passed. Healing
+ * aims at the state of one of the node's blocks. Each attempt at which the node lacks that state moves to a
+ * newer block, so the last one aims near the node's head.
  */
 const ATTEMPTS_MIN = 4
 /** Healing is given up once the gap has grown to this multiple of its length at the first successful step. */
@@ -52,7 +57,7 @@ interface Timeouts {
    * time, so that it is tried before any master rebases.
    */
   readonly peerFillWaitMs?: number | undefined
-  /** How long a gap waits for a member's state, or for healing to continue. */
+  /** How long a gap waits for the state of the local store or of a replica, or for healing to continue. */
   readonly stateWaitMs: number
 }
 
@@ -68,7 +73,8 @@ export function crossGaps(
   const { chain, executor, publisher, readBack, clock, log } = deps
   const healing = new Healing({ peerFillWaitMs, stateWaitMs }, deps)
 
-  // The hash of the feed's base, and the end of its healing frames, when the executor was last opened.
+  // The hash of the block at which the feed began or was last rebased, and the number of the feed's last
+  // healing frame, both from when the executor was last opened.
   let openedAt = readBack.base().base.hash
   let openedHealingTo = -1
   /** The feed's head at the time when this master last ran into a gap below that head. */
@@ -92,9 +98,9 @@ export function crossGaps(
   /** The peers' progress counter, and when this master encountered the gap or last saw the counter rise. */
   let lastProgress: { readonly progress: number; readonly sinceMs: number } | undefined
   /**
-   * Returns whether a peer may still fill the gap, because the peers have made progress within `waitMs`.
-   * Their phase would not show this, since a master does not report `serving` until it has reached its node's
-   * head.
+   * Returns whether a peer may still fill the gap, because the peers have published a frame or the feed's
+   * head has moved within `waitMs`. The phase in their heartbeats would not show this, since a master does
+   * not report `serving` until it has reached its node's head.
    */
   const mayPeerFill = (waitMs: number): boolean => {
     const progress = readBack.peerProgress()
@@ -205,8 +211,9 @@ export function crossGaps(
       const own = walk.head()
       if (own.number > head.number) return outcome
 
-      // If the feed is ahead, first let the walker take the other masters' blocks from it, at the next head. A second gap
-      // below the same feed head means that the node has left their branch.
+      // If the feed is ahead of this master, wait for the node's next head, at which the walker takes the
+      // peers' blocks from the feed. If it then runs into a gap below the same feed head again, the node has
+      // left the peers' branch, and the gap must be crossed.
       if (own.number < head.number && gapBelow !== head.hash) {
         gapBelow = head.hash
         return outcome
@@ -291,7 +298,11 @@ class Healing {
     return this.#deps.clock.nowMs() < this.#activeUntilMs
   }
 
-  /** Runs one step of the healer, and returns whether healing should go on. */
+  /**
+   * Runs one step of the healer, and returns whether healing should go on. It should not if the gap keeps
+   * growing, if the node cannot serve its trie or no member has one, or if the feed's head has stood still
+   * for too long.
+   */
   async #step(lag: number, signal: AbortSignal): Promise<boolean> {
     const { chain, readBack, createHealer, clock } = this.#deps
     const { peerFillWaitMs, stateWaitMs } = this.#timeouts

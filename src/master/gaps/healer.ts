@@ -2,13 +2,18 @@
  * Heals a gap: publishes the blocks whose states the node has pruned, and moves the cluster's state forward by its
  * difference to a state that the node still has (decision 95).
  *
- * Each step compares a member's trie at the feed's head with the node's trie at a recent block, the pivot, and publishes
- * a bounded part of the difference as the delta of the next block. Such a frame has the level `healing`: its block and
- * receipts are proven, but the state after it is not the block's, and is never served. The first block whose own state
+ * Each step compares two state tries. One is a member's (that of the local store or of a replica) at the
+ * feed's head. The other is the node's at a recent block, the *pivot*. The step publishes a bounded part of
+ * the difference as the delta of the next block. Such a frame has the level `healing`: its block and receipts
+ * are proven, but the state after it is not the block's, and is never served. The first block whose own state
  * is reached has the level `healed`, and ordinary frames follow it.
  *
- * As in geth's trie healing, the trie itself records the progress. The pivot may therefore move, and any master can
- * take the next step.
+ * As in geth's trie healing, the trie itself records the progress. The pivot may therefore move, and any
+ * master can take the next step.
+ *
+ * If the feed has lost its newest records, a store may be *ahead* of it. The lost blocks are then published
+ * again. The store *rejoins* the feed once the feed is as high again, and it has compared the new frames with
+ * its own.
  */
 import { type BlockRef, describeBlock, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -44,8 +49,8 @@ const LEAVES_MAX = 16_384
  */
 const FIRST_STEP_SHARE = 1 / 16
 /**
- * The pivot's greatest depth below the node's head. That is half of the tries that geth serves, and deeper
- * than ordinary reorgs.
+ * The pivot's greatest depth below the node's head. That is half of the 128 recent tries that geth serves,
+ * and deeper than ordinary reorgs.
  */
 const PIVOT_DEPTH_MAX = 64
 /**
@@ -54,8 +59,8 @@ const PIVOT_DEPTH_MAX = 64
  */
 const STALE_PIVOT_FACTOR = 1.5
 /**
- * The share of the time during which the node serves a request for trie nodes. It gets only one at a time
- * (promise P11).
+ * The share of the time during which the node serves a request for trie nodes. It gets only one request at a
+ * time, so that healing does not overload it (promise P11).
  */
 const DUTY_CYCLE_PERCENT = 50
 /**
@@ -68,7 +73,10 @@ const STEP_BLOCKS_MAX = 128
  * tried, because a newly built trie may exist at only one block.
  */
 const ANCESTOR_DEPTH_MAX = 64
-/** How to poll for this master's own head event to be read back from the feed. */
+/**
+ * How to poll until this master's head event (the record that reports its new head) has been read back from
+ * the feed.
+ */
 const READ_BACK = { intervalMs: 5, pollsMax: 2_000 }
 
 export interface HealerDeps {
@@ -92,7 +100,9 @@ interface Position {
 
 /** Identifies a member's trie: the block after which it applies, and its root. */
 type StoredState = Omit<TrieNodesRequest, 'wanted'> & Pick<TrieNodes, 'root'>
-/** A member's trie, with the head of its store and whether that store has the block in a gap. */
+/**
+ * A member's trie, with the head of its store, and whether the block has the level `healing` in that store.
+ */
 type FoundState = StoredState & Pick<TrieNodes, 'head' | 'isInGap'>
 
 interface DiffTarget {
@@ -145,9 +155,10 @@ export class Healer {
     const mayRepublish = isAhead && hasFeedState && sameBlock(parent, at.block)
     if (mayRepublish && (await this.#republish(at, signal)) > feedHead.number) return
 
-    // Compare the trie with the node's. The difference can be published only if the feed's head is on the node's chain,
-    // and the store is not ahead of it. Otherwise fetch a single leaf, to check that the node serves its trie. If the next
-    // block is the node's head, fetch the whole difference, because no later block could carry the rest.
+    // Compare the trie with the node's. The difference can be published only if the feed's head is on the
+    // node's chain, and the store is not ahead of the feed. Otherwise fetch a single leaf, to check that the
+    // node serves its trie. If the next block is the node's head, fetch the whole difference, because no
+    // later block could carry the rest.
     const canPublishDiff = sameBlock(parent, feedHead) && !isAhead
     const pivot = await this.#fetchHeader(await this.#choosePivot(position))
     const leaves = parent.number + 1 === nodeHead ? Infinity : this.#leaves
@@ -160,9 +171,9 @@ export class Healer {
     if (canPublishDiff)
       last = (await this.#publishChild(parent, accounts, isComplete ? pivot : undefined)).block
 
-    // Publish blocks with empty deltas. After a complete difference, they lead up to the pivot's parent. Otherwise they
-    // move the stores to the node's branch after a reorg, or make the feed as high as a store that is ahead, which then
-    // rejoins it.
+    // Publish blocks with empty deltas. After a complete difference, they lead up to the pivot's parent. If
+    // no difference could be published, they either move the stores to the node's branch after a reorg, or
+    // make the feed as high as a store that is ahead, which then rejoins it.
     const emptyTo =
       canPublishDiff && isComplete
         ? Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
@@ -256,9 +267,11 @@ export class Healer {
 
   /**
    * Returns whether the frame that the feed has accepted for a block leads to the same state as this master's
-   * frame. It first waits until this master's head event for the block has been read back. Another master's
-   * frame may have been accepted, or may still be if this one was refused. The changes of the next block
-   * would then be wrong.
+   * frame. The feed accepts the first frame of a block, which may be another master's. If that one leads to
+   * another state, the delta that this master has for the next block would be wrong.
+   *
+   * It first waits until this master's head event for the block has been read back. If no frame has been
+   * accepted by then, the result is false, because another master's still may be.
    */
   async #leadsToSameState({ block, level, deltaHash }: EncodedFrame, signal: AbortSignal): Promise<boolean> {
     const { readBack, clock } = this.#deps
@@ -274,7 +287,8 @@ export class Healer {
   }
 
   /**
-   * Finds the newest block of the feed that is on the node's chain, not below the feed's finalized floor.
+   * Finds the newest block of the feed that is on the node's chain. It does not search below the feed's
+   * *floor*, the newest block that can no longer be reverted.
    *
    * @throws Fault master/client-error if there is none, or if the node is not ahead of the feed
    */
@@ -294,7 +308,10 @@ export class Healer {
     throw new Fault('master/client-error', `the node has no blocks that follow ${describeBlock(feedHead)}`)
   }
 
-  /** Returns the number of the pivot for the next step. It is above `parent`, and changes only once it is stale. */
+  /**
+   * Returns the number of the pivot for the next step. It is above `parent`, and is kept until the node's
+   * head has moved too far from it (`STALE_PIVOT_FACTOR`).
+   */
   async #choosePivot({ parent, nodeHead }: Position): Promise<number> {
     const { chain } = this.#deps
 
@@ -326,8 +343,8 @@ export class Healer {
     const { chain, clock } = this.#deps
     const roots = { before: at.root, after: stored?.root ?? pivot.stateRoot }
 
-    // Read the earlier side from a member, and the later side from the node over snap/1 unless a member has
-    // it too.
+    // Read the earlier trie from a member. Read the later one from the node over snap/1, unless a member has
+    // that one too (`stored`).
     const request: SnapRequester = (what, fields) =>
       this.#paced(() => chain.peer.request(pivot, what, fields))
     const node = snapNodes(request, roots, signal)

@@ -61,7 +61,11 @@ function withoutBody(outcome: RpcOutcome): RpcOutcome {
   }
 }
 
-/** Sends a call. One that names a block by hash is sent under the method name and selector that the profile lists. */
+/**
+ * Sends a call. If it names a block by hash, it is adapted to the node's profile: a witness is requested
+ * under the node's name for that method, and a raw block or its receipts by number if the node accepts no
+ * hash.
+ */
 function requestAdapted(
   request: Request,
   profile: ClientProfile | undefined,

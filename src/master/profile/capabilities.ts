@@ -8,8 +8,8 @@ import { RESOURCES, type Resource } from '#cluster/link/codec/master-status.ts'
 import type { Retention } from './profile.ts'
 
 /**
- * The retention that the node claims for each resource. A resource is absent if the node reports it as
- * disabled, or in a form that cannot be read.
+ * The retention that the node claims for each resource (a kind of data, such as state, blocks or receipts). A
+ * resource is absent if the node reports it as disabled, or in a form that cannot be read.
  */
 export type Claims = Readonly<Partial<Record<Resource, Retention>>>
 
@@ -33,8 +33,8 @@ function claimFromJson({ oldestBlock, deleteStrategy }: JsonObject, head: unknow
   if (blocks === undefined) return { kind: 'offered', oldest }
 
   const retained = jsonNumber(blocks, 'retentionBlocks')
-  // Shorten the window by one if the oldest block shows that this node counts its head among the retained
-  // blocks. Nodes differ in that.
+  // Compute the window, which is the number of blocks that the node keeps below its head. It is one less than
+  // `retentionBlocks` if the oldest block shows that this node counts the head too. Nodes differ in that.
   const depth = jsonNumber(jsonObject(head, 'head')['number'], 'number') - oldest
   const countsHead = oldest > 0 && depth === retained - 1
   return { kind: 'offered', oldest, window: countsHead ? depth : retained }

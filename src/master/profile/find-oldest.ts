@@ -1,8 +1,8 @@
 /**
  * Searches for the oldest block at which a call succeeds, assuming that it also succeeds at all newer ones.
  * Nodes keep either everything or a short window, so the search bisects the logarithm of the depth first. It
- * takes at most 16 calls on a chain of any length. The result is exact up to a depth of 256, and within 0.4 %
- * of the depth beyond; it always names a block that was tried.
+ * takes at most 16 calls on a chain of any length. The result is exact up to a depth of 256, and beyond that
+ * within 1/256 (0.4 %) of the depth. It is always a block at which the call is known to succeed.
  */
 
 const EXACT_DEPTH_BLOCKS = 256

@@ -1,4 +1,7 @@
-/** Turns a node profile into findings for an operator: what works, what is limited, and what cannot work. */
+/**
+ * Turns a node's profile into the findings that `drover doctor` shows to an operator: what works, what is
+ * limited, and what cannot work.
+ */
 import {
   canStart,
   type ClientProfile,
@@ -30,7 +33,8 @@ export interface Finding {
 }
 
 /**
- * The depth of mainnet's finalized block. A node that keeps less state than this does not reach that block.
+ * The depth of mainnet's finalized block, at most three epochs of 32 blocks. A node that keeps less state
+ * than this does not reach that block.
  */
 const FINALITY_DEPTH_BLOCKS = 96
 
@@ -93,7 +97,10 @@ export function changeSourcesFinding(
   return { topic, status: 'limited', text, remedy: explainStop(found.failures, profile) }
 }
 
-/** What a block costs the node with each source, in the order of preference, when the master has its local trie. */
+/**
+ * What a block costs the node with each change source, in the order of preference, when the master can prove
+ * the changes on the trie of its local store.
+ */
 const SOURCE_COSTS: Readonly<Record<string, string>> = {
   outcome: 'a second execution',
   keys: 'a witness, and a read of each account and slot that it uses',
@@ -101,8 +108,8 @@ const SOURCE_COSTS: Readonly<Record<string, string>> = {
 }
 
 /**
- * Describes the load that each block puts on the node if the master has no rules. This applies only to a kind
- * of node that can send chain notifications.
+ * Describes the load that each block puts on the node if the master has no rules to execute it. This applies
+ * only to reth, which can push each block's state changes to a subscriber as *chain notifications*.
  *
  * @param found.proving the change sources that have proven the latest block
  * @param found.refusal why there is no subscription to the notifications, if there is none
@@ -193,8 +200,8 @@ function proofs(profile: ClientProfile): Finding {
   const text = describeRetention(stateproofs, head)
   if (isDeepEnough(stateproofs, head)) return { topic, status: 'ok', text }
 
-  // Accept a short proof window if witnesses list their keys. Then neither a master nor a replica with the
-  // full state needs older proofs.
+  // Accept that the node serves proofs for only a few blocks, if its witnesses list the accounts and slots
+  // that a block uses. Then neither a master nor a replica with the full state needs older proofs.
   const { witness } = profile
   if (stateproofs.kind === 'offered' && witness.kind === 'offered' && witness.hasKeys) {
     const needed = 'Only eth_getProof at older blocks needs more, and replicas while none has the full state'
@@ -239,8 +246,8 @@ function fromGenesis({ blocks, head }: ClientProfile): Finding {
 }
 
 /**
- * Describes the node's block history. For receipts it shows `storedReceipts`, because geth's claim for
- * `receipts` ends where its transaction index does.
+ * Describes the node's block history. For receipts it shows the measured range (`storedReceipts`), because
+ * the range that geth reports for `receipts` in `eth_capabilities` ends where its transaction index does.
  */
 function history({ blocks, receipts, storedReceipts, tx, logs, head }: ClientProfile): Finding {
   const part = (name: string, retention: Retention | Refusal) =>
@@ -253,8 +260,8 @@ function history({ blocks, receipts, storedReceipts, tx, logs, head }: ClientPro
     part('blocks', blocks),
     part('receipts', storedReceipts),
     ...index('transaction index', tx),
-    // Skip the log index if the node makes no claim for it, in which case the probe has substituted
-    // `receipts`.
+    // Skip the log index if `eth_capabilities` reports no range for it, in which case the probe has
+    // substituted `receipts`.
     ...(logs === receipts ? [] : index('log index', logs)),
   ].join('; ')
 
@@ -289,7 +296,8 @@ function describeRetention(retention: Retention | Refusal, head: number): string
   else if (window === 0) qualifier = 'only '
   const depth = `${qualifier}for ${describeDepth(window)}`
 
-  // Also name the oldest block if the node has not filled its window yet, as after a sync.
+  // Also name the oldest block if the node does not yet have as many blocks as it is set to keep, as after a
+  // sync.
   const isFilled = oldest === 0 || oldest <= head - window + 1
   return isFilled ? depth : `from block ${oldest}, and later ${depth}`
 }

@@ -1,7 +1,7 @@
 /**
  * Observes a node's dialect (ethereum/chain/dialect.ts) in its latest block, and in the traces of a call of a
- * few instructions. A trait stays unobserved if the node refuses the call, or its response has an unexpected
- * form.
+ * few instructions. Each single difference from geth is a *trait*. A trait stays unobserved if the node
+ * refuses the call, or its response has an unexpected form.
  */
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { ObservedTraits } from '#ethereum/chain/dialect.ts'
@@ -71,8 +71,8 @@ function prestateTraits(result: unknown): ObservedTraits {
   const own = objectOf(prestate?.[NOBODY])
   if (prestate === undefined || own?.['code'] !== CODE) return {}
 
-  // Count the accounts. A tracer that lists loaded accounts has these two and the reverted contract, so any
-  // further account is a fee recipient.
+  // Count the accounts. A tracer that lists every loaded account, even an empty one, has three: `NOBODY`,
+  // `EMPTY_ACCOUNT` and the reverted contract. Any further account is a fee recipient.
   const loadedPrestate = EMPTY_ACCOUNT in prestate
   const noCallFeeRecipient = loadedPrestate && Object.keys(prestate).length === 3
   return { noCodeHash: !('codeHash' in own), loadedPrestate, noCallFeeRecipient }
@@ -85,8 +85,8 @@ function logTraits(frame: JsonObject | undefined): ObservedTraits {
 }
 
 /**
- * Detects Parity's format of flat calls, in which the outermost frame excludes the intrinsic gas that `frame`
- * of the call tracer includes.
+ * Detects Parity's format of flat calls, in which the `gasUsed` of the outermost call excludes the intrinsic
+ * gas. It is then lower than in `frame`, the result of `callTracer` for the same call.
  */
 function flatCallTraits(result: unknown, frame: JsonObject | undefined): ObservedTraits {
   const gasUsed = objectOf(objectOf(firstOf(result))?.['result'])?.['gasUsed']

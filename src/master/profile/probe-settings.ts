@@ -16,7 +16,10 @@ const BATCH_MAX = 5_000
 /** An address to which no key is known. */
 export const NOBODY = '0x00000000000000000000000000000000d20fe2d2'
 const NO_BLOCK = `0x${'00'.repeat(32)}`
-/** Code that returns the result of GAS, and the gas that a call has spent by then. */
+/**
+ * Code that returns the result of GAS, and the gas that a call has spent by then: 21,000 intrinsic gas, and 2
+ * for GAS.
+ */
 const RETURN_GAS = { code: '0x5a60005260206000f3', spent: 21_002n }
 
 /**
@@ -77,8 +80,9 @@ async function probeGasCap(client: ExecutionClient): Promise<number | undefined>
   const left = quantityOf(await client.request('eth_call', [{ to: NOBODY }, 'latest', overrides]))
   if (left === undefined) return undefined
 
-  // Discard a cap that is not a round number, which means that the chain has other intrinsic costs, or that
-  // the cap of a transaction was applied.
+  // Discard a cap that is not a multiple of 1,000. Such a result means that the chain has other intrinsic
+  // costs, or that the call was limited by the protocol's gas cap for a transaction (EIP-7825), and not by
+  // the node's setting.
   const cap = toLimit(left + RETURN_GAS.spent)
   return cap % 1_000 === 0 ? cap : undefined
 }

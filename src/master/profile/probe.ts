@@ -2,10 +2,15 @@
  * Probes a node: makes the calls that Drover depends on, at the depth at which it needs them, and
  * builds the node's profile from the results.
  *
- * A call counts as offered only if its result has the right content. An error with any code, a `null` and a
- * malformed result all count as a refusal, but a rate limit fails the whole probe (retrying-client.ts). A probe
- * costs the node one witness and about 25 small calls, and up to 16 more for each resource whose range
- * `eth_capabilities` does not state correctly. Receipts may take twice as many, or more if most blocks are empty.
+ * A call counts as *offered* only if its result has the right content. An error with any code, a `null` and a
+ * malformed result all count as a *refusal*, but a rate limit fails the whole probe (retrying-client.ts).
+ *
+ * For each kind of data, such as state or receipts, the probe finds the oldest block that has it. A *claim*
+ * is the range that the node itself reports in `eth_capabilities`. A *window* is a range that moves with the
+ * head, because the node prunes.
+ *
+ * A probe costs the node one witness and about 25 small calls, and up to 16 more for each kind of data whose
+ * claim is missing or wrong. Receipts may take twice as many, or more if most blocks are empty.
  */
 import { anyBlockFromRlp } from '#ethereum/chain/block/block-rlp.ts'
 import { witnessFromJson } from '#ethereum/chain/block/witness.ts'
@@ -48,7 +53,10 @@ const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
  * The deepest proof that is requested, because some nodes build an old proof by reverting every newer block.
  */
 const PROOF_DEPTH_MAX = 256
-/** A claimed range is tested this far inside its edge, which moves with the head. */
+/**
+ * A claimed range is tested up to this many blocks above its oldest block, which the node may prune at any
+ * time.
+ */
 const EDGE_BLOCKS = 16
 /** How often a call at the head is attempted, if the head has moved each time that it was refused. */
 const HEAD_ATTEMPTS_MAX = 3
@@ -115,8 +123,8 @@ export async function fetchClaims(client: ExecutionClient): Promise<Claims> {
 type DataProfile = Omit<ClientProfile, 'version' | 'head' | 'isDev' | 'heads'>
 
 /**
- * The profile of a dev node, which keeps everything. Its old blocks are not probed, because a forked one
- * fetches them remotely.
+ * The profile of a node for local development, such as anvil, which keeps everything. Its old blocks are not
+ * probed, because a node that forks another chain would fetch them from a remote node.
  */
 const DEV_NODE: DataProfile = {
   notReadyReason: undefined,
@@ -185,7 +193,9 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
   const sample = (await blockAt(client, Math.min(head.number, oldestAt(receipts, head.number) + 1))) ?? head
   const rawReceipts = await probeSelector(client, 'debug_getRawReceipts', sample, Array.isArray)
 
-  // A claim explains where the proofs end only if they end as claimed, or reach as far back as the state.
+  // Choose the claim that explains why the proofs end where they do. There is one only if they end as
+  // claimed, or reach as far back as the state. Without one, `asWindow` assumes that their end moves with the
+  // head.
   const isProofEndExplained = oldestProof <= oldestState || isAsClaimed(proofs, claims.stateproofs)
   const proofClaim = isProofEndExplained ? (claims.stateproofs ?? claims.state) : undefined
 
@@ -211,8 +221,9 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
 }
 
 /**
- * Finds out whether the receipts end where the node says, or only its indexes do. In the second case, the older
- * blocks have a receipt for each transaction.
+ * Returns the blocks whose receipts the node stores. Its claim may end where only its transaction or log
+ * index does, so older blocks are sampled. If they have a receipt for each transaction, the receipts reach as
+ * far back as the blocks. Otherwise they end as claimed.
  */
 async function probeStoredReceipts(
   client: ExecutionClient,
@@ -225,12 +236,12 @@ async function probeStoredReceipts(
   const end = oldestAt(claimed, head)
   if (claimed.kind === 'refused' || end <= first) return claimed
 
-  // Assume a window if the receipts turn out to be pruned, because reth moves the end of a receipt filter with its head
-  // without claiming one.
+  // Prepare the result for receipts that turn out to be pruned. It always has a window, because reth with a
+  // receipts log filter prunes as its head moves, although it claims no window.
   const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - end) }
 
-  // Sample below the oldest block that the node claims, and not below its window, which a node that has just begun to
-  // prune has not reached yet.
+  // Sample only blocks below the oldest one that the node claims. Its window is no guide, because a node that
+  // has just begun to prune still has receipts below that window.
   const prunedTo = logs.kind === 'offered' && logs.oldest > first ? logs.oldest : claimed.oldest
   const samples = [...samplesOf(first, prunedTo)]
 
@@ -251,8 +262,9 @@ async function probeStoredReceipts(
 }
 
 /**
- * Finds where the receipts of a node without claims end. `measured` may reach too far back, because an empty
- * block passes that probe, and a chain's first blocks are usually empty.
+ * Finds where the receipts of a node without claims end. `measured`, the range in which
+ * `eth_getBlockReceipts` succeeds, may reach too far back, because an empty block passes that probe, and a
+ * chain's first blocks are usually empty.
  */
 async function findStoredReceipts(
   client: ExecutionClient,
@@ -338,7 +350,9 @@ function asWindow(
 }
 
 /**
- * Finds the blocks at which `probe` succeeds. If a claim passes one test, it is accepted without a search.
+ * Finds the blocks at which `probe` succeeds. It first tests a block near the old end of the claim (or block
+ * 1 without a claim), but at most `depthMax` below the head. If that succeeds, the claim is accepted.
+ * Otherwise it searches for the oldest block that is served, unless not even the head is.
  */
 async function measureRetention(
   client: ExecutionClient,

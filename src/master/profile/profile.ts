@@ -1,17 +1,23 @@
 /**
- * The node profile: what a node was found to serve (probe.ts). A master decides by the profile
- * alone, never by the software's name or by what another node would do.
+ * The node's profile: what a node was found to serve (probe.ts). A master decides by the profile alone, never
+ * by the software's name or by what another node would do.
+ *
+ * A *window* is the number of blocks below its head for which a node keeps some data. *Proofs* are those of
+ * `eth_getProof`, and a *store* is the master's local store.
  */
 import type { WitnessMethod } from '#master/client/fetch-witness.ts'
 import type { Resource } from '#cluster/link/codec/master-status.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 export interface ClientProfile extends Readonly<Record<Resource, Retention | Refusal>> {
-  /** `web3_clientVersion`, if the node serves it. It is only displayed, and selects the texts of remedies. */
+  /**
+   * `web3_clientVersion`, if the node serves it. It is only displayed, and selects the advice that operators
+   * get.
+   */
   readonly version: string | undefined
   /** The number of the node's head when it was probed. */
   readonly head: number
-  /** True for a dev node, which can change its state without a block. */
+  /** True for a node for local development, such as anvil, which can change its state without a block. */
   readonly isDev: boolean
   /** Set if the node is expected to serve more later, for example because it is syncing. */
   readonly notReadyReason: string | undefined
@@ -24,8 +30,9 @@ export interface ClientProfile extends Readonly<Record<Resource, Retention | Ref
   /** How `debug_getRawReceipts` accepts a block. */
   readonly rawReceipts: Selector
   /**
-   * The blocks whose receipts and logs are complete. A node may leave out older ones without an error. Its claims
-   * for `receipts` and `logs` can be narrower, because they also depend on its indexes.
+   * The blocks whose receipts and logs are complete. A node may leave out older ones without an error. The
+   * ranges that it reports for `receipts` and `logs` can be narrower, because they also depend on its
+   * indexes.
    */
   readonly storedReceipts: Retention | Refusal
 }
@@ -80,8 +87,11 @@ export function stateSourceOf(profile: ClientProfile): 'unproven' | 'witness' | 
 }
 
 /**
- * Returns whether a master without a store can start beside this node. A short proof window counts against it
- * only if the node has older state, because a node that has just restarted may lack both.
+ * Returns whether a master without a store can start beside this node. The node must keep recent blocks and
+ * state, and serve witnesses or proofs.
+ *
+ * With proofs alone, their window must be `PROOF_WINDOW_BLOCKS_MIN`. A shorter one is accepted if the node
+ * has no older state either, because a node that has just restarted may lack both.
  */
 export function canStart(profile: ClientProfile): boolean {
   if (lacksRecentBlocks(profile) || lacksRecentState(profile)) return false

@@ -101,7 +101,10 @@ export function remedyFor(
   return (CLIENTS.find(({ name }) => name.test(version)) ?? ANY_CLIENT)[feature]
 }
 
-/** Returns how to make this node send chain notifications, or undefined if it has no such setting. */
+/**
+ * Returns how to make this node push each block's state changes to a subscriber (reth's chain notifications),
+ * or undefined if it has no such setting.
+ */
 export function notificationsRemedy({ version = '' }: Pick<ClientProfile, 'version'>): string | undefined {
   if (!RETH.test(version)) return undefined
   return 'connect over IPC (--client ipc:/tmp/reth.ipc), or add reth to --ws.api and pass --client ws://HOST:8546'
@@ -193,7 +196,7 @@ export function explainStop(
   return failures.map(({ source, reason }) => `${source}: ${reason} (remedy: ${remedies[source]})`).join('; ')
 }
 
-/** Describes a window of recent blocks. */
+/** Describes the range of blocks from the head down to `depth` below it. */
 export function describeDepth(depth: number): string {
   if (depth === 0) return 'the head'
   return `the head and ${depth} ${depth === 1 ? 'block' : 'blocks'} below`

@@ -1,12 +1,15 @@
 /**
- * Keeps what a master knows of its node's settings current, for its heartbeats. The node is probed after each
- * reconnect, because it may have been restarted with other flags, and every ten minutes. Its suggested
- * priority fee is fetched once for each head, while the master executes that block. The dialect of its
- * transactions can only be observed in a block with transactions, so new heads are sampled until one has
- * some.
+ * Keeps what a master knows of its node's settings current, such as its gas cap, its limits on log filters
+ * and its dialect. The master publishes them on the feed in its heartbeats.
  *
- * The pool's minimum fee is not probed, because that would take a transaction. It is read from the first
- * rejection that states it, and matters only for a node that suggests less than it accepts.
+ * The node is probed after each reconnect, because it may have been restarted with other flags, and every ten
+ * minutes. Its suggested priority fee is fetched once for each head, while the master executes that block.
+ * The dialect of its transactions can only be observed in a block with transactions, so new heads are sampled
+ * until one has some.
+ *
+ * The transaction pool's minimum priority fee is not probed, because that would take a transaction. It is
+ * read from the first rejection that states it, and matters only for a node that suggests less than it
+ * accepts.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
@@ -28,7 +31,9 @@ const ROUTINE_MS = 600_000
 const RETRY = { minMs: 2_000, maxMs: ROUTINE_MS }
 /** Delays between the samples of a chain whose blocks have been empty. */
 const SAMPLING = { minMs: 2_000, maxMs: 60_000 }
-/** How many suggested fees are kept, for heads whose events may not have been published yet. */
+/**
+ * How many suggested fees are kept. A fee is published with its head, which may happen several heads later.
+ */
 const TIPS_MAX = 16
 /**
  * Matches the messages with which geth and reth reject a transaction whose priority fee is below their

@@ -33,7 +33,10 @@ const CONFIRM_AFTER_MS = [500, 1_000]
 export interface ProfileDeps {
   /** The connection for witnesses. */
   readonly heavy: ExecutionClient
-  /** Returns whether the master has a proven store, and can therefore do without witnesses and proofs. */
+  /**
+   * Returns whether the master has a local store whose state is verified, and can therefore do without
+   * witnesses and proofs.
+   */
   readonly hasProvenStore?: (() => boolean) | undefined
   readonly clock: Clock
   readonly log: Logger
@@ -51,7 +54,7 @@ export class ProfileTracker {
   /** True if a refusal or a failed probe has made another probe necessary. */
   #needsProbe = false
 
-  /** True once any profile has satisfied `canStart`. */
+  /** True once any profile has offered enough for a master without a local store to start (`canStart`). */
   #couldStart: boolean
   #servesChanges = false
   #sideChains: SideChains = 'unknown'
@@ -154,14 +157,15 @@ export class ProfileTracker {
     const retry = new Backoff(RETRY)
     const routine = new Backoff(ROUTINE)
 
-    /** The widest window of state that the node has had. */
+    /** The most blocks below its head for which the node has ever kept the state. */
     let windowMax = 0
     const nextRoutineMs = (): number => {
       const { isDev, witness, notReadyReason, state } = this.#profile
       const window = (state.kind === 'refused' ? undefined : state.window) ?? 0
       windowMax = Math.max(windowMax, window)
 
-      // Probe more often while the profile may improve. A restarted node regains its window block by block.
+      // Probe more often while the profile may improve: the node is not ready, serves no witnesses, or keeps
+      // clearly fewer states than it once did. A restarted node regains its states block by block.
       const isComplete =
         (isDev || witness.kind === 'offered') && window + PROOF_WINDOW_BLOCKS_MIN >= windowMax
       if (!isComplete || notReadyReason !== undefined) return clock.nowMs() + routine.nextMs()
@@ -210,8 +214,8 @@ export class ProfileTracker {
     const isAcceptable = (found: ClientProfile) => !hasServed || stateSourceOf(found) !== undefined
     const found = await probeAndConfirm(this.#client, this.#deps, isAcceptable)
 
-    // Keep the old profile if the node has become a dev node or stopped being one, because the feed's settings depend
-    // on that.
+    // Keep the old profile if the node has become a development node (such as anvil) or stopped being one,
+    // because that decided the settings with which the feed was created.
     if (found.isDev === this.#profile.isDev) this.#profile = found
     this.#couldStart ||= canStart(this.#profile)
     this.#connection = connection

@@ -1,13 +1,20 @@
 /**
  * Proves each block in the first way that works, so that the head moves with or without rules (promise P10).
- * `prove/provers.ts` lists the ways, and `decide.ts` chooses each step. This file carries the steps out, and
- * reports their outcomes to the rules tracker and the local store.
+ * Each way is a *prover*. It either executes the block on some copy of the parent's state, or takes the
+ * block's changes from a change source. `prove/provers.ts` lists the provers, and `decide.ts` chooses each
+ * step. This file carries the steps out, and reports their outcomes to the local store and to the *rules
+ * tracker*.
+ *
+ * That tracker decides whether the rules are *trusted*, which means that replicas may run calls under them. A
+ * valid block that fails execution *counts against* the rules, and ends the trust.
  *
  * A prover that keeps failing is tried last. The input of the likeliest provers is prefetched, but a block's
  * rules are looked up only once its parent is proven, because the parent may have changed whether they are
  * trusted.
  *
- * A block's *contents* are its body and receipts. They can be proven against its header without any rules.
+ * A block's *contents* are its body and receipts. They can be proven against its header without any rules. A
+ * *stop* is a block that no prover can prove, so that the head stays at its parent. The *executor* is the
+ * thread that verifies blocks, and a *dev node* is a node for local development, such as anvil.
  *
  * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its
  * header. A failure counts against the rules only if the block has been proven or is skipped, and execution
@@ -62,7 +69,10 @@ import {
 } from './decide.ts'
 import { storeNotReady } from './store-prover.ts'
 
-/** Execution that keeps failing is still attempted first for one block in this many. */
+/**
+ * If execution keeps failing, it is tried last for at most this many blocks in a row, and then first again
+ * for one.
+ */
 const SKIPPED_EXECUTIONS_MAX = 32
 /**
  * The same limit for a change source. It is higher, because an attempt may cost a connection timeout, as when
@@ -164,8 +174,8 @@ export class BlockProver {
   readonly #wrongJson: ProblemLog
 
   /**
-   * The backoff of each change source, and those of execution. Execution has one for each kind of rules, so that
-   * failures after a fork do not affect a branch from before that fork.
+   * The backoff of each change source, and those of execution. Execution has one for each kind of rules
+   * (trusted, untrusted or none), so that failures after a fork do not affect a branch from before that fork.
    */
   readonly #backoffs = new Map<Prover | BlockRules['kind'], BlockBackoff>()
   /** The last block that was proven, and how. */
@@ -174,10 +184,13 @@ export class BlockProver {
 
   /** When a block first had to wait for its input, unless a block has been executed since. */
   #refusedSinceMs: number | undefined
-  /** When a gap began to wait for the local store. A proven store (key `true`) and a filling one are timed separately. */
+  /**
+   * When a gap began to wait for the local store. The waits for a store whose state is verified (key `true`)
+   * and for one that is still being filled (key `false`) are timed separately.
+   */
   readonly #gapSinceMs = new Map<boolean, number>()
 
-  /** The last source that was logged. */
+  /** The way of proving blocks that was logged last: `execution`, or the name of a change source. */
   #logged = { source: 'execution', atMs: Number.NEGATIVE_INFINITY }
   /** The last block that was logged as unprovable. */
   #rejected: BlockHash | undefined
@@ -324,8 +337,8 @@ export class BlockProver {
   }
 
   /**
-   * Returns the provers on offer, with those that are backing off at the end. A free prover never backs off, nor does
-   * the local store under trusted rules.
+   * Returns the provers on offer, with those that are backing off at the end. A prover that costs the node
+   * nothing never backs off, nor does the local store under trusted rules.
    */
   #proversFor({ number }: Header, rules: BlockRules['kind']): Prover[] {
     const isDue = (prover: Prover): boolean =>
@@ -424,7 +437,8 @@ export class BlockProver {
       throw step.error
     }
 
-    // Report an invalid block at once. Report any other only if the cause is not that the node has pruned its state.
+    // Report a block that has failed under trusted rules at once. For any other block, first check whether
+    // the node has pruned its state, because that is a gap and not a stop.
     if (step.isDisproved) this.#reportStop(header, failures, { ...report, isDisproved: true })
     const refusal = new Fault(
       'master/client-error',
@@ -461,7 +475,10 @@ export class BlockProver {
       this.#gapSinceMs.set(isProven, this.#gapSinceMs.get(isProven) ?? nowMs)
   }
 
-  /** Remembers a block with proven contents whose execution has conclusively failed under trusted rules. */
+  /**
+   * Remembers a block that has failed under trusted rules, if its contents are proven and execution lacked no
+   * input.
+   */
   #noteSuspect({ header, rules, contents }: Job, execution: Failure | undefined): void {
     if (rules.kind === 'trusted' && contents !== undefined && isConclusive(execution))
       this.#suspect = { header, chainConfig: rules.chainConfig, execution }
@@ -502,7 +519,10 @@ export class BlockProver {
       this.#chain.rules().report(header, isMatch ? 'matched' : 'failed')
   }
 
-  /** Remembers how a block was proven, ends any stop, and logs a change of the source. */
+  /**
+   * Remembers how a block was proven, ends any stop, and logs a switch between execution and the change
+   * sources.
+   */
   #noteProven(job: Job, prover: Prover, execution: Failure | undefined): void {
     const { clock, log, onStop } = this.#deps
     const { header, rules } = job
@@ -512,8 +532,8 @@ export class BlockProver {
     this.#last = { header, prover, withoutRules: !isExecuted || rules.kind !== 'trusted' }
     this.#suspect = undefined
 
-    // Reset the waits for the store. While a replica fills a gap, keep the timer for a proven store running, or else each
-    // block of that gap would wait for the store again.
+    // Reset the waits for the store. While a gap's blocks are executed on a replica's state, keep the timer
+    // for a verified store running, or else each block of that gap would wait for the store again.
     this.#gapSinceMs.delete(false)
     if (prover.basis !== 'replica') this.#gapSinceMs.clear()
     onStop(undefined)
@@ -554,8 +574,8 @@ export class BlockProver {
   }
 
   /**
-   * Fetches the node's current rules, unless they cannot matter for the next block. Returns the failure if
-   * that is not possible now.
+   * Fetches the node's current rules, unless the chain has no rule set, or the master is so far behind that a
+   * change cannot affect its next block. Returns the failure if the node cannot serve them now.
    */
   async #refreshRules(): Promise<Failure | undefined> {
     const tracker = this.#chain.rules()

@@ -1,4 +1,11 @@
-/** The provers that take a block's state changes from the node, one for each change source. */
+/**
+ * The provers that take a block's state changes from the node, one for each change source. A *prover* is one
+ * way of turning a block into a verified frame.
+ *
+ * Some sources return *claims*: changes that the node lists, and that must still be proven against the state
+ * root. That happens on the *local trie*, which is that of the master's local store, or else on trie nodes
+ * from the node.
+ */
 import { encodeDelta } from '#cluster/feed/codec/delta-section.ts'
 import { SECTION_BYTES_MAX } from '#cluster/feed/codec/section.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
@@ -36,8 +43,9 @@ export interface ChangeSourceDeps extends ClaimSourceDeps, TrieSourceDeps {
 
 /**
  * Creates the provers in the order of preference. The first four need no P2P connection, and each costs the
- * node more than the one before. `walk` comes before `hints`, because the node executes nothing for it and it
- * cannot miss a key. docs/reference/benchmarks.md has the cost of each.
+ * node more than the one before. The last two compare the block's trie with its parent's. `walk` reads the
+ * trie nodes over P2P, and comes first, because the node executes nothing for it and it cannot miss a key.
+ * `hints` reads them as proofs of the keys in a trace. docs/reference/benchmarks.md has the cost of each.
  *
  * @param signal closes the connection to the node's P2P port
  */
@@ -80,7 +88,8 @@ function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: Abo
       if (found === 'gap') return PRUNED
       if ('kind' in found) return found
 
-      // Pass claims on unproven. `prove` checks them on the local trie once the block's parent is the head.
+      // Pass claims on unproven. `prove` checks them on the local trie once the block's parent has been
+      // proven.
       if ('claims' in found) {
         const proveAtNode = () =>
           found.proveAtNode().then((changes) => withChanges(frame, changes), toFailure)
@@ -180,8 +189,8 @@ export async function probeChangeSources(
     if (opaque === undefined || parent === undefined) throw droppedBlock(head.number)
     isStateUnchanged = equalBytes(opaque.frame.block.header.stateRoot, parent.stateRoot)
 
-    // Leave out notifications, because the node sends each only once, and the local trie, because only the
-    // node is being probed.
+    // Leave out the source `notification`, because the node pushes a block's changes only once. Leave out the
+    // local trie too, because only the node is being probed.
     const atNode = { ...deps, notifications: undefined, store: undefined }
     for (const { source, fetch, isOffered } of changeProvers(client, atNode, done.signal)) {
       if (isOffered?.() === false) continue

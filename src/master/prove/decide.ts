@@ -1,5 +1,13 @@
 /**
- * Decides what to do next with a block that no prover has proven yet. It is a pure function of the attempts so far.
+ * Decides what to do next with a block that has not been proven yet. It is a pure function of the attempts so
+ * far.
+ *
+ * A *prover* is one way to prove a block. Its *basis* is the state on which it executes the block: that of
+ * the local `store`, of the `node` (a witness or proofs), or of a `replica`. With the basis `changes`, it
+ * executes nothing, and takes the block's changes from a change source.
+ *
+ * Rules are *trusted* if they are known to be the chain's. A block that is not executed under trusted rules
+ * is published *without rules*, so that replicas leave some calls to the node.
  *
  * Invariants:
  * - Nothing is executed under untrusted rules, and no changes are taken, before the block's contents (its
@@ -13,9 +21,15 @@ import type { Fault } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Failure, Prover } from './prover.ts'
 
-/** How long the node may refuse the input of execution before a block is published without rules. */
+/**
+ * How long the node may refuse the input of execution (a block, witness or proofs) before the block is
+ * published without rules.
+ */
 export const REFUSAL_TIMEOUT_MS = 1_000
-/** How long a block may wait for a local store or a replica, as after a restart, before that counts as a stop. */
+/**
+ * How long a block may wait for a local store or a replica, as after a restart, before operators are told
+ * that the head has stopped.
+ */
 export const STATE_WAIT_MS = 60_000
 /** Errors that would affect every prover. */
 const OUTAGES: readonly FaultCode[] = ['master/client-lost', 'master/client-busy', 'net/unreachable']
@@ -47,7 +61,10 @@ export interface Tried extends Failure {
 
 /** The local store, while a block may wait for it. */
 export interface AwaitedStore {
-  /** False while the store is being filled, which takes much longer than catching up. */
+  /**
+   * True if the store's state is complete and verified. False while it is being filled, which takes much
+   * longer than catching up.
+   */
   readonly isProven: boolean
   /** True once a gap has waited for the store for `--state-timeout`. */
   readonly isOverdue: boolean
@@ -68,7 +85,11 @@ export type Step =
    */
   | { readonly kind: 'stop'; readonly isDisproved: boolean; readonly maySkip: boolean }
 
-/** Returns the next step for a block. */
+/**
+ * Returns the next step for a block. That is to try the first prover that applies, after proving the block's
+ * contents if they are needed. The block waits instead during a brief refusal by the node, and `giveUp`
+ * decides once no prover is left.
+ */
 export function decide(now: Situation): Step {
   const execution = executionOf(now)
   if (execution?.isBlocking) return giveUp(execution, now)
@@ -91,8 +112,9 @@ export function executionOf({ attempts, node, store }: Situation): Failure | und
   const isUnserved = last?.kind === 'unavailable' && last.prover.basis === 'node' && !node.servesState
   if (last?.kind !== 'pruned' && !isUnserved) return last
 
-  // The node has no state for the block, so the local store matters more: the block has either failed on it, or may
-  // wait for it. A node that serves no state waits only for a proven store, and a gap until its timeout.
+  // The node has no state for the block, so the local store matters more. If the block has failed on the
+  // store, return that failure. Otherwise let the block wait for the store in two cases: the node serves no
+  // state at all and the store is verified, or the node has pruned this state and the wait has not timed out.
   const isAwaited = isUnserved ? store?.isProven : store?.isOverdue === false
   return attempts.find(isStoreMismatch) ?? (isAwaited ? store?.failure : last)
 }
@@ -113,14 +135,16 @@ function applies(prover: Prover, now: Situation): boolean {
       return last === undefined
 
     case 'node':
-      // Use the node's state if nothing was tried yet, or if the last prover merely did not apply to this block.
+      // Use the node's state if nothing was tried yet, or if the last prover merely did not apply to this
+      // block.
       if (last === undefined || (last.kind === 'unavailable' && last.error === undefined)) return true
       // Repeat a block that has failed on the store only under trusted rules. Untrusted rules are a likelier cause than
       // the store, and a witness costs the node an execution.
       return isStoreMismatch(last) && isTrusted
 
     case 'replica':
-      // Use a replica only for pruned state, and only if no proven store is about to catch up.
+      // Use a replica only if the node has pruned the state, and only if no verified local store is about to
+      // catch up.
       return (
         isTrusted &&
         last?.kind === 'pruned' &&
@@ -154,14 +178,21 @@ function giveUp(execution: Failure | undefined, now: Situation): Step {
     return { kind: 'wait', error, isStop }
   }
 
-  // Stop. Never skip a block that has failed under trusted rules, unless its contents are proven and
-  // execution lacked no input.
+  // Stop. A block that has failed under trusted rules may later be skipped as a gap only if the failure is
+  // certain: its contents are proven, and execution lacked no input.
   const isDisproved = now.isTrusted && rejection !== undefined && rejection.field !== 'format'
   const isCertain = now.contents === 'proven' && isConclusive(execution)
   return { kind: 'stop', isDisproved, maySkip: !isDisproved || isCertain }
 }
 
-/** Returns whether execution is expected to recover from this error, or to report a gap by itself. */
+/**
+ * Returns whether a block should wait after this error of execution, because a later attempt will succeed or
+ * report a gap.
+ *
+ * If the node serves no state, the block waits unless a change source has worked before. Otherwise it waits
+ * under trusted rules for any error but an undecodable response, and under untrusted rules only for the local
+ * store.
+ */
 function mayRecover(error: Fault, { isTrusted, node }: Situation): boolean {
   if (error.code === 'master/no-state') return !node.servesChanges
   return isTrusted ? !isUndecodable(error) : error.code === 'master/store-not-ready'

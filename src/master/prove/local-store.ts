@@ -1,8 +1,10 @@
 /**
- * Supervises a master's local store: starts it when there is a source and enough disk space, tracks
+ * Supervises a master's local store: starts it when there is a source of state and enough disk space, tracks
  * whether the next block can be proven on it, and restarts or replaces it when it fails or hangs.
  *
- * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with the feed.
+ * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with
+ * the feed. The store is *proven* once it has the whole state, and its trie matches a state root. The
+ * *executor*, the master's thread that executes blocks, only reads it.
  *
  * Invariants: no failure of the store stops a master that can do without it, and the store is not written while
  * the disk, which the node may share, is nearly full.
@@ -38,8 +40,9 @@ const HALTED_MS_MAX = 600_000
 /** A store that is behind and neither reads nor commits anything for this long is restarted. */
 export const STALLED_MS_MAX = 300_000
 /**
- * How long blocks wait for a store that is ahead of the feed and makes no progress. That suffices for it to
- * rejoin if the feed has regained the lost blocks.
+ * How long blocks wait for a store that makes no progress because it is ahead of the feed, which has lost its
+ * newest records. That suffices for the store to follow the feed again if the lost blocks have been published
+ * anew.
  */
 const REJOIN_MS_MAX = 3_000
 /** Time for the store's threads to stop, which includes a sync of the store. */
@@ -70,11 +73,20 @@ export interface LocalStoreHost {
   isMarkedDamaged?(): boolean
   /** Returns whether a replica, snapshot or peer is known from which an empty store can be filled. */
   hasSource(): boolean
-  /** True if there is a store or a named source, or if the master has joined others that may have one. */
+  /**
+   * True if there is a store, if the options name a source of state, or if the master expects other members,
+   * which may be such a source.
+   */
   readonly mayBeFilled: boolean
-  /** Returns the free disk space in bytes above a writer's floor, which is negative below it. */
+  /**
+   * Returns the free disk space in bytes above a writer's *floor*, the share of `--min-free-disk` at which
+   * that kind of writer must stop. It is negative below the floor.
+   */
   spareBytes(writer: DiskWriter): number
-  /** Returns the free disk space that a new store and the copies that are running are known to need. */
+  /**
+   * Returns the free disk space that a new store is known to need, together with other copies of the state
+   * that are in progress.
+   */
   requiredBytes(identity: StoreIdentity): number
   /** Creates the store if needed, and starts to follow the feed. */
   start(identity: StoreIdentity): RunningStore
@@ -98,7 +110,7 @@ export interface RunningStore {
     readonly isHalted: boolean
     /** True while it waits for records that the feed has lost. */
     readonly isAheadOfFeed?: boolean
-    /** How the store compares with a feed that has lost records. */
+    /** How far the store has compared its blocks with those of a feed that has lost records. */
     readonly rejoin?: RejoinProgress
     /** Why it is not being filled or proven now, if there is a reason. */
     readonly problem?: ConditionCode | undefined
@@ -209,7 +221,10 @@ export class LocalStore {
     return this.#phase === 'off' ? this.#host.exists() : this.#phase === 'filling' && this.#isProgressing
   }
 
-  /** Returns how the store compares with the feed, or undefined once it is known to follow the feed. */
+  /**
+   * Returns how far the store has compared its blocks with the feed's, or undefined once it is known to
+   * follow the feed.
+   */
   rejoinProgress(): RejoinProgress | undefined {
     return this.#rejoin
   }
@@ -260,8 +275,8 @@ export class LocalStore {
       return this.#wrongStates === 1
     }
 
-    // Keep a store from genesis even if the feed has dropped records that it needs. Only a snapshot can help, and
-    // restoring one replaces the store anyway.
+    // Keep the store of a feed from genesis even if the feed has dropped records that it needs. Only a
+    // snapshot can help, and restoring one replaces the store anyway.
     if (code === 'feed/too-old' && this.#isFromGenesis) return false
 
     return UNUSABLE.has(code)
@@ -337,7 +352,10 @@ export class LocalStore {
     return false
   }
 
-  /** Returns the kind of writer whose floor of free disk space applies to the store. */
+  /**
+   * Returns the kind of writer whose floor of free disk space applies to the store. A store that the master
+   * depends on gets the lower floor of `blocks`.
+   */
   #diskWriter(): DiskWriter {
     return this.isRequired() ? 'blocks' : 'localStore'
   }
@@ -450,7 +468,10 @@ export class LocalStore {
   }
 }
 
-/** Returns whether a dev node's state roots no longer follow from its blocks, so that no new store would help. */
+/**
+ * Returns whether the state roots of a development node, such as anvil, no longer follow from its blocks, so
+ * that no new store would help.
+ */
 function hasDiverged(error: unknown, { isDevNode }: LocalStoreDeps): boolean {
   return isDevNode && faultCode(error) === 'store/state-root'
 }

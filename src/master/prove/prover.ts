@@ -24,7 +24,10 @@ export interface Prover {
   readonly basis: 'store' | 'node' | 'replica' | 'changes'
   /** Returns false while the prover is known not to work. */
   isOffered?(): boolean
-  /** True if an attempt costs the node nothing, so that it never backs off. */
+  /**
+   * True if an attempt costs the node nothing. Such a prover keeps its place in the order, however often it
+   * fails.
+   */
   readonly isFree?: true | undefined
 
   /**
@@ -37,7 +40,10 @@ export interface Prover {
    */
   fetch(hash: BlockHash, contents?: Contents): Promise<ProverInput | Failure | undefined>
 
-  /** Proves a child of the executor's head, and makes it the head. Throws like `fetch`. */
+  /**
+   * Proves a child of the last block that `executor`, the master's thread for verifying blocks, has proven.
+   * The block then becomes that thread's head. Throws like `fetch`.
+   */
   prove(input: ProverInput, executor: ExecutorClient): Promise<Attempt>
 }
 
@@ -51,7 +57,8 @@ export interface ProverInput extends ExecutionInput {
   /** The block with its changes, if the basis is `changes`. */
   readonly proven?: ProvenBlock
   /**
-   * The block with claimed changes. It is set in place of `proven` if the local trie must still prove them.
+   * The block with the changes that the node claims for it. It is set in place of `proven` if the trie of the
+   * local store must still prove them.
    */
   readonly claimed?: {
     readonly block: ClaimedBlock

@@ -1,7 +1,8 @@
 /**
- * The list of a master's provers. A block is executed on the local store, on a witness, on proofs, or on a replica's
- * state. Failing that, its changes come from the node. Which of them are on offer follows the node's profile and the
- * phase of the store, so it may change with each block.
+ * The list of a master's *provers*, the alternative ways to turn a block into a verified frame. A block is
+ * executed on the local store, on a witness, on Merkle proofs, or on a replica's state. Failing that, its
+ * changes come from the node. Which provers are on offer depends on the node's profile and on whether the
+ * store is ready, so it may change with each block.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -79,8 +80,8 @@ async function nodeProvers(client: ExecutionClient, deps: ProverDeps): Promise<r
   return [witness, proofs].map((prover) => ({
     ...prover,
     async fetch(hash, contents) {
-      // Probe the node again if its last probe was inconclusive, because it was at block 0 or lacked its
-      // recent states. The new block may have changed that.
+      // Probe the node again if its last probe was inconclusive, because the node was then at block 0 or
+      // lacked its recent states. The new block may have changed that.
       const { head, notReadyReason } = profile.now()
       if (head === 0 || (notReadyReason !== undefined && !profile.servesState())) await profile.refresh()
       if (!profile.servesState()) throw noStateFault(profile.now())

@@ -2,9 +2,8 @@
  * Distinguishes a gap from a transient error when the node refuses the state that a block reads.
  *
  * A gap may make the feed skip blocks permanently. It is therefore reported at once only if the node itself
- * reports that it has pruned the state. If only the profile puts the block out of reach, the refusal must
- * persist,
- * and a new probe must show that the node serves newer blocks.
+ * reports that it has pruned the state. If only the node's profile suggests so, the refusal must persist, and
+ * a new probe must show that the node serves newer blocks.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type Fault, faultCode } from '#base/lib/fault.ts'
@@ -83,9 +82,12 @@ export class StateRetention {
   }
 
   /**
-   * Works like `gapOrThrow` for a block that no source proves, but returns undefined if pruning is not the
-   * cause. If the node has proofs only near its head, the age of its values decides, because other sources
-   * may work without proofs.
+   * Checks whether pruning explains why nothing can prove a block. Returns undefined if the node should still
+   * have the parent's state, and otherwise works like `gapOrThrow`.
+   *
+   * The node counts as having the states for which it serves proofs. If it serves proofs only near its head,
+   * the states whose values it serves count instead, because witnesses and change sources may work without
+   * proofs.
    */
   async gapIfPruned(block: BlockRef, refusal: Fault): Promise<Failure | undefined> {
     const { head, withValues, withProofs } = await this.oldest()
@@ -94,7 +96,9 @@ export class StateRetention {
   }
 
   /**
-   * Returns `PRUNED` if the node's refusal of a block's parent state is final.
+   * Returns `PRUNED` if the node's refusal of a block's parent state is final. It is final at once if
+   * `eth_capabilities` excludes that state. A state that is only older than the node's proofs must have been
+   * refused for `GAP_AFTER_MS` and be confirmed by a new probe, unless the block closely follows a known gap.
    *
    * @throws `refusal` otherwise, and the errors of ExecutionClient.request
    */

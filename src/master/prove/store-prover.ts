@@ -1,4 +1,7 @@
-/** The prover that executes blocks on the master's local store, so that the node need only send the block. */
+/**
+ * Proves blocks by executing them on the master's local store, so that the node need only send the block.
+ * This is one of several *provers*, which are tried in turn.
+ */
 import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlockToExecute } from '#master/client/fetch.ts'
@@ -64,7 +67,8 @@ export function storeProver(
           return attemptOf(outcome)
         }
 
-        // Leave the block to the other provers if waiting cannot help. A very old block is retried on the store instead.
+        // Leave the block to the other provers if waiting cannot help. A very old block must be retried on
+        // the store instead, because its witness could overload the node.
         store.reportObstacle(outcome)
         if (outcome.obstacle === 'block') return unavailable(outcome.reason)
         if (!mayWait())

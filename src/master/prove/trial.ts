@@ -1,7 +1,8 @@
 /**
- * Runs trials: proves a block as a master without a local store would, and discards its frame. A profile only
- * shows which methods a node serves, not whether their results add up to a block's roots. Masters use trials
- * to choose their start block, and `drover doctor` uses them to predict what a master will do.
+ * Runs trials. Here a *trial* means proving a block as a master without a local store would, and discarding
+ * its frame. A profile only shows which methods a node serves, not whether their results add up to a block's
+ * roots. Masters use trials to choose their start block, and `drover doctor` uses them to predict what a
+ * master will do.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { silent } from '#base/io/logger.ts'
@@ -20,15 +21,18 @@ import { createProvers, type ProverDeps } from './provers.ts'
 import { StateRetention } from './state-retention.ts'
 
 /**
- * The attempts in one trial. It needs several, because a master tries other sources only once a refusal has
- * lasted for `REFUSAL_TIMEOUT_MS`.
+ * The attempts in one trial. It needs several, because a master turns to the change sources only once the
+ * node has refused the input of execution for `REFUSAL_TIMEOUT_MS`.
  */
 const ATTEMPTS_MAX = 3
 
 export interface TrialDeps
   extends Pick<ProverDeps, 'heavy' | 'engine' | 'profile' | 'sharedPeer' | 'bestEffortCalls' | 'clock'>,
     Omit<RulesSubject, 'records'> {
-  /** The executor that proves the blocks. A trial does not move its head, so it need not have been opened. */
+  /**
+   * The thread that verifies the blocks. A trial does not extend that thread's chain, so the chain need not
+   * have been opened.
+   */
   readonly executor: ExecutorClient
 }
 
@@ -60,7 +64,7 @@ export function createTrials(
   }
 }
 
-/** Runs one trial with a new set of provers. */
+/** Runs one trial with a new set of provers (the alternative ways to prove a block). */
 async function tryBlock(
   client: ExecutionClient,
   block: BlockRef,

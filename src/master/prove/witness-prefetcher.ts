@@ -2,9 +2,10 @@
  * Fetches witnesses ahead and keeps them on disk while a master is behind its node. A node builds the witness of a block
  * only while it retains the parent's state, and it imports blocks faster than a master proves them.
  *
- * Prefetching requests one witness at a time, and only while the prover has no request of its own in flight (promise
- * P11). It pauses while the spools (its temporary files) are full. Witnesses are looked up by block hash, so
- * a reorg only wastes some.
+ * The *prover* is the code that needs the witness of the master's next block. To spare the node (promise
+ * P11), prefetching requests one witness at a time, and only while the prover has no request of its own in
+ * flight. It pauses while the spools (its temporary files) are full. Witnesses are looked up by block hash,
+ * so a reorg only wastes some.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Witness } from '#ethereum/chain/block/witness.ts'
@@ -22,8 +23,8 @@ import { createNotify } from '#base/lib/notify.ts'
 import { isTimeout } from '#master/client/calls.ts'
 
 /**
- * Prefetching starts once the master is more than this many blocks behind. The chain walker already
- * prefetches that many in memory.
+ * Prefetching starts once the master is more than this many blocks behind. A master always fetches that many
+ * blocks ahead into memory.
  */
 const LAG_BLOCKS_MIN = 8
 const POLL_INTERVAL_MS = 100
@@ -172,7 +173,7 @@ export class WitnessPrefetcher {
 
   /**
    * Stores the pending witness and moves past its block. The witness stays pending if there is no disk space.
-   * A block whose witness the node has refused is left to the prover, which has other sources.
+   * A block whose witness the node has refused is skipped, because the master has other ways to prove it.
    */
   async #settle(block: BlockRef, outcome: WitnessOutcome): Promise<'advanced' | 'failed'> {
     if ('witness' in outcome && !(await this.#keep(block, outcome.witness))) return 'failed'

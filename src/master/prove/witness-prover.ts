@@ -1,8 +1,9 @@
 /**
- * The prover that fetches the state that a block reads as a single witness (`debug_executionWitness`). It
- * leaves a block to `eth_getProof` if the witness exceeds the response limit, as for a block that reads many
- * large contracts. Proofs also complete a partial witness: op-geth's witnesses do not prove that an account
- * is absent. If the node has no proofs at the parent either, the block becomes a gap.
+ * Proves a block by executing it on its witness (`debug_executionWitness`). This is one of several *provers*,
+ * which are tried in turn. It leaves a block to the prover for `eth_getProof` if the witness exceeds the
+ * response limit, as for a block that reads many large contracts. Proofs also complete a partial witness:
+ * op-geth's witnesses do not prove that an account is absent. If the node has no proofs at the parent either,
+ * the block becomes a gap.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'

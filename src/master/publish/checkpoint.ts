@@ -1,6 +1,7 @@
 /**
- * Checkpoints of a master's view of the feed. After a restart the master reads only the newer records, which
- * works even if the feed has dropped the old ones.
+ * Checkpoints of a master's view of the feed, which is all that it has derived from the records so far, such
+ * as the state of fork choice. After a restart the master reads only the newer records, which works even if
+ * the feed has dropped the old ones.
  *
  * A checkpoint is used only if it is intact and its last record matches the feed. A few older ones are kept for a
  * feed that loses its tail, and without any the master reads the feed from the start. Files are replaced atomically,
@@ -32,7 +33,7 @@ const VERSION = 1
 const CHECKPOINT_INTERVAL_MS = 30_000
 
 export interface Checkpoint {
-  /** The feed's identity. */
+  /** The feed's unique ID. */
   readonly identity: string
   /** Position of the last record that was read. */
   readonly position: number
@@ -69,8 +70,8 @@ interface Deps {
 }
 
 /**
- * Returns a start position chooser that restores the saved checkpoint if it matches the feed, and otherwise
- * starts at 0.
+ * Returns the function that chooses the position from which the feed is read. It restores the newest
+ * checkpoint that matches the feed into `readBack`, and returns the position after it, or 0 if none matches.
  */
 export function resumeFromCheckpoint({
   folder,
@@ -149,7 +150,9 @@ export async function saveCheckpoints(
     if (checkpoint === undefined || checkpoint.position === savedPosition) continue
 
     try {
-      // Keep the previous checkpoint as one of the older ones, if the rotation has a slot due.
+      // Keep the previous checkpoint as one of the older ones, if one of their files (slots) is due for
+      // replacement. Each slot is replaced half as often as the one before, so that their ages spread
+      // exponentially.
       const { position } = checkpoint
       const previousPosition = savedPosition ?? (await readCheckpoint(folder))?.position ?? position
       const slot = checkpointSlot(previousPosition, position)
@@ -172,8 +175,8 @@ export async function saveCheckpoints(
 }
 
 /**
- * Captures a checkpoint of `readBack`. Returns undefined until a record has been read and the feed has a
- * generation.
+ * Captures a checkpoint of `readBack`. Returns undefined until a record has been read, and the feed has its
+ * generation record, which names its chain.
  */
 export function createCheckpoint(identity: string, readBack: ReadBack): Checkpoint | undefined {
   const last = readBack.last()

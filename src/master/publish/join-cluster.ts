@@ -37,7 +37,7 @@ export interface JoinedFeed {
   readonly readBack: ReadBack
   readonly identity: StoreIdentity
   readonly publisher: Publisher
-  /** The block at which the chain was opened. The walker starts there. */
+  /** The block of the feed from which this master goes on to prove its node's blocks. */
   readonly localHead: BlockRef
   readonly rules: RulesTracker
 }
@@ -79,7 +79,8 @@ export async function joinCluster(parts: JoinParts, scope: Scope, signal: AbortS
   const link = await FeedLink.open(reader.onRecord, linkDeps, signal, from)
   scope.defer(() => link.close())
 
-  // Take over this master's id, and adopt the feed's generation or write the first one.
+  // Take over this master's id, and start a new run (epoch) under it. Then adopt the feed's generation
+  // record, which names its cluster and chain, or write one if the feed is empty.
   await waitForId({ options, deps, conditions, link, readBack }, signal)
   readBack.claimEpoch()
   const identity = await joinFeed(
@@ -89,7 +90,7 @@ export async function joinCluster(parts: JoinParts, scope: Scope, signal: AbortS
   )
   const publisher = createPublisher(parts, link)
 
-  // Open the chain at the feed's head, and report its rules whenever they change.
+  // Prepare to prove the blocks after the feed's head, and report the chain's rules whenever they change.
   const localHead = await retryForever({ options, deps }, () => chain.open(readBack, deps.executor), signal)
   nodeHead.startAt(localHead)
   const rules = chain.rules()
@@ -167,7 +168,10 @@ export function createFeedReader(parts: ReaderParts): FeedReader {
   })
   const work = createNotify()
 
-  /** Summarizes what gateways must learn at once: the last decided head, and the number of open leases. */
+  /**
+   * Summarizes what gateways must learn at once: the position of the last change of the head, safe or
+   * finalized block, and the number of nodes that have a lease to pause for maintenance.
+   */
   const urgentState = (): string =>
     [readBack.decided().at(-1)?.position, readBack.leases.open().length].join()
 
@@ -190,7 +194,10 @@ interface PublishingParts {
   readonly maintenance: Maintenance
 }
 
-/** Starts to tail the feed and to publish on it. From here on, the master accepts leases. */
+/**
+ * Starts to tail the feed and to publish on it. From here on, the master accepts requests to pause its node
+ * for maintenance.
+ */
 export function startPublishing({ deps, feed, maintenance }: PublishingParts, scope: Scope): void {
   const { link, readBack, publisher } = feed
   const { folder, clock, log, metrics } = deps

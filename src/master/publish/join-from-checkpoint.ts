@@ -1,6 +1,7 @@
 /**
- * Lets a master that starts while the feed is unreachable serve gateways nevertheless. Its checkpoint names the
- * cluster. The master publishes nothing until it has joined the feed.
+ * Lets a master that starts while the feed is unreachable serve gateways nevertheless. It takes the cluster's
+ * identity and heads from its *checkpoint*, the view of the feed that its last run has saved on disk. The
+ * master publishes nothing until it has joined the feed, which takes reading it to its end.
  */
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -30,7 +31,7 @@ interface CheckpointParts {
 
 /** Controls the fallback to the checkpoint. */
 export interface CheckpointJoin {
-  /** Joins without waiting any longer, if there is a usable checkpoint. */
+  /** Starts to serve gateways from the checkpoint without waiting any longer, if there is a usable one. */
   readonly join: () => Promise<void>
   /**
    * Records the identity of the feed, once that has been opened.
@@ -46,7 +47,7 @@ export function joinFromCheckpoint(
   scope: Scope,
 ): CheckpointJoin {
   const { folder, clock, random, log } = deps
-  /** The identity of the feed: that of the opened feed or of the checkpoint, whichever is known first. */
+  /** The unique ID of the feed: that of the opened feed or of the checkpoint, whichever is known first. */
   let feed: string | undefined
 
   const tryJoin = async (): Promise<void> => {

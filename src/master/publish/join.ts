@@ -1,7 +1,8 @@
 /**
- * Joins a starting master to the feed, after it has read the feed to its end and claimed the next epoch of
- * its id. The master adopts the feed's generation record, or writes one if the feed is empty. If two masters
- * write one concurrently, both adopt the first. Nothing else is published before this.
+ * Joins a starting master to the feed, after it has read the feed to its end and taken the next epoch (run
+ * number) of its id. The master adopts the feed's *generation record*, the first record, which names the
+ * cluster, the chain and the start block. If the feed is empty, the master writes one. If two masters write
+ * one concurrently, both adopt the first. Nothing else is published before this.
  */
 import { fromHex, utf8 } from '#base/lib/bytes.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -32,8 +33,9 @@ interface JoinDeps {
 }
 
 /**
- * Adopts or creates the feed's generation, checks it against the options, and returns the store identity.
- * If the connection to the feed is lost, it reconnects and tries again.
+ * Adopts or creates the feed's generation record, and checks it against the options. Returns the identity of
+ * the cluster, chain and feed, which a store must match. If the connection to the feed is lost, it reconnects
+ * and tries again.
  *
  * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema,
  *   and the errors of `chain` and FeedLink.recover
@@ -85,8 +87,9 @@ async function writeGeneration(
   options: JoinOptions,
   { link, readBack, chain, folder }: JoinDeps,
 ): Promise<void> {
-  // Reuse the generation record from the checkpoint if this feed has lost even its first record, because the
-  // stores that have read that record need the same cluster and start block.
+  // If this feed has lost even its first record, reuse the generation record from the checkpoint, the view of
+  // the feed that the last run has saved. The stores that have read that record need the same cluster and
+  // start block.
   const saved = folder && (await readCheckpoint(folder))
   const lost = saved?.identity === link.identity ? decodeRecord(fromHex(saved.state.generation)) : undefined
   const cluster =
@@ -105,7 +108,8 @@ async function writeGeneration(
 }
 
 /**
- * Rejects a feed whose schema is too old. A schema that is too new is rejected when its first record is read.
+ * Rejects a feed whose schema (the version of its record format) is too old. A schema that is too new is
+ * rejected when its first record is read.
  */
 function checkSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
   if (isWithin(schema, RECORD_VERSIONS_WRITTEN)) return

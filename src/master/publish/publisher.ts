@@ -1,8 +1,15 @@
 /**
- * The publisher appends frames, head events and heartbeats to the feed, following the rules in
- * `cluster/feed/fork-choice/publish-queue.ts`. Frames are appended together with the head event that follows them.
- * Only the newest heartbeat is queued, replacing any that could not be appended, and it never waits for a
- * frame's grace period.
+ * The publisher appends a master's records to the feed: frames, *head events*, which report the node's head,
+ * and *heartbeats*, which report the master's status. It follows the rules in
+ * `cluster/feed/fork-choice/publish-queue.ts`.
+ *
+ * Every master derives each frame, but normally only one appends it. That is the first master to *claim* the
+ * block on the feed, or else the first by *rank*. Any other master waits for a *grace period* per rank, and
+ * appends the frame only if it is still missing. The grace period follows from how long the master's appends
+ * take to be *read back* from the feed.
+ *
+ * Frames are appended together with the head event that follows them. Only the newest heartbeat is queued,
+ * replacing any that could not be appended, and it never waits for a frame's grace period.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
@@ -63,7 +70,10 @@ export class Publisher {
    */
   #queuedRecords: readonly { readonly body: RecordBody; readonly onAppended: () => void }[] = []
 
-  /** The forks and the failed block of the last appended heartbeat, as JSON. */
+  /**
+   * The forks that the last appended heartbeat has announced, and the valid block that it has reported as
+   * failing execution, as JSON.
+   */
   #announcedForks = '{}'
   /** Wakes the publisher when a queued frame or a claim is due. */
   #timer: Timer | undefined
@@ -83,8 +93,8 @@ export class Publisher {
   }
 
   /**
-   * Queues an executed block, with a head event in the same append if `role` is `head`. Resolves when there
-   * is capacity for the next one.
+   * Queues a block's frame. If `role` is `head`, a head event follows in the same append, whereas `passed`
+   * marks a block on the way to a later head. Resolves when there is capacity for the next frame.
    */
   async frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void> {
     const { clock, readBack, metrics, work } = this.#deps
@@ -139,8 +149,8 @@ export class Publisher {
   }
 
   /**
-   * Drops the queued frames and head events, after a rebase or while a gap is being healed. Blocks that are
-   * still needed are proven again.
+   * Drops the queued frames and head events, after the feed has skipped a gap or while one is being healed.
+   * Blocks that are still needed are proven again.
    */
   restart(): void {
     this.#queue = new PublishQueue()
@@ -211,8 +221,9 @@ export class Publisher {
     const sending = this.#queuedRecords
     bodies.push(...sending.map(({ body }) => body))
 
-    // Add the heartbeat. It goes first if it announces other forks or a failed block, so that replicas learn of new rules
-    // before they serve a block under them, and other masters learn of the failure before they see that block.
+    // Add the heartbeat. It goes first if it announces a change of the forks, so that replicas learn of new
+    // rules before they serve a block under them. It also goes first if it reports that a valid block has
+    // failed execution, so that other masters learn of the failure before they see that block.
     const heartbeat = this.#waitingHeartbeat
     let forks = this.#announcedForks
     if (heartbeat !== undefined) {

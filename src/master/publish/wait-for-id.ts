@@ -1,7 +1,7 @@
 /**
- * Keeps a starting master from taking the id of one that is running. Claiming an epoch makes any other
- * process with the same id exit, so a master first watches the feed until that process has been silent for a
- * while.
+ * Keeps a starting master from taking the id of one that is running. Once a master starts a new run (epoch)
+ * under an id, any other process with that id exits. So it first watches the feed until that process has
+ * written no heartbeat or other record for a while.
  *
  * There is nothing to wait for if the other process announced its shutdown, or ran in this data directory,
  * whose lock this process now holds. A restart is therefore not delayed.

@@ -1,8 +1,18 @@
 /**
  * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the node may be upgraded
- * or replaced. For each block it decides whether those rules are trusted (`ethereum/chain/fork/trust.ts`). A
- * master never stops because of a config: without trusted rules it proves blocks by other means, and replicas
- * forward calls.
+ * or replaced. A *config* is the chain's fork schedule in geth's format, and `eth_config` is the node's
+ * report of its current and next forks (EIP-7910).
+ *
+ * For each block it decides whether the rules are *trusted*, so that replicas may run calls under them
+ * (`ethereum/chain/fork/trust.ts`). They are not trusted:
+ * - after an *unknown* fork, for which this release has no rules, or an *untested* one, whose rules have
+ *   never run against a real node;
+ * - after a valid block has failed execution;
+ * - during a *mismatch*, in which the config may differ from the node's.
+ *
+ * Masters publish the forks, and their *evidence* on which blocks have succeeded or failed, in their
+ * heartbeats on the feed. A master never stops because of a config: without trusted rules it proves blocks by
+ * other means, and replicas forward calls.
  */
 import { type FeedRules, forksToAnnounce, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
 import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
@@ -44,7 +54,10 @@ import { fetchPoint, fetchRulesEvidence, reuseConfigResponses, type RulesEvidenc
 type Client = Pick<ExecutionClient, 'request' | 'connection'>
 
 export interface ClientRules extends RulesVerdict {
-  /** The config as JSON, for the executor. It gives each block the nearest rules, also after an unknown fork. */
+  /**
+   * The config as JSON, for the thread that executes blocks. After an unknown fork, it gives each block the
+   * nearest rules.
+   */
   readonly text: string
   /** The forks that heartbeats announce. */
   readonly forks: readonly ScheduledFork[]
@@ -94,7 +107,7 @@ export interface RulesTracker {
 export interface RulesSubject {
   readonly chain: ClientChain
   readonly feed: FeedRules & Candidate
-  /** The value of `--trust-rules-at`. */
+  /** The value of `--trust-rules-at`: the block at which the operator declares the rules trusted. */
   readonly trustRulesAt?: number | undefined
   /** Returns the masters' evidence on the rules from the feed, or undefined until the feed has been read. */
   records(): FeedRecords | undefined
@@ -149,7 +162,10 @@ export function requireAgreement(verdict: RulesVerdict): void {
   )
 }
 
-/** Returns whether the node's own config disagrees with what the node does, and no other config has been tried. */
+/**
+ * Returns whether the config that the node reports disagrees with what the node does, while neither a file
+ * from `--chain` nor a built-in preset has been rejected too.
+ */
 export function isOwnConfigRejected({ rejected }: Pick<RulesVerdict, 'rejected'>): boolean {
   const sources = rejected.map(({ source }) => source)
   return sources.includes('node config') && !sources.includes('--chain') && !sources.includes('preset')
@@ -217,7 +233,7 @@ class Tracker implements RulesTracker {
   }
 
   async refresh(): Promise<ClientRules> {
-    // Check a dev node only once, because it schedules no forks.
+    // Check a development node, such as anvil, only once, because it schedules no forks.
     if (this.#last === undefined || !this.#subject.chain.isDev) await this.#check()
     if (this.#last !== undefined) this.#observe(this.#last.head)
     return this.now()
@@ -288,7 +304,10 @@ class Tracker implements RulesTracker {
     return this.#forks().filter((fork) => fork.isTrusted === false && !(head && hasReached(head, fork)))
   }
 
-  /** Fetches the evidence from the node, and chooses the rules again if it has changed. */
+  /**
+   * Fetches the node's config, `eth_config` and latest block, and chooses the rules again if they no longer
+   * fit.
+   */
   async #check(): Promise<void> {
     const round = ++this.#rounds
     const { chainId, isDev } = this.#subject.chain
@@ -297,12 +316,14 @@ class Tracker implements RulesTracker {
     if (isDev || (report ?? ownConfig)) this.#problem.resolved()
     else this.#problem.report({ reason: 'the node serves neither eth_config nor its chain config' })
 
-    // Ignore a node that is syncing again, because it reports forks from before the time that the config describes.
+    // Ignore a node that is syncing old blocks again. A config that was built from `eth_config` lacks the
+    // chain's earlier forks, so it cannot be compared with a head from before it applies.
     const rules = this.#rules
     const last = this.#last
     if (!isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return
 
-    // Keep a mismatch that `eth_config` has revealed while that method is unavailable, because headers cannot show it.
+    // If `eth_config` has revealed a mismatch and is unavailable now, keep the mismatch, because headers
+    // alone cannot show it.
     if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return
 
     // Choose the rules again, unless the inputs are unchanged and the node's head still matches them.
@@ -312,7 +333,8 @@ class Tracker implements RulesTracker {
     const isSame = inputs === last?.inputs && (await stillHolds(rules, evidence, chain))
     const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
 
-    // Fetch the blocks whose timestamps `RulesTrust` needs.
+    // Fetch the timestamps of the blocks that an unknown fork or `--trust-rules-at` names by number, because
+    // `RulesTrust` needs them.
     for (const number of this.#trust.blocksToLocate((verdict ?? rules).config, head.number)) {
       const block = await fetchPoint(this.#client, number)
       if (block?.number === number) this.#trust.locate(block)
@@ -322,7 +344,10 @@ class Tracker implements RulesTracker {
     this.#adopt({ round, inputs, hasReport: report !== undefined, head }, verdict, evidence)
   }
 
-  /** Stores the result of a check, and logs the rules if they are new. Without a `verdict`, the rules stay the same. */
+  /**
+   * Stores the result of a check, and logs the rules if they are new. `verdict` is the newly chosen config,
+   * or undefined if the rules stay the same.
+   */
   #adopt(check: Check, verdict: RulesVerdict | undefined, evidence: RulesEvidence): void {
     const before = this.#last && this.#rules
     this.#last = check
@@ -337,7 +362,9 @@ class Tracker implements RulesTracker {
       logVerdict(this.#rules, this.#log)
   }
 
-  /** Completes the chosen rules with what the executor and the heartbeats need. */
+  /**
+   * Completes the chosen rules with the config for executing blocks, the forks to announce, and any mismatch.
+   */
   #rulesOf(verdict: RulesVerdict, evidence?: RulesEvidence) {
     const { chain, feed } = this.#subject
     const { config } = verdict
@@ -353,7 +380,8 @@ class Tracker implements RulesTracker {
     else if (announced.some(({ key }) => key === MISMATCH_KEY))
       mismatch = 'the feed was created with other rules, which only a new feed can correct'
 
-    // Announce the time from which the node may have other rules as a pseudo-fork.
+    // Announce the time from which the node may have other rules as a pseudo-fork, from which on replicas
+    // forward calls.
     const uncertainFrom = isRejected ? 0 : verdict.uncertainFrom
     const forks = uncertainFrom === undefined ? announced : [...announced, mismatchFrom(uncertainFrom)]
     return { ...verdict, nearest, text, forks, mismatch }
@@ -405,12 +433,14 @@ class Tracker implements RulesTracker {
 
   /** Records that the node's chain has reached a block, and announces any change that follows from it. */
   #observe(block: ChainPoint): void {
-    // Wait for the feed's evidence, without which a harmless fork would stay untrusted forever.
+    // Wait for the feed's evidence. It may show that blocks after an unknown fork have already been executed
+    // under trusted rules, so that the fork is harmless. Without it, such a fork would stay untrusted
+    // forever.
     if (this.#merge()) this.#trust.observe(this.#rules.config, block)
     this.#announce()
   }
 
-  /** Calls the listener if the forks or the failed rules have changed. */
+  /** Calls the listener if the forks have changed, or the rules under which a valid block has failed. */
   #announce(): void {
     const { failed } = this.#trust.record(this.#rules.config)
     // Leave out the details of a failure, because further failures of the same rules can wait for the next

@@ -1,10 +1,16 @@
 /**
- * Chooses the chain's rules, by finding a config that agrees with the node. The candidates are, in order: the
- * operator's file, the preset of a known genesis, the node's own config, and the config in use. The first
- * that agrees with the node's `eth_config` (the `report`) is chosen (`ethereum/chain/fork/agreement.ts`), if
- * it also matches the node's latest header. Where `eth_config` cannot decide, a candidate must match that
- * header and the node's EVM. A chain without a file or a preset may also run on `eth_config` alone. If there
- * is no candidate at all, the chain is followed without rules.
+ * Chooses the chain's rules, by finding a *config* (a fork schedule in geth's format) that agrees with the
+ * node. The candidates are, in order: the operator's file, the built-in *preset* of a known genesis, the
+ * node's own config, and the config in use.
+ *
+ * The first that agrees with the node's `eth_config` (EIP-7910, here the `report`) is chosen
+ * (`ethereum/chain/fork/agreement.ts`), if it also matches the node's latest header. `eth_config` cannot
+ * decide if the node lacks it, if the chain's rules are not Ethereum's, or for a *dev node* (a node for local
+ * development, such as anvil). A candidate must then match that header and the node's EVM. A chain without a
+ * file or a preset may also run on `eth_config` alone. If there is no candidate at all, the chain is followed
+ * without rules.
+ *
+ * A fork is *unknown* if this release has no rules for it.
  *
  * Invariant: no config is confirmed that the latest header contradicts, unless the node is a dev node.
  */
@@ -113,7 +119,9 @@ export async function chooseRules(
   const ownOrFault = parseOwn(ownJson)
   const own = ownOrFault instanceof Fault ? undefined : ownOrFault
 
-  // Stop at a config that belongs to a chain without rules. `eth_config` could not reveal that the rules differ.
+  // Stop if the operator's file, or the node's own config on a chain without a preset, belongs to a chain for
+  // which Drover has no rule set. Another candidate might pass wrongly, because `eth_config` cannot reveal
+  // that the rules differ.
   const foreign = [preset ? undefined : own, chain.given].find((one) => one?.config.noRules !== undefined)
   if (foreign !== undefined) return unconfirmed(foreign, [])
 
@@ -140,8 +148,8 @@ export async function chooseRules(
   }
 
   for (const candidate of new Set(candidates)) {
-    // Trust the past forks of the config in use if there is no file or preset, because a master that was down during a
-    // fork then has no way to learn its time.
+    // Accept the past forks of the config in use unchecked if there is no file or preset, because a master
+    // that was down during a fork then has no way to learn its time.
     const verdict = await attempt(candidate, candidate === inUse && !expected ? 'trusted' : 'checked')
     if (verdict !== undefined) return verdict
   }
@@ -171,8 +179,8 @@ function orderCandidates(
   // Keep what `eth_config` has confirmed while the node cannot serve that method.
   const confirmed = report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined
 
-  // On a chain other than Ethereum, prefer the node's own config to a genesis file. Such chains schedule more than
-  // forks, such as the contracts that bor replaces.
+  // On a chain other than Ethereum, prefer the node's own config to a genesis file. The config of such a
+  // chain schedules more than forks, for example the replacements of contracts on Polygon.
   const isOwnFirst = own && !isEthereumConfig(own.config.json) && !preset && given?.source !== '--chain'
 
   return [confirmed, isOwnFirst ? own : undefined, given, preset, own, inUse].filter(
@@ -216,8 +224,8 @@ function forksOfClient(json: JsonObject, { genesis }: ClientChain): ScheduledFor
 }
 
 /**
- * Adds to a config the reached forks that it lacks. Forks that this release knows are left out, because the
- * checks against the node detect those.
+ * Adds to a config the forks that the chain is known to have reached, but that the config lacks. Forks that
+ * this release knows are left out, because the checks against the node detect those.
  */
 function withReached(config: ChainConfig, { reached = [] }: ClientChain): ChainConfig {
   const named = new Set(forksIn(config.json).map(({ key }) => key))
@@ -262,7 +270,8 @@ async function check(
   try {
     const merged = withForks(config, ownForks)
     if (report !== undefined && isDecidedByReport(config, evidence, chain)) {
-      // Compare the merged config with `eth_config`. If that fails, add only the node's unknown forks, and try again.
+      // Compare the merged config with `eth_config`. If they disagree, or the node's forks do not fit the
+      // candidate, add only the node's unknown forks to the candidate, and compare again.
       const agree = (one: ChainConfig) => agreeWithReport(one, report, { genesis: chain.genesis, history })
       const outcome = hasIncompleteForks(merged) ? undefined : agree(merged)
       const unknown = ownForks.filter(({ key }) => !ethereumFamily.forkKeys.includes(key))
@@ -295,8 +304,9 @@ async function check(
 }
 
 /**
- * Returns `checked`, but rejects the node's own config if it lacked the current fork. Such a config may also
- * lack a fork that activated together with another, which no fork id would reveal.
+ * Returns `checked`, the result of checking the node's own config, but rejects that config if it lacks the
+ * fork that `eth_config` reports as current. Such a config may also lack a fork that activated together with
+ * another, which no fork id (EIP-2124) would reveal.
  */
 function unlessHistoryUnknown(
   own: ChainConfig,
@@ -352,8 +362,8 @@ export function differenceInHeader(config: ChainConfig, head: RulesEvidence['hea
 }
 
 /**
- * Checks a config that has reached an unknown fork. That fork may have changed the header in any way, but it does not
- * explain the field of a known fork which the config omits.
+ * Returns a difference if a header has the field of a known fork that the config omits. This is the only
+ * check after an unknown fork, which may have changed the header in any other way.
  */
 function omittedFork(config: ChainConfig, head: RulesEvidence['head']): string | undefined {
   const nearest = rulesOf(nearestConfig(config), head)
@@ -408,7 +418,8 @@ async function derivedCandidates(
 
 /**
  * Returns the node's own config without the unknown keys that only restate a known fork, such as Erigon's
- * `mergeBlock`: those at the time of a preset's fork, or at a block up to the Merge. A fork id does not include them.
+ * `mergeBlock`. A key counts as restating one if it has the time of a past fork of the preset, or names a
+ * block up to the Merge. A fork id does not include such keys.
  */
 function withoutRestatedForks(
   { ownConfig: given, report, head }: RulesEvidence,

@@ -1,6 +1,7 @@
 /**
  * Collects the evidence on a node's rules: `eth_config`, its own chain config, the fields of its latest
- * header, and whether its EVM has CLZ. None of it is trusted by itself. `choose-rules.ts` compares the parts.
+ * header, and whether its EVM has the CLZ opcode, which reveals the Osaka fork. None of it is trusted by
+ * itself. `choose-rules.ts` compares the parts.
  */
 import { jsonNumber, type JsonObject, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { parseReport, type Report } from '#ethereum/chain/fork/reported-rules.ts'
@@ -39,8 +40,8 @@ const CONFIG_METHODS = ['eth_config', 'admin_nodeInfo', 'debug_chainConfig']
 /** A refused method is retried in the next `atOnce` calls, and after that once in `every` calls. */
 const RETRIES = { atOnce: 2, every: 64 }
 /**
- * A result longer than this is cached like a refusal, because it is costly to fetch. Polygon's config has all
- * the code of `blockAlloc`.
+ * A result longer than this is reused like a refusal, because it is costly to fetch. Polygon's config, for
+ * example, has the code of every contract that a fork replaces (`blockAlloc`).
  */
 const LARGE_CHARACTERS = 8_192
 
@@ -97,9 +98,9 @@ function pointOf(block: unknown): RulesEvidence['head'] | undefined {
 }
 
 /**
- * Wraps the connection to a node whose evidence is fetched for every block. A config method that it keeps
- * refusing, or whose result is large, is rarely called again until it reconnects, as it does after an upgrade.
- * The last response is returned instead.
+ * Wraps the connection to a node whose evidence is fetched for every block. If the node keeps refusing one of
+ * `CONFIG_METHODS`, or its result is large, the last response is usually returned without a call (see
+ * `RETRIES`). That response is forgotten when the node reconnects, as it does after an upgrade.
  */
 export function reuseConfigResponses(client: Client): Client {
   const responses = new Map<string, { outcome: RpcOutcome; connection: number | undefined; calls: number }>()
@@ -145,8 +146,8 @@ export function unlessMalformed<T>(read: () => T): T | undefined {
 }
 
 /**
- * Fetches the node's config with the first method whose result has the right chain ID. Nethermind's may have
- * no ID, and reth's may have 1.
+ * Fetches the node's config from `admin_nodeInfo` or else `debug_chainConfig`, and accepts it only if it has
+ * the right chain ID. Nethermind's config may have no ID, and reth's may have the ID 1 on another chain.
  */
 async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObject | undefined> {
   const ofChain = (value: unknown): JsonObject | undefined => {

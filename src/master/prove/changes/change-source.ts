@@ -34,7 +34,7 @@ export interface ChangeSource {
   readonly isFree?: true
   /**
    * Returns the block's changes. They are either proven complete against the state roots of both headers, or
-   * claims that the local trie must still prove.
+   * merely claimed by the node, in which case the trie of the master's local store must still prove them.
    *
    * @returns `gap` if the node has pruned the state that the proof needs
    * @throws Fault master/client-lost, master/client-busy, and the signal's reason
@@ -46,8 +46,8 @@ export interface ChangeSource {
 }
 
 /**
- * Changes that are not proven yet. The master's local trie can prove them once the block's parent is its
- * head.
+ * Changes that the node claims, and that are not proven yet. The trie of the master's local store can prove
+ * them once the block's parent is the master's head.
  */
 export interface ClaimedChanges {
   readonly claims: readonly AccountClaim[]

@@ -1,15 +1,16 @@
 /**
- * The change sources for which the node lists a block's changes under their plain keys. The list is only a claim, which
- * is proven on the parent's trie (prove-claims.ts).
+ * The change sources for which the node lists a block's changes under their plain (unhashed) keys. The list
+ * is only a claim, which is proven by applying it to the parent's trie and comparing the root
+ * (prove-claims.ts).
  *
- * - `notification`: reth's chain notification, which costs the node no execution.
+ * - `notification`: the changes that reth pushes to a subscriber, which cost the node no execution.
  * - `bal`: the block access list.
- * - `outcome`: reth's execution outcome.
+ * - `outcome`: the result of `reth_getBlockExecutionOutcome`.
  * - `keys`: the values of the keys that a witness lists, which needs only the `debug` namespace.
  *
- * A master with a local trie proves the first three there. Otherwise the trie nodes come from the block's witness or
- * from `eth_getProof`, and each completes the other. A witness is preferred, because it is one call and reth serves
- * proofs only at its head by default.
+ * A master proves the first three on the trie of its local store, if it has one. Otherwise the trie nodes
+ * come from the block's witness or from `eth_getProof`, and each supplies those that the other lacks. A
+ * witness is preferred, because it is one call and reth serves proofs only at its head by default.
  */
 import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import { nodesBeforeCollapse } from '#ethereum/chain/proof/collapsed-nodes.ts'
@@ -63,7 +64,10 @@ type NodeFetcher = (unproven: UnprovenClaims) => Promise<readonly Uint8Array[]> 
 
 type ClaimSourceName = 'notification' | 'bal' | 'outcome' | 'keys'
 
-/** Creates the sources of claims. They never report a gap, because a refusal may have other causes. */
+/**
+ * Creates the four sources. They never report a gap, because the node may refuse a call for other reasons
+ * than pruned state.
+ */
 export function createClaimSources(
   client: ExecutionClient,
   deps: ClaimSourceDeps,
@@ -203,7 +207,8 @@ async function prove(
   const refusals: string[] = []
 
   for (;;) {
-    // Run the proof on the trie nodes that are known so far, in time slices.
+    // Run the proof on the trie nodes that are known so far, and yield to the event loop every few
+    // milliseconds.
     const steps = proveClaims(claims, { before: parent.stateRoot, after: header.stateRoot }, nodes)
     let step = steps.next()
     while (!step.done) {
@@ -253,7 +258,8 @@ function nodeFetchers(
     return fetchProofs(client, unproven.keys, parent.hash).then(({ nodes }) => nodes)
   }
 
-  // The siblings that a deletion merges into their parent are reconstructed from proofs at the block.
+  // If a deletion leaves a branch node with one child, the two collapse into one trie node. That child is on
+  // no changed path, so it is reconstructed from proofs at the block itself.
   const siblings: NodeFetcher = (unproven) => {
     if (unproven.kind !== 'missingSiblings') return undefined
     return fetchProofs(client, unproven.keys, header.hash).then(({ nodes }) =>

@@ -1,10 +1,10 @@
 /**
  * Derives a block's changes by comparing its state trie and storage tries with those of its parent.
  *
- * The comparison runs in rounds. Each round descends as far as the known nodes allow, in all tries at once, and then
- * asks a `NodeSource` for the nodes at which it stopped. It ends when every subtree that differs has been followed
- * to its leaves, so the changes are complete by construction. Nodes and code are found only by their hashes, so a
- * source can fail the comparison but cannot change its result.
+ * The comparison runs in rounds. Each round descends as far as the known trie nodes allow, in all tries at
+ * once, and then asks a `NodeSource` for the trie nodes at which it stopped. It ends when every subtree that
+ * differs has been followed to its leaves, so the changes are complete by construction. Trie nodes and code
+ * are found only by their hashes, so a source can fail the comparison but cannot change its result.
  */
 import { LRUCache } from 'lru-cache'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
@@ -39,7 +39,8 @@ export interface DiffLimits {
 
 /**
  * The default limits. A block of Ethereum's mainnet takes about 8,000 pairs, 10 MB and 20 rounds. Each round
- * descends at least one level, and an account and its slot are at most 65 nodes deep each.
+ * descends at least one level, and an account and its slot are at most 65 trie nodes deep each, so 2 × 65
+ * rounds suffice.
  */
 const LIMITS: DiffLimits = { pairsMax: 1_000_000, bytesMax: 512 * 2 ** 20, roundsMax: 140 }
 /** The size of the node cache, which is enough for the trie nodes that several mainnet blocks write. */
@@ -73,7 +74,7 @@ export interface NodeSource {
   codes(missing: readonly MissingCode[], received: Received): Promise<void>
 }
 
-/** The nodes of recent blocks, by hash. The next block needs many of them for its parent's side. */
+/** The trie nodes of recent blocks, by hash. The next block needs many of them for the trie of its parent. */
 export type NodeCache = LRUCache<string, Uint8Array>
 
 export function createNodeCache(): NodeCache {
@@ -212,7 +213,7 @@ class StateDiff {
 
   /**
    * Descends as far as the known trie nodes allow. Returns the tasks that are blocked and the trie nodes that
-   * they need, in key order, because the execution node serves them fastest that way.
+   * they need. Both are in key order, because the node serves trie nodes fastest that way.
    */
   async #advance(tasks: readonly Task[]): Promise<{ blocked: Task[]; missing: MissingNode[] }> {
     const { slices, cache } = this.#deps
@@ -225,7 +226,7 @@ class StateDiff {
       const hash = neededHash(side === 'before' ? ours : theirs)
       if (hash === undefined || task[side] !== undefined) return true
 
-      // Cache only the later side, because that is the earlier side of the next block.
+      // Cache only the trie nodes from after the block, because they are those from before the next block.
       const key = wordKey(hash)
       const node = this.#received.get(hash) ?? cache.peek(key)
       task[side] = node

@@ -1,7 +1,9 @@
 /**
- * Asks the node which keys a block may have changed. The answers are only hints: a wrong key costs a
- * proof, and a missing one is noticed when the tries are compared. So responses are read leniently, and a call that
- * the node refuses yields no keys.
+ * Asks the node which keys a block may have changed. The master fetches the Merkle proofs of those keys, and
+ * compares the block's trie with its parent's on the trie nodes in them.
+ *
+ * The answers are only hints: a wrong key costs a proof, and a missing one is noticed when the tries are
+ * compared. So responses are read leniently, and a call that the node refuses yields no keys.
  */
 import { KeySet, type StateKeys } from '#ethereum/chain/proof/state-keys.ts'
 import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
@@ -12,9 +14,12 @@ import { WITNESS_METHODS } from '#master/client/fetch-witness.ts'
 import { systemKeys } from '#master/prove/proofs/static-keys.ts'
 import type { BlockWithParent } from './change-source.ts'
 
-/** The most keys that are taken from one response. A gigagas of storage writes has fewer. */
+/**
+ * The most keys that are taken from one response. A block of 1 billion gas writes at most 10⁹ / 5,000 =
+ * 200,000 slots.
+ */
 const KEYS_MAX = 250_000
-/** The most calls of system transactions that are traced for one block. */
+/** The most calls that are traced for a block's system transactions, such as Polygon's state syncs. */
 const INNER_CALLS_MAX = 1_000
 const ADDRESS = /^0x[\da-f]{40}$/i
 const SLOT = /^0x[\da-f]{1,64}$/i

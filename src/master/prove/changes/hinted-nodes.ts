@@ -1,11 +1,16 @@
 /**
- * Fetches trie nodes with `eth_getProof`, and code with `eth_getCode`. Both calls need plain keys, and the proof of
- * any key below a trie node includes it. For each missing one, this source therefore tries in turn:
+ * Supplies the trie nodes and the code that the comparison of a block's trie with its parent's needs
+ * (diff-states.ts), with `eth_getProof` and `eth_getCode`. Both calls need *plain* keys, which are addresses
+ * and storage keys before hashing, whereas a trie has only their hashes. *Hints* are plain keys from the
+ * node's other responses, such as a trace of the block.
  *
- * 1. the keys below it that the block has probably changed, all at once;
+ * The proof of any key below a trie node includes that trie node. For each missing one, this source therefore
+ * tries in turn:
+ *
+ * 1. the *likely* keys below it, which the block has probably changed, all at once;
  * 2. one key below it from those that recent blocks changed, or from the usual keys of system contracts;
  * 3. one key below it from further hints, which are fetched as needed;
- * 4. the fallback, which needs no keys.
+ * 4. the fallback, snap/1 on the node's P2P port, which needs no keys.
  *
  * A key of the second or third kind costs a proof only if it lies in a subtree that differs.
  */
@@ -29,11 +34,14 @@ import { fetchFurtherKeys, fetchLikelyKeys } from './fetch-hints.ts'
 import { KeyIndex } from './key-index.ts'
 import type { TimeSlices } from './time-slices.ts'
 
-/** Accounts per batch of proofs. Both sides of eight blocks are fetched at once, and the node's queue holds 1,024. */
+/**
+ * Accounts per batch of proofs. Eight blocks are fetched at once, each with proofs from before and after it.
+ * That makes 8 × 2 × 48 = 768 calls, and the master can queue 1,024 for the node.
+ */
 const PROOF_BATCH_ACCOUNTS = 48
 /**
- * The number of keys in each of the two generations of recent keys. When the newer one is full, the older one
- * is dropped.
+ * Recent keys are kept in a newer and an older set, each of up to this many. When the newer one is full, it
+ * replaces the older one.
  */
 const RECENT_KEYS_MAX = 16_384
 /**

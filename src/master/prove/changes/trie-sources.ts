@@ -26,7 +26,9 @@ export interface TrieSourceDeps {
   readonly log: Logger
   /** How to reach the node's P2P port. Without it, only JSON-RPC is used. */
   readonly peer?: ClientPeerOptions | undefined
-  /** A connection to share, because a node accepts only one from each peer. */
+  /**
+   * A P2P connection to the node to use instead of a new one, because a node accepts only one from each peer.
+   */
   readonly sharedPeer?: ClientPeer
 }
 

@@ -1,6 +1,6 @@
 /**
- * Lists the keys that a block reads, from its block access list (EIP-7928). The list need not be trusted: the executor
- * rebuilds it and compares its hash with the header.
+ * Lists the keys that a block reads, from its block access list (EIP-7928). The list need not be trusted:
+ * executing the block rebuilds it, and its hash is then compared with the header.
  */
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { KeySet } from '#ethereum/chain/proof/state-keys.ts'

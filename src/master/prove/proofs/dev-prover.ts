@@ -1,7 +1,8 @@
 /**
- * The prover for dev nodes: fetches the state that a block reads without proofs. A dev node can change
- * its state without a block, and one that forks another chain has no state root, so there is nothing to
- * verify against. These frames have the level `receipts`.
+ * Verifies the blocks of a *dev node*, a node for local development such as anvil, by executing them on state
+ * that is fetched without proofs. A dev node can change its state without a block, and one that forks another
+ * chain has no state root, so there is nothing to verify the state against. These frames have the level
+ * `receipts`: everything but the state root is checked.
  */
 import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
 import { fetchUnprovenState } from './fetch-unproven.ts'
@@ -48,8 +49,8 @@ export function devProver(
       const block = contents?.frame.block ?? (await fetchBlock(client, hash))
       if (block === undefined) return undefined
 
-      // Fetch the keys that are known without executing the block. Each round of `prove` adds those that are
-      // missing.
+      // Fetch the keys that are known without executing the block. `prove` then executes it repeatedly, and
+      // each time fetches the keys that were missing.
       const keys = staticKeys(block)
       keys.delete(BEACON_ROOTS)
       const first = { keys, codes: [], removed: new KeySet() }

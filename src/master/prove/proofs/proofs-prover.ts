@@ -1,11 +1,11 @@
 /**
- * The prover that fetches the state that a block reads as Merkle proofs (`eth_getProof`). It uses only
+ * Proves a block by executing it on state that is fetched as Merkle proofs (`eth_getProof`). This uses only
  * standard methods, but needs proofs at the parent of each block.
  *
  * The first proofs cover the block access list. Without one, they cover the keys that appear in the block and
- * those that each transaction reads when run alone. The executor then reports any keys that are still
- * missing, usually none. A faulty node cannot cause a wrong result, because a forged trie node has a
- * different hash and is never looked up.
+ * those that each transaction reads when run alone. Execution then reports any keys that are still missing,
+ * usually none, and is repeated with their proofs. A faulty node cannot cause a wrong result, because a
+ * forged trie node has a different hash and is never looked up.
  */
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'

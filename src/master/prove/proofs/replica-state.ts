@@ -1,8 +1,9 @@
 /**
  * Fills a gap from a replica: blocks whose parent state the node has pruned are executed on a replica's full
- * state. That state comes without proofs, so these frames have the level `receipts`. A master waits some time
- * for an unreachable replica, because every replica would lose its synced state if the feed skipped the gap.
- * If the blocks cannot be executed, a replica's trie serves to heal the gap (gaps/healer.ts).
+ * state. That state comes without proofs, so these frames have the level `receipts`: everything but the state
+ * root is checked. A master waits some time for an unreachable replica, because every replica would lose its
+ * synced state if the feed skipped the gap. If the blocks cannot be executed, a replica's trie serves to heal
+ * the gap (gaps/healer.ts).
  */
 import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
@@ -104,8 +105,8 @@ export interface ReplicasOptions {
 }
 
 /**
- * Creates a function that fetches a block's prestate from the first replica that has it. Returns undefined if
- * there is no source of replica addresses. Aborting the signal cancels requests in flight.
+ * Creates a function that fetches the state that a block reads from the first replica that has it. Returns
+ * undefined if there is no source of replica addresses. Aborting the signal cancels requests in flight.
  */
 export function createReplicaStateFetcher(
   options: ReplicasOptions,
@@ -174,8 +175,8 @@ function createReplicaCaller(
   /** The replica that returned the last result. It is tried first, because it has the preceding blocks. */
   let last: string | undefined
   /**
-   * The replicas that are not dialled for now, because the last dial has failed. A healer makes dozens of
-   * calls in a row, which must not each wait for the same timeout.
+   * The replicas that are not dialled for now, because the last dial has failed. Healing a gap takes dozens
+   * of calls in a row, which must not each wait for the same timeout.
    */
   const unreachable = new Map<string, { readonly error: unknown; readonly untilMs: number }>()
 

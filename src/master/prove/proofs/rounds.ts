@@ -1,7 +1,7 @@
 /**
  * Executes a block repeatedly, each round with the state that was missing in the previous one. A key that
- * depends on another key's value needs its own round, so only rounds without progress are limited by count.
- * The others are limited by a timeout.
+ * depends on another key's value needs its own round, so a block may need any number of them. A count
+ * therefore limits only the rounds without progress, and a timeout limits all rounds together.
  */
 import type { MissingState } from '#ethereum/evm/stateless/speculative-state.ts'
 import { Fault } from '#base/lib/fault.ts'
