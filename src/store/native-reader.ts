@@ -4,7 +4,7 @@
  * commit.
  *
  * The reader has a copy of the *diff layers*, the newest blocks' lists of changes that are not yet merged
- * into the state tables. It also has a cache of values, which it updates as layers are added. Both belong to
+ * into the state tables. It also has a cache of values, which it checks against those layers. Both belong to
  * one *chain*: a sequence of commits of one store between which blocks are only added and merged. Anything
  * else that can change a value, such as a reorg or the replacement of a wrong base state, resets the reader
  * and starts a new chain. An older view of the current chain can still use the reader, but a view of an

@@ -36,7 +36,7 @@ export interface KeyValue {
    * @throws Fault store/disk-low
    */
   write<T>(change: (tx: WriteTx) => T, space?: WriteSpace): T
-  /** Removes all rows of a table in a transaction of its own. It takes no longer for a large table than for a small one. */
+  /** Removes all rows of a table in a transaction of its own. */
   clear(table: Table): void
   /**
    * Blocks until all commits so far survive a power cut. Call it before anything outside the store relies on
