@@ -1,6 +1,7 @@
 /**
- * The master's HTTP admin server. `/live`, `/ready` and `/metrics` are public. `/maintenance`
- * is for operators, who must prove that they know the cluster secret, if there is one.
+ * The master's HTTP admin server. `/live`, `/ready` and `/metrics` are public. At `/maintenance`, operators
+ * take the master's node out of service, for example to restart it. They must prove that they know the
+ * cluster secret, if there is one.
  */
 import { createRequestGuard } from '#cluster/net/admin-auth.ts'
 import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#base/io/net/http.ts'

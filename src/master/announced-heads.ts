@@ -1,17 +1,17 @@
 /**
  * The recent heads that the node has announced, and their order.
  *
- * Subscribers receive a header for every block that joins the chain, unless the node is known to have skipped
- * that block as a head. A master knows that a block was skipped only if it lies between two consecutive
- * announcements on one connection. It cannot know this for the time before it connected, or for a node that
- * it polls.
+ * A gateway's `newHeads` subscribers receive a header for every block that joins the chain, unless the node
+ * is known to have skipped that block as a head. A master knows that a block was skipped only if it lies
+ * between two consecutive announcements on one connection. It cannot know this for the time before it
+ * connected, or for a node that it polls.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
 /**
- * How many announcements are kept while the master is busy. If an announcement is evicted, all blocks before
- * it are treated as heads.
+ * How many announcements are kept while the master is busy. Once an announcement is evicted, the master no
+ * longer knows which blocks the node skipped on its way to that head, and treats all of them as heads.
  */
 const ANNOUNCED_MAX = 256
 
@@ -54,8 +54,9 @@ export class AnnouncedHeads {
   }
 
   /**
-   * Returns whether `hash` was announced, so that a busy master publishes a head event for it on its way to the newest
-   * head. An announcement counts once: a block that a reorg restores is not treated as a head again.
+   * Returns whether `hash` was announced, and forgets that announcement. A master that has fallen behind
+   * calls this for each block on its way to the node's newest head, and publishes the announced ones as heads
+   * too. An announcement counts once: a block that a reorg restores is not treated as a head again.
    */
   consume(hash: string): boolean {
     return this.#unconsumed.delete(hash)

@@ -1,10 +1,14 @@
 /**
- * The chain walker advances the master's local chain to the node's head, which may be many blocks
- * ahead, on another branch, or an ancestor.
+ * The chain walker advances the master's *local chain*, the blocks that it has proven or taken from the feed,
+ * to the node's head. That head may be many blocks ahead, on another branch, or an ancestor. The local chain
+ * is kept by the *executor*, the thread that runs the EVM, which retains only its recent blocks.
  *
- * It follows parent hashes back to a local block, undoes the local blocks above it, and executes the new
- * branch in order. When far behind, it looks up hashes by number, one window at a time. Each block is still
- * fetched by hash and executed only on its parent, so a concurrent reorg shows up as a parent mismatch.
+ * The walker follows parent hashes back to a local block, undoes the local blocks above it, and executes the
+ * new branch in order. When far behind, it looks up hashes by number, one window at a time. Each block is
+ * still fetched by hash and executed only on its parent, so a concurrent reorg shows up as a parent mismatch.
+ *
+ * It passes each block's frame on to be published. It also decides which blocks get a *head event*, the feed
+ * record that names a block as the node's head. Replicas apply a frame only once a head event leads to it.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#ethereum/chain/block/block-ref.ts'
@@ -33,16 +37,17 @@ const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
 /** How many full blocks are prefetched while one executes. */
 const PREFETCH_BLOCKS_MAX = 8
 /**
- * When the master is more than this many blocks behind, or at a gap, it first applies the blocks that the
- * feed has.
+ * When the master is more than this many blocks behind, it first takes the blocks that other masters have
+ * published from the feed, without executing them. It does the same at a gap.
  */
 const FROM_FEED_BLOCKS = 32
 /** A head event is published at least this often while a long branch is executed. */
 const HEAD_EVENT_EVERY_BLOCKS = 32
 /**
- * A head event is also published once the blocks since the last one have this many rows, which is about two
- * mainnet blocks. A replica does not serve while it applies a head change of more than `ROWS_PER_COMMIT_MAX`
- * rows, and all replicas would pause at the same time.
+ * A head event is also published once the blocks since the last one make a replica write this many rows to
+ * its store: 30,000 / 4 = 7,500, or about two mainnet blocks. A replica does not serve while it applies a
+ * head change of more than `ROWS_PER_COMMIT_MAX` (30,000) rows, and all replicas would pause at the same
+ * time.
  */
 const HEAD_EVENT_EVERY_ROWS = ROWS_PER_COMMIT_MAX / 4
 /**
@@ -60,7 +65,7 @@ const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
  * The result of advancing to a head:
  * - `reached`: the head is on the local chain.
  * - `left`: the node no longer has that branch, or is far behind. Its next head shows where it went.
- * - `rejected`: a block is invalid, or no source proves it.
+ * - `rejected`: a block is invalid, or neither execution nor a change source proves it.
  * - `tooDeep`: the branch forks below the oldest block that can be undone.
  * - `gap`: the node no longer has the next block, or its parent state.
  */
@@ -85,19 +90,21 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
   readonly log: Logger
   readonly metrics: MasterMetrics
   /**
-   * Called for each executed block, which is either a new head or an intermediate block (`passed`). Resolves
-   * when there is capacity for the next one.
+   * Publishes the frame of an executed block: with a head event if `role` is `head`, and without one if the
+   * walker has only `passed` that block. Resolves when there is capacity for the next frame.
    */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
   /** Called before the walker fetches the node's head block, if that is the only block to execute. */
   readonly onProving?: (head: BlockRef) => void
-  /** True if the feed can skip blocks. A feed that starts at the genesis cannot. */
+  /**
+   * True if the feed may continue at a newer block after a gap. A feed that starts at the genesis may not.
+   */
   readonly canSkip?: boolean
   /** Heads that the node announced while this master was busy. */
   readonly announced?: { consume(hash: BlockHash): boolean }
   /** Called with the former local head when a reorg on the node has dropped it. */
   readonly onReorg?: (dropped: BlockHash) => Promise<void>
-  /** Returns whether any proof source can prove this block's changes, regardless of the local head. */
+  /** Returns whether any change source can prove this block's changes, regardless of the local head. */
   readonly hasSource?: (hash: BlockHash) => Promise<boolean>
   /**
    * Applies the feed's blocks above the local head `own`, up to number `upTo`, and returns the new local
@@ -105,8 +112,8 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
    */
   readonly fromFeed?: (own: BlockRef, upTo: number) => Promise<BlockRef>
   /**
-   * Called for a new head whose frame was already passed to `onFrame`. Resolves when there is capacity for
-   * the next one.
+   * Publishes a head event for a block whose frame was already passed to `onFrame`. Resolves when there is
+   * capacity for the next one.
    */
   readonly onHead: (head: BlockRef) => Promise<void>
 }
@@ -169,9 +176,9 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /**
-   * Returns whether the node has pruned the history that follows the local head, so that retrying is
-   * pointless. The node must report that for `FOLLOW_FAILURE_TIMEOUT_MS`, because a gap makes every replica
-   * lose its state.
+   * Returns whether the node has pruned the blocks that follow the local head, so that retrying is pointless.
+   * The node must keep reporting them as missing for `FOLLOW_FAILURE_TIMEOUT_MS`, because a gap is costly: if
+   * the feed skips it, every replica must sync its state again.
    *
    * @param refusal the error with which the node has just rejected a call, if any
    */
@@ -189,8 +196,8 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       return outcome.result === null && target.number > number + FROM_FEED_BLOCKS
     }
 
-    // Check the next block. Unless the node has rejected a call, also check the local head's block, because a
-    // search by numbers starts there.
+    // Check the next block. Unless the node has rejected a call, also check the local head's own block,
+    // because `BranchFinder.byNumbers` begins by asking the node for that one.
     const isMissing =
       refusal?.detail['kind'] === 'prunedHistory' ||
       (await lacks(number + 1)) ||
@@ -233,17 +240,23 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     }
     this.#finder.onHeadReached()
 
-    // Publish the head even if no block was executed. If it is an ancestor (the node lost its newest blocks), the
-    // master keeps its state, and fork choice decides whether this head counts.
+    // Publish the head even if no block was executed. If it is an ancestor of the local head, because the
+    // node has lost its newest blocks, the master undoes nothing. The feed's fork choice decides whether the
+    // cluster's head moves back.
     if (!hasPublishedHead) await this.#deps.onHead(target)
     return 'reached'
   }
 
   /**
-   * Executes a branch, and falls back to the feed at a gap: a restarted node may lack even recent states,
-   * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
-   * persistent errors count as a gap too. After a single error, the master does not yet rely on another
-   * master's blocks.
+   * Executes a branch. If the node cannot provide a block's state, takes the blocks from the feed instead: a
+   * restarted node may lack even recent states, while other masters have published those blocks.
+   *
+   * It turns to the feed at once at a gap, or if the local store or a replica that should provide the state
+   * is not available. geth does not report a gap, but keeps returning errors. The walker therefore also turns
+   * to the feed once errors have kept it at one block for `FOLLOW_FAILURE_TIMEOUT_MS`. Earlier errors are
+   * thrown, so that the master tries to prove the block itself again.
+   *
+   * @param tryFeed applies the feed's blocks, and returns whether there were any
    */
   async #executeOrApply(
     branch: Branch,
@@ -300,8 +313,9 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     const outcome = await this.#execute(branch, signal)
     if (outcome !== 'gap' || !this.#rejected.has(suspect)) return outcome
 
-    // The node has pruned the rejected block's state. Report a gap only if a source proves the newest block,
-    // because the feed would otherwise skip ahead again and again, and hide that nothing can be proven.
+    // The node has meanwhile pruned the state that the rejected block needs. Report a gap only if a change
+    // source proves the branch's newest block. Otherwise the feed would skip ahead again and again, and hide
+    // that no block can be proven.
     if (!(await this.#deps.hasSource?.(branch.hashes.at(-1) as BlockHash))) return this.#reject(suspect)
     this.#rejected.delete(suspect)
     return 'gap'
@@ -330,7 +344,9 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /**
-   * Counts an executed block towards the next head event, and returns whether it is published as a head.
+   * Counts an executed block towards the next head event, and returns whether it is published as a head. The
+   * last block of a branch always is, and so is every `HEAD_EVENT_EVERY_BLOCKS`th block since the last head
+   * event.
    *
    * @param last the last block of its branch
    * @param startNumber the number of the local head before the branch
@@ -383,8 +399,9 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /**
-   * Applies blocks from the feed and returns whether there were any. It stops below the target, because a
-   * master that cannot execute the head must not serve.
+   * Applies blocks from the feed and returns whether there were any. It stops one block below the target, so
+   * that the master reaches the node's head only by proving it. A master that cannot do so must not report
+   * that it is `serving`.
    */
   async #applyFromFeed(target: BlockRef): Promise<boolean> {
     const before = this.#own
@@ -432,8 +449,9 @@ class BranchFinder {
   }
 
   /**
-   * Returns whether a block is below the retained chain. A crashed node may rewind thousands of blocks
-   * before it catches up again, and the executor does not remember that many.
+   * Returns whether a block is older than the *retained chain*, the local blocks that the executor still
+   * remembers and can undo. A crashed node may rewind thousands of blocks before it catches up again, and the
+   * executor does not remember that many.
    */
   async isBelowRetained({ number }: BlockRef): Promise<boolean> {
     return (
@@ -457,7 +475,8 @@ class BranchFinder {
     let cursor = target
     while (!(await this.isLocal(cursor))) {
       // Wait for another head if the branch forks below the retained chain, because a restarted node may be
-      // on a stale branch. The master treats that branch as a foreign chain only if it grows far ahead.
+      // on a stale branch. If that branch grows more than `FAR_BEHIND_BLOCKS` above the local head,
+      // `byNumbers` takes over, and rejects it as a foreign chain.
       if (await this.isBelowRetained(cursor)) {
         this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
         return 'tooDeep'

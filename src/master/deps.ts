@@ -13,15 +13,18 @@ import type { MasterMetrics } from './metrics.ts'
 import type { MasterOptions } from './options.ts'
 
 export interface FollowerOptions extends MasterOptions {
-  /** A 32-bit number that identifies the locked data directory, by which a master recognises its earlier runs. */
+  /**
+   * A 32-bit number that identifies the locked data directory, by which a master recognises the feed records
+   * of its earlier runs.
+   */
   readonly datadirKey?: number
   /** The cluster id. Defaults to the feed's, or to a random one for an empty feed. */
   readonly cluster: string | undefined
-  /** The generation to use if this master creates the feed. Defaults to 1. */
+  /** The number of the generation, if this master creates the feed. Defaults to 1. */
   readonly generation?: number
   /** The format of `trace_*` if this master creates the feed. Defaults to that of its node. */
   readonly traceFormat?: TraceFormat | undefined
-  /** The longest interval between heartbeats. */
+  /** The longest interval between heartbeats, the feed records in which a master reports that it is alive. */
   readonly heartbeatMs: number
   /** Identifies the node. All masters of one node share it, and it differs between nodes. */
   readonly clientId: string
@@ -29,7 +32,10 @@ export interface FollowerOptions extends MasterOptions {
   readonly outlivesPipeline?: boolean
   /** Maximum frame bytes per record. Defaults to the wire format's limit. */
   readonly partBytesMax?: number
-  /** Overrides the limit `gapFillTimeoutMs`, for simulations. */
+  /**
+   * How long to wait for another master to fill a gap. Simulations set it in place of the limit
+   * `gapFillTimeoutMs`.
+   */
   readonly peerFillWaitMs?: number
   /** The most accounts and slots in one frame that heals a gap. Only the simulation lowers it. */
   readonly healLeavesMax?: number
@@ -44,6 +50,7 @@ export interface PeeringOptions {
 
 export interface FollowerDeps {
   readonly client: ExecutionClient
+  /** Sends requests to the executor, the thread that runs the EVM. */
   readonly executor: ExecutorClient
   /** Rejects if the executor's thread fails. */
   readonly executorFailed?: Promise<void>
@@ -53,7 +60,10 @@ export interface FollowerDeps {
   readonly engine?: EngineClient | undefined
   /** Opens the feed of a chain. */
   readonly openLog: (chainId: bigint) => Promise<RecordLog>
-  /** The directory for checkpoints. Without one, each start reads the feed from its first record. */
+  /**
+   * The directory for checkpoints, the saved copies of what the master has read from the feed. Without one,
+   * each start reads the feed from its first record.
+   */
   readonly folder?: Disk | undefined
   readonly clock: Clock
   readonly random: Random

@@ -1,6 +1,10 @@
 /**
- * The loop that follows the node. It processes one head at a time, always the node's newest, and derives the master's
- * phase from the outcome: `serving` if the head was reached, and otherwise `syncing`.
+ * The loop that follows the node. It takes one head at a time, always the node's newest, and has the chain
+ * *walker* prove and publish the blocks that lead to it. A head is *processed* once it needs no further
+ * attempt.
+ *
+ * The outcome decides the master's *phase*, which it reports to the other masters. That is `serving` if the
+ * walker has reached the head, so that this master can lead the cluster, and otherwise `syncing`.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import { Backoff } from '#base/lib/backoff.ts'
@@ -43,9 +47,11 @@ export interface FollowHeadsParts {
 }
 
 /**
- * Advances the local chain to each new head of the node and updates the master's phase, until the signal is
- * aborted. Attempts that make no progress back off. If the node has rejected a call, the backoff applies to
- * any head, and otherwise only to the same head.
+ * Advances the master's chain to each new head of the node and updates its phase, until the signal is
+ * aborted.
+ *
+ * Attempts that make no progress back off. If the node has rejected a call, the next attempt waits whatever
+ * the head is. If the walker has only failed to reach one head, a different head is attempted at once.
  */
 export function followHeads(parts: FollowHeadsParts, signal: AbortSignal): Promise<void> {
   return new HeadLoop(parts).run(signal)
@@ -122,8 +128,8 @@ class HeadLoop {
     recentBlocks.onHead(head, clock.wallMs())
     statusChanged()
 
-    // Stop serving if the node lacks the methods that proofs need. The block is still attempted, because a
-    // source of its state changes may prove it.
+    // Leave the phase `serving` if the node lacks the methods that the master needs to prove blocks. The
+    // block is still attempted, because a change source may prove it.
     if (conditions.has('master/client-unsupported') && !profile.isSufficient()) this.#stopServing()
   }
 
@@ -136,8 +142,8 @@ class HeadLoop {
     else this.#retries.succeeded()
 
     if (outcome === 'left') {
-      // Count a failure although the cause is usually a reorg, because a node that syncs from scratch has
-      // this outcome for hours.
+      // The node no longer has that branch. Count a failure although the cause is usually a reorg, because a
+      // node that syncs from scratch has this outcome for hours.
       this.#onFailure(failingSinceMs)
       return
     }
@@ -242,8 +248,9 @@ class RetrySchedule {
 }
 
 /**
- * Turns an error into the outcome `left` if a reorg has removed `target`. reth drops such a block at once, so any of
- * the calls for it may fail halfway. That is no fault of the node, and the next head follows immediately.
+ * Turns an error into the outcome `left`, which means that the node has left the branch, if a reorg has
+ * removed `target`. reth drops such a block at once, so any of the calls for it may fail halfway. That is no
+ * fault of the node, and the next head follows immediately.
  *
  * @throws `error` unless the node has replaced `target` with another block, or no longer reaches its number
  */

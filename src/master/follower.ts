@@ -1,6 +1,7 @@
 /**
- * The path of a block through a master. For each new head of the node (`follow-heads.ts`), the walker fetches the
- * branch, the prover proves each block, and the publisher appends it to the feed. Blocks that no source proves are a
+ * The path of a block through a master. For each new head of the node (`follow-heads.ts`), the *walker*
+ * fetches the blocks that lead to it, the *prover* proves each of them, and the *publisher* appends their
+ * frames to the feed. Blocks whose state the node has pruned, and that cannot be proven in another way, are a
  * gap.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
@@ -112,7 +113,8 @@ function createWalker({ deps, node, feed, nodeHead }: FollowerParts): Walker {
     onFrame: (frame, role) => publisher.frame(frame, role),
     onHead: (head) => publisher.head(head),
     fetch: (hash) => prover.fetch(hash),
-    // Do not prove a block whose parent may be in a gap, because fork choice would refuse its frame.
+    // Do not prove a block whose parent is at or below the feed's last healing frame, because the feed lacks
+    // that parent's state, and its readers would refuse the block's frame.
     execute: async (fetched) =>
       fetched.header.number - 1 > readBack.healingTo() ? prover.prove(fetched) : 'gap',
     hasSource: (hash) => prover.hasSource(hash),

@@ -1,6 +1,8 @@
 /**
- * Builds a master's heartbeats, and sends them periodically. They report its phase, its node and its rules on the feed.
- * `ReportedState` sends further ones when something changes.
+ * Builds a master's heartbeats, and sends them periodically. A heartbeat is a feed record that reports the
+ * master's node, the rules that it uses, and its *phase*: `serving` while it keeps up with its node and can
+ * lead the cluster, and otherwise `syncing`, `maintaining` or `draining`. `ReportedState` sends further
+ * heartbeats when something changes.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { traceFormatField } from '#ethereum/chain/trace-format.ts'

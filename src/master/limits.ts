@@ -128,7 +128,10 @@ export const masterLimits = {
 
 /** Largest request body on the admin port. */
 export const ADMIN_BODY_BYTES_MAX = 64 * 1024
-/** After failing to follow its node for this long, a master reports `syncing` and uses the feed's block. */
+/**
+ * After failing to follow its node for this long, a master reports that it is `syncing`, and takes the blocks
+ * that other masters have published from the feed.
+ */
 export const FOLLOW_FAILURE_TIMEOUT_MS = 15_000
 /** Timeout of one eth_createAccessList call, which never returns for some transactions. */
 export const ACCESS_LIST_TIMEOUT_MS = 300

@@ -1,55 +1,69 @@
 /**
  * The master: follows a node, proves its blocks, and publishes them on the feed. Start reading here. It has two
- * threads, so that a heavy block never delays its heartbeats. The follower owns the node, the feed, the heartbeats
- * and the link. The executor (`execute/executor.ts`) runs the EVM. Further threads may keep a local store.
+ * threads, so that a heavy block never delays its *heartbeats*, the feed records that show that it is alive. One
+ * thread talks to the node, the feed and the gateways. The other, the *executor* (`execute/executor.ts`), runs the
+ * EVM. Further threads may keep a local store.
+ *
+ * For each head of the node, the *walker* fetches the blocks that lead to it, the *prover* proves them, and the
+ * *publisher* appends them to the feed. These tasks run in the scope `pipeline`. The tasks in the scope `forwarding`
+ * keep the status that gateways need up to date, and go on for a while after the pipeline has failed
+ * (`pipeline-failure.ts`).
  *
  * A master starts in stages (`stage.ts`), each of which adds to what exists. Only this file changes the stage.
  *
  *   stage           begins when                             adds
  *   connecting      the master is created                   the state in the next table, and then `clientSync`
  *   identified      the node's chain is known               `node`: its chain, profile and settings, and the prover
- *   joining         the node's settings are known           `checkpoint`, the feed's `reader`, and the polls of the node
- *   joined          the chain is open at the feed's head    `feed`: its link, the publisher and the chain's rules
+ *   joining         its settings have been probed once      `checkpoint`, the feed's `reader`, and the node's polls
+ *   joined          the executor is at the feed's head      `feed`: its connection, the publisher and the chain's rules
  *   following       right after that                        `follower`: the walker, which owns the proven head
- *   forwardingOnly  proving or publishing has failed        nothing: `feed` and `follower` stop, and `node` stays live
+ *   forwardingOnly  the pipeline has failed                 nothing: `feed` and `follower` stop, and `node` stays live
  *
- * While joining, the master claims its epoch on the feed, and appends the generation if the feed has none. After a
- * failure, the pipeline closes at once, but the stage changes only once the master knows its cluster.
+ * While joining, the master reads the feed to its end, and writes the first record if the feed is empty. If that
+ * takes long, it serves gateways from its *checkpoint*, the saved copy of what its previous run has read. A failed
+ * pipeline closes at once. The stage then changes only if the master knows its cluster, from the feed or from the
+ * checkpoint. Otherwise the master exits.
  *
  * The following state exists in every stage. It changes only through the methods of its owner.
  *
  *   owner           holds                                   changed by
- *   `nodeHead`      the node's announced heads              the connection to the node adds them, `followHeads` adds
- *                                                           the first, and the walker consumes them
- *                   its latest and its processed head       `followHeads`; `joinCluster` sets the first head, and
- *                                                           `maintenance` forgets the processed one after a lease
+ *   `nodeHead`      the node's announced heads              the connection to the node adds them, `followHeads` notes
+ *                                                           the head before the first, and the walker consumes them
+ *                   its latest head, and the last one that  `followHeads`; `joinCluster` sets the first head, and
+ *                   needs no further attempt to prove it    `maintenance` has the head attempted again after a lease
  *                   its polled number and chain             `pollClient`
- *   `reported`      the phase                               `followHeads`, `maintenance`, a failure, the shutdown
+ *   `reported`      the phase, such as `serving`            `followHeads`, `maintenance`, a failure, the shutdown
  *                   whether the node is under maintenance   `maintenance`
- *                   the block that no source proves         the prover sets it; it or `followHeads` clears it
- *                   untrusted rules, a mismatch, the enode  `reportForks`, `reportMismatch`, `peerClients`
+ *                   the block that cannot be proven         the prover sets it; it or `followHeads` clears it
+ *                   why the rules are not trusted           `reportForks`
+ *                   two masters' differing deltas           `reportMismatch`
+ *                   the node's enode                        `peerClients`
  *   `conditions`    the active conditions                   the task that detects each one
  *   `recentBlocks`  the dashboard's timeline                `followHeads` and the publisher
- *   `blockTime`     the estimate of the chain's block time  `followHeads`; engine catch-up pauses and resets it
- *   `clientCare`    the state of each node care task        that task (`client-care/`)
+ *   `blockTime`     the estimate of the chain's block time  `followHeads`; `runEngineCatchUp` pauses it
+ *   `clientCare`    the state of each `client-care/` task   that task
  *   `health`        when the last feed record arrived       the feed's reader, and its own checks
- *   `maintenance`   this master's lease                     operators, `controlFlushes` and the feed's reader; it is
- *                                                           given the feed at `joined`, and loses it at a failure
+ *   `maintenance`   this master's lease, which is the       operators, `controlFlushes`, the feed's reader and its own
+ *                   permission for its node to stall        timeout; it has the feed from `joined` until a failure
  *   `statusSource`  the view of the feed that gateways get  `joinFromCheckpoint`, then this file at `joined`
  *
  * The stages add this state:
  *
  *   owner                 holds                             changed by
- *   `clientSync`          whether the node is syncing       its own task
- *   `node.chain.profile`  what the node supports            its probes; the walker and the prover report what they see
- *   `node.settings`       the node's limits                 its probes
- *   `reader.readBack`     the feed's heads and its masters  the feed's records, as the link reads them
- *   `feed.publisher`      the records to append             the follower and the heartbeats; `crossGaps` drops frames
- *   `feed.rules`          the forks, and which are trusted  the chain when it opens, the prover and `watchForks`
+ *   `clientSync`          whether the node is syncing       its own task, and `joinCluster` before it begins a feed
+ *   `node.chain.profile`  what the node supports            its probes; the chain, the walker and the prover report
+ *                                                           what they see
+ *   `node.settings`       the node's limits and dialect,    its probes; `followHeads` reports each new head, and the
+ *                         and the fees that it suggests     forwarder each transaction that the node rejects
+ *   `reader.readBack`     the feed's heads and its masters  the feed's records, after `joinCluster` has restored it
+ *                                                           from the checkpoint
+ *                         the numbering of its own records  `joinCluster` and the publisher
+ *   `feed.publisher`      the records to append             the walker, the healing of gaps, the heartbeats,
+ *                                                           `maintenance`, and `pollClient` with the safe and finalized
+ *                                                           blocks; `crossGaps` skips a gap, and drops queued frames
+ *   `feed.rules`          the forks, and which are trusted  the chain, the prover and `watchForks`; it also merges what
+ *                                                           other masters report on the feed
  *   the walker            the proven head                   itself; `crossGaps` resets it, and the executor with it
- *
- * Tasks run in one of two scopes. Those in `pipeline` prove and publish. Those in `forwarding` keep the status that
- * gateways need up to date, and go on for a while after the pipeline has failed (`pipeline-failure.ts`).
  *
  * One block: `follow-heads.ts` takes the node's new head, `chain-walker.ts` fetches its branch,
  * `prove/block-prover.ts` has the executor prove each block, and `publish/publisher.ts` appends the frame to the feed.
@@ -362,8 +376,8 @@ class StagedMaster implements Master {
   }
 
   /**
-   * Starts the tasks that no block waits for: those of `client-care/`, and the reports on forks and
-   * mismatches.
+   * Starts the tasks that no block waits for: those that look after the node (`client-care/`), and those that
+   * report upcoming forks and masters whose deltas differ.
    */
   #startBackgroundTasks(node: WatchedNode, { link, readBack, rules }: JoinedFeed, pipeline: Scope): void {
     const options = this.#options

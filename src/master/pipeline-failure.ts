@@ -1,7 +1,8 @@
 /**
- * Delays the exit of a master that can no longer prove or publish blocks. Such a fault usually affects all
- * masters at once, and gateways need one of them to reach a node (P9 in docs/internals/promises.md). Each
- * master therefore goes on forwarding, and they restart one after another, in the order of their ids.
+ * Delays the exit of a master whose *pipeline*, the tasks that prove and publish blocks, has failed. Such a
+ * fault usually affects all masters at once, and gateways need one of them to reach a node (P9 in
+ * docs/internals/promises.md). Each master therefore goes on forwarding calls. They exit one after another,
+ * in the order of their ids, and their supervisors restart them.
  */
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import type { FollowerDeps, FollowerOptions } from './deps.ts'
@@ -13,8 +14,9 @@ import type { ReportedState } from './status/reported-state.ts'
 /** The time between the exits of two masters. */
 const RESTART_INTERVAL_MS = masterLimits.restartIntervalMs.value
 /**
- * The delay of the first exit after the feed was truncated. If a master has lost power together with the feed
- * host, this lets it start before any other master exits.
+ * The delay of the first exit after the feed was *truncated*, which means that it has lost its newest
+ * records. If a master has lost power together with the feed host, this lets it start before any other master
+ * exits.
  */
 const FIRST_RESTART_MS = 5_000
 /** Matches the codes of faults after which a master must not act as a member of its cluster at all. */
@@ -55,7 +57,11 @@ export function planRestart(
   return { error, delayMs }
 }
 
-/** Returns the time until a master's next slot for a restart, which is at least `minMs`. */
+/**
+ * Returns the time until a master's next *slot*, its turn to exit, which is at least `minMs`. The masters'
+ * slots are `RESTART_INTERVAL_MS` apart, in the order of their ids. A master without any other waits only for
+ * `minMs`.
+ */
 export function restartDelayMs(
   id: string,
   masters: readonly string[],

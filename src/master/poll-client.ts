@@ -38,7 +38,7 @@ export interface PollParts {
 interface PollStart {
   /** Counts the polls. */
   readonly index: number
-  /** The node's latest head as `followHeads` has recorded it. */
+  /** The node's latest head as `followHeads`, the loop that proves each new head, has recorded it. */
   readonly latest: BlockRef | undefined
   readonly stage: Stage
 }
@@ -46,8 +46,9 @@ interface PollStart {
 type Finality = Pick<PolledChain, 'safe' | 'finalized'>
 
 /**
- * Polls the node's latest, safe and finalized blocks until the signal is aborted. It waits for neither the feed nor
- * the executor, because gateways follow these polls while those are stalled.
+ * Polls the node's latest, safe and finalized blocks until the signal is aborted. It waits neither for the
+ * feed nor for the execution of blocks, because gateways take their head from these polls while either is
+ * stalled.
  */
 export async function pollClient(parts: PollParts, signal: AbortSignal): Promise<void> {
   const { deps, isDevNode, nodeHead, statusSource, safeReports } = parts
@@ -67,11 +68,12 @@ export async function pollClient(parts: PollParts, signal: AbortSignal): Promise
       ])
       if (readsFinality) lastFinalityPoll = start
 
-      // Wake `followHeads` unless it has processed this head.
+      // Wake `followHeads` unless it is already done with this head.
       nodeHead.setPolledNumber(head?.number, start.latest)
       if (head === undefined || head.hash !== nodeHead.processed?.hash) nodeHead.changed.notify()
 
-      // Pass the safe and finalized blocks on, unless a dev node could still revert them.
+      // Publish the safe and finalized blocks, and report them to gateways. Skip that while the user of a dev
+      // node, such as anvil, could still revert them with `evm_revert`.
       if (readsFinality && (!isDevNode || isBeyondRevertDepth(finalized, head))) {
         finality = { safe, finalized }
         if (start.stage.kind === 'following') {
@@ -126,8 +128,9 @@ async function reportChain(
 }
 
 /**
- * Returns the pause between polls. Even on a slow chain there are two polls per heartbeat, because only a
- * call reveals a hung node. Such a node is then detected within two seconds.
+ * Returns the pause between polls: half the block time, but at most half the interval between the master's
+ * heartbeats. Polls are that frequent even on a slow chain, because only a call reveals a hung node. By
+ * default the next poll begins within 0.5 s, and the node counts as silent 1 s later.
  */
 function pollIntervalMs({ options: { heartbeatMs }, blockTime }: PollParts): number {
   const halfHeartbeatMs = Math.max(POLL_INTERVAL_MIN_MS, heartbeatMs / 2)

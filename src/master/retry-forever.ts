@@ -14,8 +14,9 @@ interface RetryParts {
 }
 
 /**
- * Retries `attempt` after transient node errors, without a time limit, and backs off after a refusal. Other
- * errors, such as a chain mismatch or a node that serves no state, are thrown.
+ * Retries `attempt` after transient node errors, without a time limit. The pause grows if the node responds
+ * but refuses the call, and stays at `heartbeatMs` if it does not respond. Other errors, such as a chain
+ * mismatch or a node that serves no state, are thrown.
  */
 export async function retryForever<T>(
   { options, deps }: RetryParts,

@@ -1,6 +1,7 @@
 /**
- * The stages of a master, and the parts that exist in each. Only `master.ts` changes the stage, and its header says
- * when. A stage is internal, unlike the phase, which a master reports to the cluster.
+ * The stages that a master passes through as it starts, and the parts that exist in each. Only `master.ts`
+ * changes the stage, and its header says when. A stage is internal, unlike the phase, such as `serving`,
+ * which a master reports to the cluster.
  */
 import type { Follower } from './follower.ts'
 import type { ProverName } from './prove/prover.ts'
@@ -21,7 +22,10 @@ interface Identified {
   readonly node: WatchedNode
 }
 
-/** The master is reading the feed. If that takes long, it serves gateways from its checkpoint meanwhile. */
+/**
+ * The master is reading the feed. If that takes long, it serves gateways meanwhile from its checkpoint, the
+ * saved copy of what its previous run has read.
+ */
 interface Joining {
   readonly kind: 'joining'
   readonly node: WatchedNode
@@ -46,8 +50,8 @@ interface Following {
 }
 
 /**
- * The pipeline has failed, and the master only forwards calls until it exits. If it had a feed and a follower, they
- * have stopped, but the status still reports their last rules and proven head.
+ * Proving or publishing has failed, and the master only forwards calls until it exits. If it had a feed and a
+ * follower, they have stopped, but the status still reports their last rules and proven head.
  */
 interface ForwardingOnly {
   readonly kind: 'forwardingOnly'
@@ -87,7 +91,10 @@ export function clusterHeadOf(stage: Stage): number | undefined {
   return isPublishing(stage) ? stage.feed.readBack.heads()?.head.number : undefined
 }
 
-/** Returns the source that is likely to prove the next block, or undefined before the node is identified. */
+/**
+ * Returns how the next block is likely to be proven, such as `witness`, or undefined before the node is
+ * identified.
+ */
 export function proofSourceOf(stage: Stage): ProverName | undefined {
   return nodeOf(stage)?.prover.source(followerOf(stage)?.provenHead())
 }

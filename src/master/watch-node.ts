@@ -25,9 +25,15 @@ export interface WatchedNode {
   readonly clientSync: ClientSync
   /** True for a dev node, which can change its state without a block (chain/dev-node.ts). */
   readonly isDevNode: boolean
-  /** The node's settings and fee suggestions. Undefined for a dev node, whose settings are not followed. */
+  /**
+   * The node's settings, such as its gas cap, and its fee suggestions. Undefined for a dev node, whose
+   * settings are not followed.
+   */
   readonly settings: SettingsTracker | undefined
-  /** Checks a feed against the node like `chain.accept`, but retries for as long as the node is unavailable. */
+  /**
+   * Checks that an existing feed is for the node's chain, like `chain.accept`, but retries for as long as the
+   * node is unavailable.
+   */
   readonly accept: ChainSource['accept']
 }
 
@@ -81,7 +87,10 @@ export function createWatchedNode(
   }
 }
 
-/** Starts the tasks that keep the node's profile and settings current. Resolves once the settings are known. */
+/**
+ * Starts the tasks that keep the node's profile and settings current. Resolves once the first probe of the
+ * settings is over, even if it has failed.
+ */
 export async function watchNode(
   { chain, settings }: WatchedNode,
   conditions: MasterConditions,

@@ -1,5 +1,7 @@
 /**
  * Decides when a master may move its node's head, which is normally the job of the node's consensus client.
+ * If that is down, the master can bring the node to the cluster's head by sending it the feed's blocks
+ * through the Engine API.
  *
  * A node does not report who calls its Engine API, so the master can detect a consensus client only by
  * changes that it has not made itself. A consensus client that keeps setting the same head looks like one
@@ -38,7 +40,7 @@ export interface NodeReading {
   readonly connection: number | undefined
   /** How many blocks the node is behind the cluster's head. */
   readonly lag: number
-  /** True while the node is under maintenance, or syncs from its peers. */
+  /** True while the node is out of service for maintenance, or syncs from its peers. */
   readonly isBusy: boolean
 }
 
@@ -67,7 +69,13 @@ export class CatchUpPolicy {
   /** True from the first block that is sent until the node has reached the cluster's head. */
   #isCatchingUp = false
 
-  /** Takes a reading into account, and returns what to do now. */
+  /**
+   * Compares a reading with the previous one, and returns what to do now.
+   *
+   * A catch-up begins once the node is more than `BEHIND_BLOCKS_MAX` blocks behind, and has been idle for
+   * `#idleMs`. It goes on until the node has reached the cluster's head, with a pause of `PROBE_MS` after
+   * each probe block. Any activity of another program ends it, and the wait begins again.
+   */
   decide(node: NodeReading, nowMs: number): CatchUpStep {
     this.#observe(node, nowMs)
 

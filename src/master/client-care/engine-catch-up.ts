@@ -1,6 +1,7 @@
 /**
  * Engine API catch-up: brings a node whose consensus client is down to the feed's head, if the operator
- * allows it (`--engine`). `catch-up-policy.ts` decides when.
+ * allows it (`--engine`). The *policy* (`catch-up-policy.ts`) allows this only while the node lags and no
+ * other program moves its head.
  *
  * The master sends the feed's next block with `engine_newPayload`, checks the policy again, and makes the
  * block the head with `engine_forkchoiceUpdated`. The Engine API has no compare-and-swap, so if a consensus
@@ -123,7 +124,8 @@ class EngineCatchUp {
 
     const { options, readBack, nodeHead, reported, conditions, clientCare } = this.#parts
     const { polledChain } = nodeHead
-    // Check the feed's leases too, because another master of the same node may hold one.
+    // Leave a node alone that is out of service under a maintenance lease. Check the leases on the feed too,
+    // because another master of the same node may hold one.
     const isLeased =
       reported.maintaining || readBack.leases.open().some((lease) => lease.client === options.clientId)
     const reading = {

@@ -1,12 +1,12 @@
 /**
- * Flush control: schedules the trie flushes of a hash-scheme geth under a maintenance lease
- * (`--trie-flush-interval`).
+ * Flush control: schedules the trie flushes of a hash-scheme geth (`--trie-flush-interval`). Each flush runs
+ * under a *maintenance lease*, the cluster's permission for one node to stall while others serve.
  *
  * geth keeps the tries of recent blocks in memory. After a set amount of block processing time it writes a
- * full trie to disk, and imports no blocks meanwhile. The master therefore sets a very long flush interval.
- * Periodically it acquires a lease, sets the interval to zero, waits for the flush and restores the long
- * interval. If no lease is granted for that long, geth flushes on its own. geth does not persist the
- * interval, so the master sets it again after either process restarts.
+ * full trie to disk, and imports no blocks meanwhile. The master therefore gives geth a *long interval*,
+ * twice the configured one. When a flush is due, it acquires a lease, sets the interval to zero, waits for
+ * the flush and restores the long interval. If no lease is granted within the long interval, geth flushes on
+ * its own. geth does not persist the interval, so the master sets it again after either process restarts.
  */
 import { Backoff } from '#base/lib/backoff.ts'
 import { messageOf } from '#base/lib/fault.ts'
@@ -32,9 +32,9 @@ const HEADS_AFTER = 2
 const CHECK_INTERVAL_MS = 10_000
 /** Cap of the backoff between checks of a node that does not support the interval. */
 const UNSUPPORTED_MS_MAX = 300_000
-/** Delay before a rejected flush is requested again. */
+/** The delay before a flush is tried again, if its lease was refused or it did not complete. */
 const RETRY_MS = 2_000
-/** Duration of a flush after which masters raise the maintenance alarm. */
+/** How long a flush may take before the masters report its lease as overdue. */
 const ALARM_AFTER_MS = 3_600_000
 /** The interval that makes geth flush at its next block. */
 const NOW = '0s'
@@ -78,7 +78,8 @@ export async function controlFlushes(parts: FlushParts, signal: AbortSignal): Pr
       if (isFirst) endStaleLease(options.id, maintenance)
       isFirst = false
 
-      // Flush if it is due, but only while the master is serving.
+      // Flush if it is due, but only while the master keeps up with its node, which the phase `serving`
+      // shows.
       if (clock.nowMs() < dueMs) {
         reportOn()
       } else if (reported.phase === 'serving') {
@@ -159,7 +160,8 @@ async function flush(
   for (;;) {
     await clock.sleep(options.heartbeatMs, signal)
 
-    // Give up if the lease has ended. Requesting its status also confirms the lease, which keeps it open.
+    // Give up if the lease has ended. Requesting its status also shows that the lease is in use, without
+    // which the master would end it after a few seconds.
     const isOpen = maintenance.status(lease).open.some((one) => BigInt(`0x${one.lease}`) === lease)
     if (!isOpen) return false
 

@@ -3,9 +3,13 @@
  * `admin_nodeInfo` and `admin_addPeer`. A node that has lost its peers or its newest blocks then still has
  * a peer at the head.
  *
- * Each master advertises its node's enode in its heartbeats and adds the other masters' enodes to its own
- * node. Nodes keep added peers only in memory, so the master checks them periodically. When a node
- * moves, or its master is forgotten, its old enode is removed, provided that this master has added it.
+ * Each master advertises its node's enode in its heartbeats, the records that it periodically writes to the
+ * feed. It adds the other masters' enodes to its own node. Nodes keep added peers only in memory, so the
+ * master checks them periodically.
+ *
+ * The master removes an enode again if that node has moved to another address, or if its master has been
+ * silent for so long that the feed's readers have *forgotten* it. It removes only enodes that it has added
+ * itself.
  */
 import { Backoff } from '#base/lib/backoff.ts'
 import { messageOf } from '#base/lib/fault.ts'

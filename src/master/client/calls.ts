@@ -31,8 +31,8 @@ export interface CallTracker {
   /**
    * Sends a call and resolves with its result or JSON-RPC error.
    *
-   * @param batchCalls if set, the call is sent in a batch of this size, padded with notifications, which get
-   * no response
+   * @param batchCalls if set, the call is sent in a batch of this size, to test the node's limit on batches.
+   * The batch is padded with notifications, which get no response.
    * @throws Fault master/client-timeout, master/client-busy, or the error from `send` or `failAll`
    */
   request(method: string, params: readonly unknown[], batchCalls?: number): Promise<RpcOutcome>
@@ -51,7 +51,10 @@ interface Pending {
 
 export interface CallLimits {
   readonly timeoutMs: number
-  /** Paces the large responses of all trackers that share it. Without one, each response is parsed on arrival. */
+  /**
+   * Spaces out the parsing of large responses, for all trackers that share it, so that the thread stays
+   * responsive. Without one, each response is parsed on arrival.
+   */
   readonly pacer?: ResponsePacer | undefined
 }
 

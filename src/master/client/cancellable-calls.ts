@@ -1,7 +1,9 @@
 /**
- * Cancellable calls to the node. They use a dedicated connection, because closing it makes the
- * node stop working on them. On the shared connection an abandoned call would keep one of the node's CPU
- * cores busy.
+ * Calls to the node that the master can do without, and cancels if they take too long. An example is
+ * `eth_createAccessList`, which never returns for some transactions.
+ *
+ * They use a dedicated connection, because closing it makes the node stop working on them. On the master's
+ * main connection, an abandoned call would keep one of the node's CPU cores busy.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -23,7 +25,7 @@ export interface BestEffortCalls {
  * Creates a sender of best-effort batches. Each batch runs on its own connection, which closes when all calls
  * have completed or the timeout expires.
  *
- * @param connect creates a connection with the short call timeout
+ * @param connect creates a connection, which has its own timeout for each single call
  * @param isPersistent false over HTTP, where each call has its own connection
  */
 export function createBestEffortCalls(

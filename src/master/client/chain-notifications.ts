@@ -1,7 +1,7 @@
 /**
- * Receives reth's chain notifications (`reth_subscribeChainNotifications`). They carry the execution outcome
- * of each block that the node imports, so the node need not execute the block again. They are only decoded
- * here.
+ * Receives reth's chain notifications (`reth_subscribeChainNotifications`). They carry the *execution
+ * outcome* of each block that the node imports: the accounts and slots that it has written. The node thus
+ * need not execute the block again to report its changes. This file decodes them, but does not verify them.
  *
  * Notifications use a dedicated connection, because a single one can be megabytes long. The connection opens
  * when a block's changes are first needed, and closes when none have been needed for a while, so the node
@@ -176,7 +176,7 @@ export class ChainNotifications {
       const headers = Object.values(jsonObject(chain['blocks'], 'blocks')).map(headerOf)
 
       // Cache the outcome only if it is that of a single block, because reth merges the outcomes of several.
-      // Other sources then prove those blocks.
+      // The master must get the changes of such blocks from another change source.
       const [only, second] = headers
       if (only !== undefined && second === undefined)
         this.#blocks.set(keyOf(only), decodeOutcome(chain['execution_outcome']))

@@ -253,7 +253,8 @@ class ReconnectingClient implements ExecutionClient {
 
   /**
    * Handles the node's response to `eth_subscribe`. If the node refuses on a connection that also carries
-   * calls, the connection stays open, and the follower's own poll finds new heads.
+   * calls, the connection stays open. The master then finds new heads with its regular poll
+   * (`poll-client.ts`).
    *
    * @throws Fault master/no-heads if the node refuses and polling over HTTP can take over
    */
@@ -305,8 +306,9 @@ class ReconnectingClient implements ExecutionClient {
       const shouldContinue = (): boolean => clock.nowMs() < this.#redialAtMs
       await pollHeads({ call, onResponse, onHead, shouldContinue }, clock, signal)
     } catch (error) {
-      // If the node has rejected every poll so far, wake the follower anyway, so that it diagnoses the cause.
-      // Such a node would never count as connected.
+      // A node that has rejected every poll so far would never count as connected, and a starting master
+      // would wait for it forever. Report a head anyway, so that the master tries to identify the node, and
+      // diagnoses why it fails.
       if (this.#connections === 0 && isRefusedPoll(error)) onHead()
       this.#polled = false
       throw error

@@ -1,10 +1,11 @@
 /**
- * The connections for forwarded calls. Each carries one call at a time, as in HTTP/1.1, so that a call can be paused
- * or cancelled, or can fail for its size, without affecting another. The cap on forwarded calls bounds their number.
+ * The connections for forwarded calls. Each carries one call at a time, as in HTTP/1.1, so that a call can be
+ * paused or cancelled, or can fail for its size, without affecting another. `--max-forwarded-calls` limits
+ * the concurrent calls, and so the number of connections.
  *
  * In geth, closing the connection ends a log search or an `eth_call`, but not a trace. The pool therefore
- * awaits a trace even if its caller has given up, so that the trace keeps its permit for as long as the node
- * works on it.
+ * awaits a trace even if its caller has given up, so that the trace counts against that limit for as long as
+ * the node works on it.
  */
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import type { Timer } from '#base/io/clock.ts'
@@ -28,7 +29,10 @@ const DRAINED_BYTES_MAX = 64 * 1024
 const PAUSED_MS_MAX = 9_000
 
 export interface PooledCall {
-  /** The cause under which the request is counted. Defaults to `check`. */
+  /**
+   * The label under which the metrics count the request. Defaults to `check`, a request that accompanies a
+   * caller's call.
+   */
   readonly cause?: RequestCause
   /** Aborted when the caller has abandoned the call. */
   readonly signal?: AbortSignal
@@ -40,8 +44,8 @@ export interface PooledCall {
   /** Called for each piece of a response that is buffered. It may pause the reading. */
   readonly throttle?: Throttle
   /**
-   * Opens the sink for a large response. The sink calls `onResult` when it ends. Without a sink, a call with
-   * a large response fails.
+   * Opens the sink that takes a response of more than `STREAMED_BYTES_MIN` piece by piece, such as a spool.
+   * The sink calls `onResult` when it ends. Without a sink, a call with such a response fails.
    */
   readonly overflow?: ((onResult: (result: unknown) => void) => MessageSink) | undefined
   /** While that sink is behind, returns a promise that resolves once it has caught up. Reading pauses until then. */
@@ -104,13 +108,14 @@ export class ConnectionPool {
     let stalled: Timer | undefined
     connection.overflow = call.overflow
     connection.throttle = (bytes) => {
-      // Stop reading a long response to an abandoned call. This suits traces too, because the node has finished its
-      // work once the response arrives.
+      // Stop reading a long response to an abandoned call. Even a trace may be cancelled now, because the
+      // node has finished its work once the response begins to arrive.
       received += bytes
       if (received > DRAINED_BYTES_MAX && signal?.aborted) cancel()
 
-      // A streamed response waits only for its sink. Restart the timeout at each piece, because geth may silently
-      // stop writing, as it does after a pause.
+      // Once a response is so large that it goes to the sink, pause it only while the sink is behind. Fail
+      // the call if no further piece arrives in time, because geth may stop writing without closing the
+      // connection, as it does after a long pause.
       if (received > STREAMED_BYTES_MIN) {
         const previous = stalled ?? paused
         previous?.cancel()

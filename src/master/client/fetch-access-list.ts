@@ -1,7 +1,7 @@
 /**
- * Fetches a block access list (EIP-7928), which has every key that the block reads and every value that it writes.
- * Most nodes serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the Engine
- * API. The list is only decoded here.
+ * Fetches a block access list (EIP-7928), which has every key that the block reads and every value that it
+ * writes. Most nodes serve it with `eth_getBlockAccessList`; geth before 1.17.12 serves it only through the
+ * Engine API. This file decodes the list, but does not verify it.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'

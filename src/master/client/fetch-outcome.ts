@@ -1,7 +1,10 @@
 /**
- * Fetches reth's execution outcome of a block (`reth_getBlockExecutionOutcome`), which is revm's `BundleState` as
- * JSON. It is only decoded here. reth executes the canonical block of the same number, so after a reorg the outcome
- * may belong to another block.
+ * Fetches reth's *execution outcome* of a block (`reth_getBlockExecutionOutcome`): the accounts and slots
+ * that it has written, as the JSON of revm's `BundleState`. Each account becomes a *claim*, its values after
+ * the block according to the node, which the master still has to prove against the state root.
+ *
+ * reth executes the canonical block of the same number, so after a reorg the outcome may belong to another
+ * block.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import {
@@ -47,7 +50,8 @@ export async function fetchOutcome(
 }
 
 /**
- * Decodes the accounts of an outcome, from `reth_getBlockExecutionOutcome` or from a chain notification.
+ * Decodes the accounts of an outcome, from `reth_getBlockExecutionOutcome` or from reth's subscription
+ * `reth_subscribeChainNotifications`.
  *
  * @throws Fault chain/malformed
  */

@@ -1,6 +1,6 @@
 /**
- * Fetches Merkle proofs (`eth_getProof`) and contract code from the node. They are only decoded
- * here; the executor verifies trie nodes and code by their hashes.
+ * Fetches Merkle proofs (`eth_getProof`) and contract code from the node. They are only decoded here. The
+ * thread that executes blocks verifies trie nodes and code by their hashes.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { jsonBytes, jsonHash, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -12,8 +12,8 @@ import type { ExecutionClient } from './client.ts'
 /** Slots per eth_getProof call; geth rejects more. */
 const SLOTS_MAX = 1_024
 /**
- * Concurrent calls per block. The calls of the eight blocks that are fetched at once must fit
- * `CALLS_QUEUED_MAX`.
+ * Concurrent calls per block. A master fetches up to eight blocks at once, and their 8 × 96 = 768 calls must
+ * fit the queue for the node, which holds 1,024 (`CALLS_QUEUED_MAX`).
  */
 const CALLS_MAX = 96
 

@@ -1,6 +1,7 @@
 /**
- * Reads the values of accounts and slots at a block with plain calls, which need no proof window. They are only decoded
- * here, and become claims that a state root must prove.
+ * Reads the values of accounts and slots at a block with plain calls, such as `eth_getStorageAt`. These also
+ * work at blocks that are too old for the node's `eth_getProof`. The values are returned as *claims*: the
+ * node's word on an account, which the master still has to prove against a state root.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { jsonBigint, jsonBytes, jsonObject } from '#ethereum/chain/codec/json-fields.ts'

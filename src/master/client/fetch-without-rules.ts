@@ -1,4 +1,7 @@
-/** Fetches and proves a block for which the master has no trusted rules. */
+/**
+ * Fetches and proves a block for which the master has no trusted rules, that is, no rule set that is known to
+ * execute it correctly.
+ */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -7,7 +10,10 @@ import { fetchOpaqueBlock, type OpaqueBlock } from '#ethereum/rpc/client/fetch-o
 import type { ExecutionClient } from './client.ts'
 import { fetchOptional } from './fetch.ts'
 
-/** How a node lets a raw method select its block. `none` means that it lacks the method. */
+/**
+ * How a node's `debug_getRawBlock` or `debug_getRawReceipts` selects its block. `none` means that the node
+ * lacks the method.
+ */
 type Selector = 'hash' | 'number' | 'none'
 
 /**

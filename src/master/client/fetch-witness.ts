@@ -1,6 +1,6 @@
 /**
- * Fetches block witnesses with `debug_executionWitness`. They are only decoded here; the executor verifies
- * them.
+ * Fetches block witnesses with `debug_executionWitness`. They are only decoded here. The thread that executes
+ * blocks verifies them.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { type Witness, witnessFromJson } from '#ethereum/chain/block/witness.ts'
@@ -86,16 +86,16 @@ async function requestWitness<T>(
   }: { readonly method: WitnessMethod | undefined; readonly decode: (json: unknown) => T },
 ): Promise<WitnessOutcome<T>> {
   const outcome = await client.request(method, [hash]).catch((error) => {
-    // Turn an oversized response into a JSON-RPC error, so that the block falls back to proofs. The same
-    // happens to the other witnesses on the WebSocket that it has closed, because retrying them together
-    // would close it again.
+    // Turn an oversized response into a JSON-RPC error, so that the master gets the block's state from
+    // `eth_getProof` instead. Such a response closes a WebSocket, so the other witness requests on it fail
+    // with the same error. They fall back too, because retrying them together would close it again.
     if (!isResponseTooLarge(error)) throw error
     return { error: { code: CODE.tooLarge, message: messageOf(error) }, isOurLimit: true }
   })
 
   if ('error' in outcome) {
-    // Replace the node's error code, because nodes use the code for an oversized response for other errors
-    // too.
+    // Set the code `tooLarge` only if the witness really was too large. The node's own code cannot show that,
+    // because nodes use the same code for other errors too.
     const isTooLarge = 'isOurLimit' in outcome || classifyError(outcome.error) === 'tooLarge'
     return { error: { ...outcome.error, code: isTooLarge ? CODE.tooLarge : CODE.server } }
   }

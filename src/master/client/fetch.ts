@@ -1,7 +1,7 @@
 /**
- * Fetches blocks and headers from the node, by hash wherever it is known, because two responses
- * for one number may come from different branches. Responses are only decoded here. The header must hash to
- * the requested hash, and the executor verifies everything else against the header.
+ * Fetches blocks and headers from the node, by hash wherever it is known, because two responses for one
+ * number may come from different branches. This file checks only that the header hashes to the requested
+ * hash. The *executor*, the thread that executes blocks, verifies everything else against the header.
  */
 import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#ethereum/chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'

@@ -1,7 +1,8 @@
 /**
  * Allowlist of the methods that a master may call over IPC. The IPC socket exposes every namespace, including
- * methods that can destroy the node. The forwarder rejects a caller's forbidden method with an error, so one that
- * gets here is a bug in the master, and crashes the process before the call is sent.
+ * methods that can destroy the node. A caller's forbidden method is rejected with an error long before it
+ * gets here (forwarding/forwarder.ts). One that does get here is a bug in the master, and crashes the process
+ * before the call is sent.
  */
 import { assert } from '#base/lib/assert.ts'
 import { forbiddenBecause } from '#ethereum/rpc/pass-through/forbidden.ts'
@@ -20,7 +21,8 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'debug_setHead',
   'admin_nodeInfo',
   'debug_chainConfig',
-  // For a replica's state sync or the master's walk of the tries, and only if the node has no free peer slot.
+  // Only if the node has no free peer slot for a replica that syncs its state, or for the master itself,
+  // which reads trie nodes over the P2P port.
   'admin_addTrustedPeer',
   // With --peer-clients only.
   'admin_peers',
@@ -29,7 +31,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Methods that are not passed through for callers, but that replicas and gateways call to build their own
+ * Methods that callers cannot have forwarded, but that replicas and gateways call to build their own
  * responses.
  */
 const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'rpc_modules', 'web3_clientVersion', 'web3_sha3']

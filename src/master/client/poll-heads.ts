@@ -1,7 +1,9 @@
 /**
- * Polls `eth_blockNumber` on a node that has no WebSocket. The interval is a fraction of the
- * block time, which is estimated from the responses. A reorg to the same height leaves the number unchanged;
- * the follower's own poll of the head hash detects it. A node without that method is polled for its latest block.
+ * Polls `eth_blockNumber` on a node that has no WebSocket. The interval is a fraction of the block time,
+ * which is estimated from the responses. A node without that method is polled for its latest block.
+ *
+ * A reorg to the same height leaves the number unchanged. The master detects it with a separate poll, which
+ * compares the head's hash (`poll-client.ts`).
  */
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'

@@ -46,9 +46,11 @@ export async function recentBlocks(
 }
 
 /**
- * Like {@link recentBlocks}, but reads no ancestors. It ignores a head that is among the `known` blocks,
- * which may be outdated. It also leaves a head that skips blocks to the next poll, because gateways join
- * consecutive reports into one chain.
+ * Adds a head to the `known` blocks like {@link recentBlocks}, but without a call to the node. It returns
+ * `known` unchanged in two cases:
+ * - The head is among those blocks, so it may be an outdated reading.
+ * - The head skips blocks. The next poll fills them in, because gateways join a master's consecutive reports
+ *   of these blocks into one chain.
  */
 export function extendBlocks(known: Blocks, head: ClientHead | undefined): Blocks {
   if (head === undefined || head.number > known[0].number + 1 || hasBlock({ blocks: known }, head))

@@ -1,7 +1,8 @@
 /**
- * Counts every JSON-RPC request that a master sends to its node. No other role connects to a node, so this is all that
- * Drover sends it, apart from devp2p. The pool counts forwarded calls by their cause, and all other connections are
- * counted at their transport, where no new kind of call can be overlooked.
+ * Counts every JSON-RPC request that a master sends to its node. No other role connects to a node, so this is
+ * all that Drover sends it, apart from devp2p. The connection pool for forwarded calls counts each of its
+ * requests by cause. All other connections are counted here, at their transport, where no new kind of call
+ * can be overlooked.
  */
 import type { HttpClient } from '#base/io/net/http.ts'
 import type { WebSocketClient } from '#base/io/net/web-socket.ts'
@@ -10,9 +11,9 @@ import type { WebSocketClient } from '#base/io/net/web-socket.ts'
  * Why a request is sent:
  * - `forwarded`: a caller's call.
  * - `fetch`: state, a proof or code that a replica lacks.
- * - `backfill`: an old block for a replica.
+ * - `backfill`: an old block that a replica adds to its block history.
  * - `check`: a request that accompanies one of those, such as a retry, or whether its block is canonical.
- * - `sample`: a self-check, or a probe or check of portable calls.
+ * - `sample`: a call whose result is compared with a replica's or with that of Drover's EVM.
  * - `follow`: the master's own polls, probes and fetches of blocks.
  */
 export type RequestCause = 'forwarded' | 'fetch' | 'backfill' | 'check' | 'sample' | 'follow'

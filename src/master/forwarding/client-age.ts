@@ -1,6 +1,9 @@
 /**
- * Measures for how long a master's node has been available without a break. A gateway that has just connected to the
- * master cannot know that, and needs it to rank the node as all other gateways do (decision 81).
+ * Measures for how long a master's node has been available without a break, which is its *age*.
+ *
+ * All gateways must rank the nodes alike, so that the same node decides whether to accept a sender's
+ * transactions. A node that has just returned ranks last for a few seconds (decision 81). A gateway that has
+ * only just connected to the master cannot know when the node returned, so the master reports the age.
  */
 import type { Clock } from '#base/io/clock.ts'
 

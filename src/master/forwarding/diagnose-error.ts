@@ -39,7 +39,8 @@ export async function diagnoseError(
 ): Promise<RpcOutcome> {
   if (!('error' in outcome) || !hasUnknownMessage(outcome.error)) return outcome
 
-  // Keep an error that rejects the parameters. Judge by its message alone, since the code is weak evidence.
+  // Keep an error that no block affects, such as one that rejects the parameters. Judge by its message alone,
+  // since the code is weak evidence.
   if (isIndependentOfHead({ ...outcome.error, code: CODE.server })) return outcome
 
   const { named, blocks } = needOf({ method, params })
@@ -57,11 +58,13 @@ export async function diagnoseError(
   if (await hasState({ blockHash })) return outcome
   if (!(await hasState('latest'))) return outcome
 
-  // Report a block that is not canonical as unknown. For a pass-through method, keep the node's message, which callers
-  // expect because no replica serves that method.
+  // Report a block that is not canonical as unknown. For a method that only nodes serve (`PASS_THROUGH`),
+  // keep the node's message, because callers expect no other.
   if ((await canonicalNumberOf(client.request, blockHash)) === undefined)
     return PASS_THROUGH.has(method) ? { error: withKind(outcome.error, 'unknownBlock') } : UNKNOWN_BLOCK
 
-  // Report pruned state only for a method that reads state. Only those have their block after other parameters.
+  // The block is canonical, so its state is pruned. That explains the error only if the method reads state.
+  // Such methods take their block after other parameters, like `eth_getBalance`, and the others take it
+  // first.
   return blocks[0]?.param.index === 0 ? outcome : NO_STATE
 }

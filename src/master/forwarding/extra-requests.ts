@@ -1,11 +1,13 @@
 /**
- * The budget for extra requests, which a node gets because of a caller's call, but in addition to it (P12 in
- * docs/internals/promises.md). The master enforces it, so it does not grow with the number of replicas and
- * gateways.
+ * The budget for *extra requests*, which a node gets because of a caller's call, but in addition to it.
+ * Drover promises that a node gets at most 15 % more requests than callers send, apart from fixed rates (P12
+ * in docs/internals/promises.md). The master enforces the budget, so it does not grow with the number of
+ * replicas and gateways.
  *
- * Each kind of request has a token bucket, which refills at a fixed rate and by a share of the callers' own
- * calls. A request waits for its token, in a queue that is fair between callers. Meanwhile, a replica merges
- * further keys into its next proof, and calls share their checks.
+ * Each kind of request has a token bucket. It refills at a fixed rate, and also earns `share` of a token for
+ * each call that the node would get without Drover. A request waits for its token, in a queue that is fair
+ * between callers. Waiting also saves requests: meanwhile, a replica adds further missing keys to its next
+ * `eth_getProof`, and concurrent calls share one read of the node's chain.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -13,22 +15,26 @@ import { Semaphore } from '#base/lib/semaphore.ts'
 import { TokenBucket } from '#base/lib/token-bucket.ts'
 
 /**
- * The limits of each kind. The shares add up to the 15 % of P12. docs/reference/forwarding.md lists these
- * figures.
+ * The limits of each kind. The shares, 0.1 and 0.05, add up to the promised 15 %.
+ * docs/reference/forwarding.md lists these figures.
  */
 export const EXTRA_REQUESTS = {
   /**
-   * Reads of state for later calls. The call that lacked this state does not wait for it, but is forwarded.
+   * Reads of state that a replica has missed, so that it can serve later calls. The call that lacked this
+   * state does not wait for it, but is forwarded.
    */
   prefetch: { share: 0.1, perSecond: 10, burst: 128, waitMsMax: 1_000 },
-  /** State that a call waits for, because the node cannot serve it as a replica does. */
+  /**
+   * Reads of state that a call at a replica waits for, because the node cannot serve that call as a replica
+   * does.
+   */
   fetch: { share: 0, perSecond: 100, burst: 1_024, waitMsMax: 2_000 },
   /** Reads of the node's chain and head around a forwarded call. Concurrent calls share them. */
   chain: { share: 0.05, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
   /**
    * All other requests: a gateway's retries, hedges, lookups and rebroadcasts (gateway/routing/own-calls.ts),
-   * and the master's own reads for one call, such as the diagnosis of an error. The links and the permits
-   * limit how many can wait.
+   * and the master's own reads for one call, such as the diagnosis of an error. Their queue has no limit of
+   * its own, because each link limits its requests in flight, and the master limits its concurrent calls.
    */
   check: { share: 0, perSecond: 200, burst: 1_024, waitMsMax: Number.POSITIVE_INFINITY },
 } as const

@@ -1,14 +1,15 @@
 /**
  * The concurrency cap on the calls that a master forwards to its node, for all gateways and replicas
- * together.
+ * together. Each call holds one *permit* while it runs.
  *
  * An eighth of the permits is reserved for transactions, and another eighth for proofs, nonces and receipts,
  * so that other reads delay neither wallets nor replicas. The remaining permits are open to every call, and
- * are shared fairly, so that one caller cannot hold all of them with slow calls. A caller's light reads queue
- * separately, so that they do not wait behind its slow calls.
+ * are shared fairly, so that one caller cannot hold all of them with slow calls. A caller's *light* reads,
+ * those of one block or account, queue separately, so that they do not wait behind its slow calls.
  *
- * The bulk calls of backfill use at most a quarter of the cap, and only permits that no other call is waiting
- * for. Heavy calls share half of the cap by weight.
+ * *Bulk* calls, with which replicas fetch old blocks in the background, use at most a quarter of the cap, and
+ * only permits that no other call is waiting for. *Heavy* calls, such as traces and log searches, have a
+ * *weight* that reflects their cost. The weights of those that run at once add up to at most half of the cap.
  */
 import { anySignal } from '#base/lib/abort.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
@@ -20,7 +21,10 @@ const BULK_SHARE = 1 / 4
 const HEAVY_SHARE = 1 / 2
 const URGENT_READS = /^(eth_get(Proof|TransactionCount|TransactionReceipt)|debug_executionWitness)$/
 
-/** Hands out the permits for forwarded calls. The links bound how many calls can wait. */
+/**
+ * Hands out the permits for forwarded calls. Its queues have no limit, because each link limits its requests
+ * in flight.
+ */
 export class ForwardPermits {
   readonly #open: Semaphore
   readonly #transactions: Semaphore

@@ -1,15 +1,22 @@
 /**
  * Forwards JSON-RPC calls from gateways and replicas to the node. The node has no protection of its own, so
- * the forwarder rejects the methods that sign, control the node or write files, limits concurrency, and
- * passes each call through the gate (node-gate.ts). Errors and results are translated into geth's.
+ * the forwarder rejects the methods that sign, control the node or write files. Each call needs one of a
+ * fixed number of *permits*, and passes the *gate* (node-gate.ts), which limits its time and output. A
+ * *heavy* call, such as a trace, has a `weight` above 0 and tighter limits. Errors and results are translated
+ * into geth's.
  *
  * The forwarder sets no deadline beyond the caller's. If the caller gives up, the call keeps its permit for
  * as long as the node still works on it, so the concurrency limit also covers calls that have timed out.
  *
- * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be
- * canonical on the node before and after the call, or the gateway retries on another master. A call that is
- * not pinned at all asks for the node's head (`reportHeadFrom`), which becomes the block of the response. A
- * call about finalized blocks needs neither, and may be served from the cache (history-cache.ts).
+ * The node may be ahead of the served head, or on another branch. There are two checks for that:
+ * - A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must
+ *   be canonical on the node before and after the call, or the gateway retries on another master.
+ * - A call that is not pinned at all carries a block number (`reportHeadFrom`). If its response may depend on
+ *   that block or a later one, the forwarder adds the node's head, so that the gateway can hold the response
+ *   until it serves that head.
+ *
+ * A call about finalized blocks needs neither check, and may be served from the *history cache*, which keeps
+ * the node's responses about such blocks (history-cache.ts).
  *
  * A call passes through these methods of `Forwarder`: `handle` validates it, `#send` acquires a permit,
  * `#respond` checks the node's chain, and `#execute` sends it to the node.
@@ -78,8 +85,8 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 
 /**
- * Replicas request a proof for every cold read. While the node refuses proofs, only one request in this many
- * is passed on to it.
+ * While the node refuses `eth_getProof`, only one such request in this many is passed on to it, to see
+ * whether it still does. Replicas send one for each account that they lack, so there can be many.
  */
 const REFUSED_PROOFS_PER_RETRY = 256
 
@@ -90,14 +97,22 @@ const REFUSED_PROOFS_PER_RETRY = 256
  */
 const CANCEL_AFTER_MS: Readonly<Partial<Record<Workload, number>>> = { search: 1_000, call: 5_000 }
 
-/** The pause between two reads for `CLIENT_HEAD`. It limits the load that polls for the next block put on the node. */
+/**
+ * The pause between two reads for `CLIENT_HEAD`, the method with which gateways ask for the node's head. It
+ * limits the load that polls for the next block put on the node.
+ */
 const HEAD_CHECK_PAUSE_MS = 20
 /** For how many block numbers `createChainCheck` keeps a shared read. */
 const CHECKED_HEIGHTS_MAX = 256
 
 /**
- * How a request is accounted for, by its cause. Backfill and the self-check (`sample`) need no budget here, because
- * their senders limit them.
+ * How a request is accounted for, by its cause. An *extra request* is one that the node would not get without
+ * Drover, and is charged to a rate limit, its budget (extra-requests.ts).
+ *
+ * `prefetch` and `fetch` read state that a replica lacks. `check` is a retry or a lookup, and `hedge` a
+ * second copy of a call that is slow at another node. `sample` is a call with which a gateway compares
+ * replicas with the node, and `backfill` fetches an old block for a replica. The last two need no budget
+ * here, because their senders limit them.
  */
 const ACCOUNTING = {
   forwarded: { label: 'forwarded' },
@@ -130,13 +145,13 @@ interface Body {
   readonly finalized?: unknown
   /** The number of the served block that the call names by a hash. */
   readonly blockNumber?: unknown
-  /** True for a call of backfill, which yields to all others. */
+  /** True for a replica's background fetch of an old block, which yields to all other calls. */
   readonly bulk?: unknown
-  /** True if the operator has allowed the caller unbounded work. */
+  /** True if the operator has allowed the caller calls whose time or output the node cannot limit. */
   readonly isTrusted?: unknown
   /** True if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
   readonly hasRun?: unknown
-  /** The format in which the caller needs trace_*. */
+  /** Whose format of trace_* the caller needs: reth's or geth's. */
   readonly traceFormat?: unknown
   /** Set if the node would not get the call without Drover. See `ACCOUNTING`. */
   readonly cause?: unknown
@@ -174,7 +189,10 @@ interface ForwarderDeps extends GateDeps {
   readonly metrics: MasterMetrics
 }
 
-/** What the link knows of a request: its caller, its signal, and where to register what it holds. */
+/**
+ * What the link knows of a request: its caller, its signal, and `holdPermit`, which keeps a resource until
+ * the response has been sent.
+ */
 type RequestContext = Parameters<LinkHandler<undefined>>[1]
 
 /** The outcome of a call whose response must carry the node's head. */
@@ -263,7 +281,9 @@ class Forwarder {
     if (!Array.isArray(params)) return failure({ code: -32602, message: 'non-array args' })
     if (hasForbiddenParams(method, params)) return failure({ code: -32602, message: 'too many arguments' })
 
-    // Serve the methods about sent transactions, which work even while the node is unavailable.
+    // Serve the methods that need only the master's record of sent transactions (sent-transactions.ts), even
+    // while the node is unavailable. One proves that a transaction is in no old block, and the other only
+    // records it.
     const checkSent = given.transaction && this.#sent.record(given.transaction, callerKey)
     if (method === PROVE_ABSENCE)
       return booleanResponse(
@@ -357,7 +377,10 @@ class Forwarder {
     return spools && method !== 'eth_simulateV1' ? new ResponseSpool(spools, callerKey, onWritten) : undefined
   }
 
-  /** Like `#send`, but tracks the delivery of a transaction, and skips a rebroadcast that the node has already received. */
+  /**
+   * Like `#send`, but for a transaction it also records whether the node has accepted it. If a gateway
+   * rebroadcasts one that the node has already received, this returns its hash without sending it again.
+   */
   #sendOrDeliver(call: Call, caller: Caller): Promise<RpcResponse> {
     const { transaction } = call
     if (transaction === undefined) return this.#send(call, caller)
@@ -379,8 +402,8 @@ class Forwarder {
     const { budget } = accounting
     if (accounting === ACCOUNTING.forwarded) extras?.countOwnCall()
     if (budget !== undefined) {
-      // Defer a hedge instead of queueing it, so that the gateway can send it as an ordinary call if the other node
-      // becomes unavailable.
+      // Do not queue a hedge, but return it to the gateway if the budget is empty. The gateway can then still
+      // send it as an ordinary call, should the node with the first copy become unavailable.
       const isHedge = accounting === ACCOUNTING.hedge
       const isAdmitted = isHedge ? extras?.tryAdmit(budget) : await extras?.admit(budget, caller)
       if (isAdmitted === false)
@@ -408,6 +431,11 @@ class Forwarder {
   /**
    * Makes a call with the checks of the node's chain that it needs.
    *
+   * A call about finalized blocks needs none. If a call names a hash, that may become clear only from its
+   * result. Such a call is therefore first made without checks, and is repeated with them if its block turns
+   * out not to be finalized. For any other call, `at` must be canonical before and after it, and the node's
+   * head is added to the response if `reportHeadFrom` asks for that.
+   *
    * @param read the call's state in the history cache, unless it bypasses the cache
    */
   async #respond(call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> {
@@ -430,7 +458,9 @@ class Forwarder {
       return retryLater('refused', error.message)
     if (error === undefined || errorKind === 'alreadyKnown') call.delivery?.onAccepted()
 
-    // Find the block of a call that names a hash. Ask the node only if `mayRevealBlock` would do so below anyway.
+    // If the call names a hash, find the number of that block, so that the cache can tell whether it is
+    // finalized. If the result does not show it, ask the node, but only for a call that wants the node's
+    // head. `mayRevealBlock` makes the same request below for such a call, and `onceEach` sends it once.
     const request = onceEach(this.#checkerFor(call, signal))
     const find = wantsHead ? (named: NamedHash) => lookUp(named, request) : undefined
     if (read !== undefined) await history?.locate(read, outcome, find)
@@ -459,8 +489,12 @@ class Forwarder {
   }
 
   /**
-   * Adds the node's head to a response. If the node has had a reorg during the call, the call is repeated once: geth's
-   * head passes through each block of the new branch, so the call may have read a lower block than either head.
+   * Adds the node's head to a response.
+   *
+   * A reorg during the call can make that head misleading: geth's head passes through each block of the new
+   * branch, so the call may have read a block that is lower than both the old and the new head. In that case
+   * the call is repeated once, here if it is light, and by the gateway if it is heavy. A head that has only
+   * advanced on the same chain needs no repetition.
    */
   async #withHead(
     call: Call,
@@ -472,13 +506,15 @@ class Forwarder {
     if (block === undefined)
       return retryLater(call.weight > 0 && method ? 'refused' : 'lost', 'it reports no head')
 
-    // Return the response as it is unless the head has moved during a repeatable call that may have read the head.
+    // Return the response as it is, unless the head has moved during the call, the call may have read that
+    // head, and it is safe to repeat.
     const hasMoved = before !== undefined && before.hash !== block.hash
     if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block }
     if (call.repeatedAt !== undefined) return retryLater('deferred', 'it is in a reorg')
 
-    // Return it too if the chain has only grown. That includes a check of the block that the result names, because
-    // the node may have added that block and replaced it, in which case it may never appear on the feed.
+    // Also return it if the chain has only grown, so that the old head is still canonical. The block that the
+    // result names must be canonical too. Otherwise the node has added that block and replaced it again, and
+    // it may never appear on the feed.
     const isCanonical = async ({ number, hash }: BlockRef) =>
       hash === block.hash || this.#isOnChain({ number: quantityText(number), hash })
     const named = blockNamedBy(call.method, result, block.number) ?? block
@@ -490,7 +526,11 @@ class Forwarder {
     return this.#respond({ ...call, repeatedAt: block }, signal, undefined)
   }
 
-  /** Like `#execute`, but concurrent proof requests wait for the first one, and fail too if the node refuses it. */
+  /**
+   * Like `#execute`, for `eth_getProof` at a node whose profile lists proofs as refused. The first request
+   * tests whether that is still so. Concurrent ones wait for it, and fail without being sent if the node has
+   * refused it.
+   */
   async #executeUnofferedProof(call: Call, signal: AbortSignal): Promise<Outcome> {
     if (this.#proofProbe === undefined) {
       this.#proofProbe = this.#execute(call, signal).finally(() => {
@@ -534,8 +574,9 @@ class Forwarder {
     const outcome =
       call.traceFormat === 'geth' ? raw : await diagnoseError(checker, raw, { method, params, hasProofs })
 
-    // Judge a refusal by the raw outcome. The diagnosis can show that the block is missing, but not that the node has
-    // the method.
+    // Judge whether the node refuses proofs by its own response, and not by the error that `diagnoseError`
+    // may have put in its place. That error can show that the block is missing, but not that the node has the
+    // method.
     if (!hasProofs) this.#sinceRefusedProof = isRefusal(raw) ? 0 : undefined
 
     if ('result' in outcome && outcome.result instanceof ResponseSpool) {
@@ -548,7 +589,10 @@ class Forwarder {
     return { error: toGethError(method, outcome.error, params, call.traceFormat) }
   }
 
-  /** Sends a request on a pooled connection. A light one falls back to the shared connection if it could not be sent. */
+  /**
+   * Sends a request on a pooled connection. If none can be opened, a request that is not heavy uses the
+   * master's main connection instead.
+   */
   #request(method: string, params: readonly unknown[], options?: PooledCall): Promise<RpcOutcome> {
     const { pool, client } = this.#deps
     if (pool === undefined) return client.request(method, params)
@@ -595,7 +639,10 @@ class Forwarder {
   }
 }
 
-/** Serves a replica's request for a report on portable calls, or for a check at the node. */
+/**
+ * Serves a replica's request about portable calls: for a report of what the node has confirmed, or for a
+ * check, which runs a test call at the node.
+ */
 async function servePortable(portable: PortableCalls, { method, params }: Body): Promise<RpcResponse> {
   const [request] = params as [ReportRequest & CheckRequest]
   const result = await (method === PORTABLE_METHODS.check

@@ -2,13 +2,15 @@
  * The history cache: the node's results about finalized blocks, for all gateways and replicas. Identical
  * calls in flight are coalesced.
  *
- * A block counts as finalized if the caller, the feed and the node all agree that it is
- * (status/shared-finality.ts). If a call names a hash, the number of its block comes from the replica, from
- * an earlier result, or from the call's own result.
+ * A block counts as finalized if the sender of the call, the feed and the node all agree that it is
+ * (status/shared-finality.ts). The cache must therefore know a call's *location*, the numbers of the blocks
+ * that it reads. If a call names a hash, that number comes from a replica that knows the block, from an
+ * earlier result, or from the call's own result.
  *
- * Invariant: an entry is served only in the finality epoch in which its call was sent, and only while the
- * node's profile says that it has the data. A new epoch begins when the node's finalized blocks may have
- * changed. history-rules.ts decides what is stored at all.
+ * Invariant: an entry is served only in the *finality epoch* in which its call was sent, and only while the
+ * node's profile says that it still has the data. A new epoch begins when the node's finalized blocks may
+ * have changed, as after a reconnect. history-rules.ts decides which results are *permanent*, and so may be
+ * stored at all.
  */
 import type { Clock } from '#base/io/clock.ts'
 import { Generations } from '#base/lib/generations.ts'
@@ -190,11 +192,16 @@ export class HistoryCache {
   }
 
   /**
-   * Takes the node's response to a call, and caches it if it is permanent.
+   * Takes the node's response to a call, and decides how far it can be reused.
+   *
+   * The response is *final* if the call is about finalized blocks only, unless it suggests that the node has
+   * lost those blocks. A final response is shared with identical calls in flight. It is also cached if it is
+   * a permanent result, the node has the data behind it, and it is not too large.
    *
    * @param response undefined if it is spooled, and so can be neither cached nor shared
-   * @returns `isFinal` if the response is valid at every head, so that the node's head needs no check, and
-   * the `mark` that the response carries on the link
+   * @returns `isFinal` if the response is valid at every head, so that the node's head needs no check. `mark`
+   * tells the gateway that the response is final (`fetched`), or that it may lack data which this node has
+   * pruned (`incomplete`).
    */
   settle(
     read: Read,
@@ -209,8 +216,9 @@ export class HistoryCache {
     const { from } = location.range
     const has = (resource: Need['resource']): boolean => retains(client, resource, from)
 
-    // Decide whether another node may have more. A block that is missing above the finalized one does not count,
-    // because this node may not have reached it yet.
+    // Decide whether the result may lack data that this node has pruned, and that another node may still
+    // have. A block that is missing above the finalized one does not count, because this node may not have
+    // reached it yet.
     const mayBeTooNew = from > read.finalized && isAbsent(method, result)
     const isCanonical = location.expiresAtMs === Infinity
     const isIncomplete =
@@ -276,7 +284,10 @@ export class HistoryCache {
     return keyOf(read, named && location?.expiresAtMs === Infinity ? location.range.from : undefined)
   }
 
-  /** Returns whether an entry may be served for a call. */
+  /**
+   * Returns whether an entry may be served for a call: the call's epoch is still current, the node still has
+   * the data, the blocks are finalized for this call too, and the entry has not expired.
+   */
   #fits(entry: Entry | undefined, read: Read): boolean {
     const client = this.#deps.client()
     if (entry === undefined || client === undefined || client.finality?.epoch !== read.epoch) return false

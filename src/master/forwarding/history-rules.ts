@@ -1,6 +1,8 @@
 /**
- * The rules of the history cache: which results about finalized blocks are permanent, and which may be incomplete.
- * The rules that gateways apply too are in ethereum/rpc/methods/cache-rules.ts.
+ * The rules of the master's cache for the node's results about finalized blocks (history-cache.ts). They say
+ * which results are permanent, and which may be incomplete because the node has pruned a *resource*, a kind
+ * of data such as blocks, receipts or state. The rules that gateways apply too are in
+ * ethereum/rpc/methods/cache-rules.ts.
  *
  * Nodes report pruned blocks and state with an error, but reth silently omits the logs and receipts that it
  * has pruned. A result that comes from receipts, and any empty result, is therefore cached only if the node's
@@ -40,7 +42,13 @@ export function suggestsRewind(method: string, { result, error }: Outcome): bool
     : ['unknownBlock', 'other'].includes(classifyError(error))
 }
 
-/** Returns true if another node may have more than this result shows, for blocks from number `from` on. */
+/**
+ * Returns true if this node may have pruned data that belongs in a result, so that another node may return
+ * more.
+ *
+ * @param from the number of the first block that the call reads
+ * @param isCanonical false if that block is known only by its hash, and so may be on a side chain
+ */
 export function mayBeIncomplete(
   { method, resource }: HistoryCall & Pick<Need, 'resource'>,
   result: unknown,
@@ -58,12 +66,17 @@ export function mayBeIncomplete(
   // The node has found nothing, but it has pruned the block.
   if (isAbsent(method, result) && !retains(client, 'blocks', from)) return true
 
-  // The node may have omitted pruned receipts. Their retention is known only if it serves a block's receipts.
+  // The node may have omitted pruned receipts. The profile shows how far back it keeps them only if it serves
+  // a block's receipts at all.
   const isMeasured = resource === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
   return isMeasured && (result === null || Array.isArray(result)) && !retains(client, 'receipts', from)
 }
 
-/** Returns the resources that the node must have for a result to be cached, or undefined if it never is. */
+/**
+ * Returns the resources that the node must have for a result to be cached, or undefined if it is never
+ * cached. Every result needs its blocks. An empty result, or one from receipts, also needs the call's own
+ * resource, because the node may have silently omitted what it has pruned.
+ */
 export function resourcesBehind(
   call: HistoryCall & Pick<Need, 'resource'>,
   result: unknown,
@@ -86,7 +99,7 @@ export function retains(
   if (profile === undefined) return false
 
   const retention = profile[resource === 'receipts' ? 'storedReceipts' : resource]
-  // Treat block 0 as block 1, which a probe reports if the node does not serve the genesis. The genesis has
-  // no transactions.
+  // Treat block 0 like block 1. The profile names block 1 as the oldest if the node does not serve the
+  // genesis, but the genesis has no transactions, so no result can lack anything from it.
   return oldestAt(retention, clientNumber + HEAD_LEAD_BLOCKS) <= Math.max(1, from)
 }

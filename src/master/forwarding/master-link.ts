@@ -1,7 +1,9 @@
 /**
- * The master's end of the link to gateways. It reports the status of the master and its node, and
- * forwards calls to the node. It starts listening only after the master has joined its feed or read its checkpoint,
- * because the handshake includes the cluster id.
+ * The master's end of the link to gateways. It reports the status of the master and its node, and forwards
+ * calls to the node. Each call needs a *permit*, which limits how many run at the node at once.
+ *
+ * The handshake includes the cluster id. The link therefore starts listening only once the master knows that
+ * id, from the feed or from its *checkpoint*, a saved copy of what it has read from the feed.
  */
 import { toJsonInteger } from '#base/lib/json-integer.ts'
 import type { ListenAt } from '#cluster/net/listen.ts'
@@ -33,9 +35,9 @@ import type { WatchedClient } from './watched-client.ts'
 import type { Spools } from '#base/io/storage/spools.ts'
 import { withFilterStore } from '#cluster/link/filter-store.ts'
 
-/** The timeout of a probe or a check for portable calls. */
+/** The timeout of the master's own test calls, with which it has the node confirm portable calls. */
 const PORTABLE_CALL_MS = 4_000
-/** The caller key under which those probes and checks queue for permits. */
+/** The caller key under which those test calls queue for permits. */
 const PORTABLE_CALLER = 1
 /** How long a shutdown waits for forwarded calls. It is geth's default timeout for a call or a trace. */
 const DRAIN_MS = 5_000
@@ -77,7 +79,8 @@ export function startMasterLink(
   const { statusSource, client } = deps
   const clientState = (): ClientState => clientStateOf(deps)
 
-  // Update the node's age at each change of status, because it notices a change only when it is called.
+  // Track the node's age, the time for which it has been available without a break. The tracker notices a
+  // change only when it is called, so call it at each change of status.
   const clientAgeMs = trackClientAge(() => ['connected', 'silent'].includes(clientState()), deps.clock)
   scope.defer(
     statusSource.onChange(() => {
@@ -176,7 +179,10 @@ function toLinkStatus(
   }
 }
 
-/** Creates the forwarder and its history cache, which read what they need from the master's status. */
+/**
+ * Creates the forwarder and its cache of responses about finalized blocks, which read what they need from the
+ * master's status.
+ */
 function forwarderOf(
   options: MasterLinkOptions,
   deps: MasterLinkDeps,
@@ -221,7 +227,8 @@ function createPortableCalls(deps: MasterLinkDeps, permits: ForwardPermits): Por
 }
 
 /**
- * Makes a probe or a check for portable calls. It queues for a permit like one more of the gateways' callers.
+ * Makes a test call for portable calls at the node. It queues for a permit like one more of the gateways'
+ * callers.
  */
 async function callForPortable(
   { method, params }: { readonly method: string; readonly params: readonly unknown[] },

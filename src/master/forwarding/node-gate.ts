@@ -1,8 +1,11 @@
 /**
- * The gate through which every call of a gateway or a replica reaches the node (P11 in
- * docs/internals/promises.md). It checks the parameters as they will be sent, gives each trace a timeout and
- * each struct logger a size limit, and refuses work that the node cannot bound
- * (ethereum/rpc/node-load/bounds.ts).
+ * The gate through which every call of a gateway or a replica reaches the node, so that no call can harm it
+ * (P11 in docs/internals/promises.md). It checks the parameters as they will be sent, and gives each trace a
+ * timeout and each struct logger a size limit.
+ *
+ * It refuses an *unbounded* call, one whose time or output the node cannot limit
+ * (ethereum/rpc/node-load/bounds.ts). The exception is a *trusted* caller, whom the operator has allowed such
+ * calls.
  *
  * A result that the size limit has truncated is never returned, because it looks like a complete one.
  */
@@ -35,8 +38,8 @@ import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { ResponseSpool } from './response-spool.ts'
 
 /**
- * The weight of a call with struct logs. They take the most memory, so by default a node builds only two at a
- * time.
+ * The weight of a call with struct logs, which take the most memory. By default, the weights of concurrent
+ * calls may add up to 16, so a node builds only 16 / 8 = 2 such traces at a time.
  */
 const STRUCT_LOGS_WEIGHT = 8
 /**
@@ -71,7 +74,10 @@ export interface GatedCall {
   readonly isTrusted: boolean
   /** Set for trace_*: the node's format. */
   readonly traceFormat?: TraceFormat | undefined
-  /** How much of the heavy calls' share of the permits the call takes. See `WEIGHTS`. */
+  /**
+   * The cost of the call, by which the master limits concurrent expensive calls (forward-permits.ts). It is 0
+   * for a cheap call. See `WEIGHTS`.
+   */
   readonly weight: number
 }
 
@@ -135,7 +141,11 @@ export class NodeGate {
   }
 
   /**
-   * Makes a call within its limits. The caller must hold a permit.
+   * Makes a call within its limits. The call must already be counted against the limit on concurrent calls.
+   *
+   * A bounded call is sent as it is. An unbounded one is sent only for a trusted caller. A call with struct
+   * logs is sent with a size limit, and for an untrusted caller it fails if its output may have reached that
+   * limit.
    *
    * @throws RpcFailure if the call is refused, or its output is over the limit; and the errors of the node
    */
@@ -203,7 +213,10 @@ export class NodeGate {
     throw new RpcFailure(refusal(what))
   }
 
-  /** Sends a probe, and caches a lasting outcome until the node reconnects. */
+  /**
+   * Sends a probe, a call that shows how the node handles a method. Its outcome is cached until the node
+   * reconnects, unless it is an error that may be temporary.
+   */
   async #probe(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
     const connection = this.#deps.connectionId?.()
     const known = this.#probes.get(method)

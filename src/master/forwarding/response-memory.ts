@@ -11,8 +11,8 @@ import { OUTBOX_BYTES_MAX } from '#cluster/link/caller.ts'
 import { PIECE_BYTES_MAX } from '#cluster/link/codec/response.ts'
 
 /**
- * The length from which a response counts as long. A shorter one is always read, so that light calls never
- * wait. The cap on calls bounds their total size.
+ * The length from which a response counts as long. A shorter one is always read, so that cheap calls never
+ * wait. The limit on concurrent forwarded calls bounds their total size.
  */
 const LONG_BYTES = 512 * 1024
 
@@ -23,8 +23,9 @@ export interface Reservation {
   /** Waits until a link has capacity for a response of this length. Responses from the cache wait too. */
   beforeSending(bytes: number, signal: AbortSignal): Promise<void>
   /**
-   * Releases the memory. Call it once after `beforeSending`. An earlier call only stops counting the bytes
-   * that have arrived.
+   * Releases the memory. Call it once after `beforeSending`, when the response has been sent. It may also be
+   * called earlier, when the bytes that have arrived are in a spool, so that they no longer count against the
+   * budget.
    */
   readonly release: () => void
 }
@@ -34,8 +35,9 @@ export class ResponseMemory {
   /** The bytes of each long response, oldest first. */
   readonly #long = new Map<Reservation, number>()
   /**
-   * Limits the bytes of large responses that are being sent. A link rejects what exceeds its outbox, so a
-   * quarter of that is left for short responses.
+   * Limits the bytes of the large responses that are being sent. A link queues at most `OUTBOX_BYTES_MAX` of
+   * responses, and rejects further large ones. Large responses may take three quarters of that, so that the
+   * rest is left for short ones.
    */
   readonly #sending = new Semaphore((3 / 4) * OUTBOX_BYTES_MAX)
   /** The total of `#long`. */

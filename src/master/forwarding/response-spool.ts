@@ -1,6 +1,9 @@
 /**
- * Spools a large forwarded result, and streams it to the link as the node wrote it. It is not relayed as it
- * arrives, because geth gives a reader ten seconds, and because the node's chain must be checked before the first byte.
+ * Spools a large forwarded result, and streams it to the link as the node wrote it.
+ *
+ * The result is not relayed as it arrives, for two reasons. geth stops writing a response after ten seconds,
+ * which a slow reader would exceed. And after the call, the master must check that the node is still on the
+ * served chain, before it sends the first byte.
  *
  * The writes run in the background, because this thread also sends the master's heartbeats.
  */
@@ -41,7 +44,7 @@ export class ResponseSpool {
     this.#onWritten = onWritten
   }
 
-  /** Implements `PooledCall.overflow`. */
+  /** Creates the file, and returns the sink that writes the node's result to it (`PooledCall.overflow`). */
   readonly open = (onResult: (result: unknown) => void): MessageSink => {
     this.drop() // the call may be repeated
     const file: SpoolFile = { spool: this.#spools.create(this.#callerKey), pieces: [], heldBytes: 0 }
@@ -61,7 +64,10 @@ export class ResponseSpool {
     return withinLimits(this.#spools, extractResult({ write, end: () => onResult(this) }))
   }
 
-  /** Implements `PooledCall.drained`. */
+  /**
+   * Returns a promise to wait for while the disk is behind the node, or else undefined
+   * (`PooledCall.drained`).
+   */
   readonly drained = (): Promise<void> | undefined =>
     this.#file && this.#file.heldBytes >= WRITE_BYTES ? this.#file.writing : undefined
 
@@ -77,7 +83,11 @@ export class ResponseSpool {
     if (file.failure !== undefined) throw file.failure
   }
 
-  /** Returns a response whose stream takes over the file. Call `flush` first. */
+  /**
+   * Returns a response whose stream takes over the file. Call `flush` first.
+   *
+   * @param history tells the gateway whether the result is about finalized blocks, or may lack pruned data
+   */
   toResponse(history: HistoryMark | undefined): RpcResponse {
     const { spool } = this.#file as SpoolFile
     this.#file = undefined

@@ -4,9 +4,10 @@
  * older ones.
  *
  * If a transaction's nonce is unused at a block, neither that block nor an ancestor includes the transaction.
- * One of the ancestors of the feed's head is the floor, which no reorg undoes. One read of the nonce at that
- * head therefore rules out all blocks up to the floor permanently, even if the transaction is replaced later,
- * and also for the sender's later transactions.
+ * So the master reads the sender's nonce at the feed's head. The *floor* is the newest ancestor of that head
+ * that no reorg can undo, usually the finalized block. If the nonce is unused, all blocks up to the floor are
+ * ruled out permanently. That holds even if the transaction is replaced later, and also for the sender's
+ * later transactions.
  *
  * That the node accepts a transaction does not prove that it is unmined: the node may have passed it on to a
  * sequencer unchecked, and some nodes report a mined transaction as already known.
@@ -152,14 +153,21 @@ export class SentTransactions {
     return outcome
   }
 
-  /** Returns true if a recorded transaction is proven to be in no block below `chainFrom`. */
+  /**
+   * Returns true if a recorded transaction is proven to be in no block below `chainFrom`, the oldest block
+   * that a replica has searched. `head` and `finalized` describe the chain that the asking gateway serves.
+   *
+   * An earlier read of the nonce is proof enough if its floor covers those blocks. Otherwise the nonce is
+   * read again, at the gateway's head.
+   */
   async provesAbsence({ hash, chainFrom, head, finalized }: AbsenceQuery): Promise<boolean> {
     const entry = this.#entries.get(hash)
     if (entry === undefined) return false
     await entry.checking
 
-    // Use earlier reads only if all blocks of the query are settled for the gateway. A floor does not rule out blocks
-    // that a reorg has removed, and a gateway may still serve those.
+    // Use earlier reads only if all blocks of the query are settled for the gateway: finalized, or from
+    // before the feed's start. A gateway may still serve newer blocks that a reorg has removed, and a floor
+    // says nothing about those.
     const chain = this.#deps.chain()
     const start = chain?.startBlockNumber ?? 0
     const settled = head.number < start ? finalized : Math.max(finalized, start)
@@ -174,7 +182,11 @@ export class SentTransactions {
     return this.#checkNonce(entry, entry.senderNonce, { block: head, floor, upTo })
   }
 
-  /** Returns whether the nonce is unused at `block`, or at an earlier read whose floor reaches `upTo`. */
+  /**
+   * Returns whether a transaction's nonce is unused, and if so, records that the transaction is in no block
+   * up to the floor. It reuses the sender's last read if that shows the nonce as unused and its floor is at
+   * least `upTo`. Otherwise it reads the nonce at `block`.
+   */
   async #checkNonce(
     entry: Entry,
     { from, nonce }: SenderNonce,

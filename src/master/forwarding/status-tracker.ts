@@ -1,6 +1,6 @@
 /**
- * Tracks the status that a master reports over its link: the heads that fork choice decided, its node's
- * head, and whether that node is under maintenance.
+ * Tracks the status that a master reports to gateways: the cluster's heads, as fork choice has decided them
+ * from the feed's records, its node's head, and whether that node is out of service for maintenance.
  */
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { StoreIdentity } from '#store/identity.ts'
@@ -57,11 +57,14 @@ export interface TrackedStatus {
   readonly chain?: ChainView | undefined
   /** How many blocks the node is behind the highest decided head. */
   readonly behind: number
-  /** True if the node may stall, because one of its masters holds or has requested a maintenance lease. */
+  /**
+   * True if the node may stall, because one of its masters holds or has requested a maintenance lease, the
+   * cluster's permission for that.
+   */
   readonly isMaintained: boolean
   /** True for a dev node, which can change its state without a block. */
   readonly isDevNode: boolean
-  /** The master that publishes first. */
+  /** The master that ranks first in the order in which masters publish a block. */
   readonly leader: string | undefined
   readonly conditions: readonly ConditionCode[]
   readonly recentBlocks?: RecentBlocks | undefined
@@ -74,7 +77,10 @@ export interface TrackedStatus {
   readonly profile?: ClientProfile | undefined
   /** True from a reconnect to the node until its profile has been probed again. */
   readonly isProfileStale?: boolean
-  /** Undefined while the node's finalized blocks cannot be relied on. */
+  /**
+   * The newest block that is finalized both on the feed and at the node. Undefined while the node's finalized
+   * blocks cannot be relied on.
+   */
   readonly finality?: Finality | undefined
   readonly settings?: SettingsTracker | undefined
   readonly summary?: ClientSummary | undefined
@@ -82,7 +88,10 @@ export interface TrackedStatus {
   readonly traceFormat?: TraceFormat | undefined
 }
 
-/** The feed as the status reports it: restored from the checkpoint, or read from the feed itself. */
+/**
+ * The feed as the status reports it. It is read from the feed itself, or restored from the checkpoint, the
+ * copy that the master's previous run has saved.
+ */
 interface FeedView {
   readonly readBack: ReadBack
   /** Undefined beside a dev node, which may revert any block. */
@@ -103,7 +112,10 @@ export interface StatusTracker extends MasterStatusSource {
   readonly changed: StatusListener
 }
 
-/** The sources of the status. Each function returns undefined until the master's stage has that part (stage.ts). */
+/**
+ * The sources of the status. Each function returns undefined until the starting master has created that part
+ * (stage.ts).
+ */
 interface StatusParts {
   readonly clientId: string
   readonly nodeHead: NodeHead
@@ -191,8 +203,12 @@ export function createStatusTracker(parts: StatusParts): StatusTracker {
 }
 
 /**
- * Returns the node's newest blocks, for gateways that follow the node. Returns undefined if they are not known yet, or
- * if the node's chain conflicts with the cluster's.
+ * Returns the node's newest blocks, for gateways that take their head from the node while the feed does not
+ * move. Returns undefined if they are not known yet, or if the node's chain conflicts with the cluster's.
+ *
+ * The result also says up to which block that chain is proven. That is the higher of this master's proven
+ * head and the feed's head, unless the node has another block at its height, and at least the feed's
+ * finalized block. If the master has found a block to be invalid, it is that block's parent.
  */
 function clientChainOf(parts: StatusParts, { readBack, finality }: FeedView): TrackedStatus['clientChain'] {
   const { clientId, nodeHead, conditions } = parts

@@ -1,6 +1,9 @@
 /**
- * The master's `/maintenance` and `/ready` endpoints. `POST /maintenance` begins, ends or releases a lease,
- * and `GET /maintenance` lists the open leases and the nodes that are serving.
+ * The master's `/maintenance` and `/ready` endpoints. A maintenance *lease* is the cluster's permission for
+ * one node to stall, for example during a restart.
+ *
+ * `POST /maintenance` begins or ends this master's lease, or releases any master's lease by force. `GET
+ * /maintenance` lists the open leases and the nodes that are serving.
  */
 import * as v from 'valibot'
 import { fromUtf8 } from '#base/lib/bytes.ts'

@@ -1,8 +1,12 @@
 /**
- * A master's side of maintenance leases, which allow its node to stall. The master appends a lease request to
- * the feed and reads the decision back. Its heartbeats report `maintaining` from the moment of the request,
- * because a `serving` heartbeat that followed the request on the feed would end the new lease. After the
- * lease, the master reports `serving` again only once its node has responded.
+ * A master's side of maintenance *leases*. A lease allows one node to stall, for example during a restart,
+ * and is granted only while enough other nodes are serving. The master appends a lease request to the feed
+ * and reads the decision back.
+ *
+ * A lease ends when its holder next reports the phase `serving` in a heartbeat, the record that a master
+ * periodically writes to the feed. The master therefore reports `maintaining` from the moment of the request,
+ * or a heartbeat that followed the request would end the new lease. After the lease, it reports `serving`
+ * again only once its node has responded.
  *
  * The master also reports the leases of all masters to the operator: which nodes may stall, whether enough
  * other nodes are serving, and which leases have been open for too long.
@@ -37,7 +41,7 @@ export interface MaintenanceStatus {
   readonly master: string
   /** False until the feed has been read to its end. Nothing is known about leases before then. */
   readonly ready: boolean
-  /** The source of the state on which blocks are executed; null until it is chosen. */
+  /** How this master proves blocks, such as `witness`; null until that is chosen. */
   readonly source: ProverName | null
   /** Leases of all masters. */
   readonly open: readonly {
@@ -55,7 +59,9 @@ export interface MaintenanceStatus {
     /** Why its node is not serving; null if it is. */
     readonly reason: string | null
   }[]
-  /** The state of each node care task that is enabled on this master. */
+  /**
+   * The state of each enabled task that looks after the node: trie flushes, peering and Engine API catch-up.
+   */
   readonly clientCare: readonly ClientCareStatus[]
   /** The conditions of this master only (base/telemetry/condition-table.ts). */
   readonly conditions: readonly ConditionCode[]
@@ -87,7 +93,7 @@ export interface MaintenanceParts {
   readonly reported: ReportedState
   readonly conditions: MasterConditions
   readonly clientCare: ClientCareTracker
-  /** Returns the source that proves blocks, or undefined until the node is identified. */
+  /** Returns how this master proves blocks, or undefined until the node is identified. */
   readonly proofSource: () => ProverName | undefined
 }
 
@@ -101,7 +107,7 @@ export class Maintenance {
 
   /** The ID of the lease that this master holds. */
   #held: bigint | undefined
-  /** When the operator's tool last confirmed that lease. */
+  /** When the lease's user, such as `drover maintain`, last confirmed that lease by requesting its status. */
   #confirmedAtMs: number | undefined
   #confirmTimer: Timer | undefined
 
@@ -134,7 +140,8 @@ export class Maintenance {
     if (this.#parts.reported.maintaining)
       return { kind: 'rejected', reason: 'this master is already under maintenance' }
 
-    // Do not request a lease that would be denied, because the request alone costs a leader its rank.
+    // Do not request a lease that would be denied. The request alone makes this master report `maintaining`,
+    // so that it would lose its place as the leader.
     const reason = request.override
       ? undefined
       : feed.leases.rejectionReason(this.#parts.options.clientId, OTHER_NODES_MIN)
@@ -206,8 +213,8 @@ export class Maintenance {
   }
 
   /**
-   * Applies a lease effect. Effects arrive in feed order, and are ignored until the master has joined its
-   * feed.
+   * Applies what a feed record has done to the leases, such as granting or ending one. These effects arrive
+   * in feed order, and are ignored until the master has joined its feed.
    */
   apply(effect: LeaseEffect): void {
     const { log, metrics } = this.#parts.deps
@@ -286,12 +293,12 @@ export class Maintenance {
   }
 
   /**
-   * Holds a lease until it ends or is not confirmed in time. Without a confirmation, the lease ends as soon
-   * as the node serves.
+   * Holds a lease until it ends, or until its user fails to confirm it within `CONFIRM_TIMEOUT_MS`. The
+   * master then gives the lease up, so that it ends as soon as the node serves.
    *
-   * @param until for how long the operator's tool must confirm the lease. A new lease needs one confirmation
-   * (`confirmed`), because the response that granted it may have been lost. After a master restart, it needs
-   * periodic ones (`ended`).
+   * @param until for how long confirmations are needed. A new lease needs only one (`confirmed`), which shows
+   * that the response that granted it has arrived. A lease from before a restart of the master needs periodic
+   * ones until it has `ended`, because its user may be gone.
    */
   #hold(lease: bigint, until: 'confirmed' | 'ended'): void {
     const { clock } = this.#parts.deps
@@ -315,8 +322,8 @@ export class Maintenance {
     this.#held = undefined
     this.#confirmTimer?.cancel()
 
-    // Make the follower process the head again, because the node may have stalled, and must respond before
-    // heartbeats report `serving`.
+    // Make the master fetch and process the node's head again, because the node may have stalled, and must
+    // respond before heartbeats report `serving`.
     const { nodeHead, reported } = this.#parts
     nodeHead.forgetProcessed()
     reported.endMaintenance()

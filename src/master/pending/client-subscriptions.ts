@@ -1,5 +1,5 @@
 /**
- * Opens, on behalf of gateways, the kinds of subscription that only the node has
+ * Opens, on behalf of gateways, the kinds of subscription that only the node has, such as `newFlashblocks`
  * (cluster/link/shared-subscriptions.ts). They use a dedicated connection, so that they delay neither heads
  * nor calls. It stays open for as long as there is a subscription.
  */

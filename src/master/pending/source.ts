@@ -1,10 +1,11 @@
 /**
- * Relays the node's pending transactions to subscribed gateways, each at its own pace.
+ * Relays the node's pending transactions to subscribed gateways, each at its own pace. A gateway wants them
+ * in one of two *forms*: as hashes, or as full transactions.
  *
- * The master listens while any gateway is subscribed and for a few minutes afterwards, and buffers the newest
- * transactions so that a slow or restarted gateway misses none. It asks the node for full transactions only
- * while a gateway wants them, and again for a few minutes afterwards. Looking them up by hash later would not
- * work, because the node drops a transaction that has been replaced.
+ * The master listens while any gateway is subscribed and for ten minutes afterwards, and buffers the newest
+ * transactions so that a slow or restarted gateway misses none. Likewise, it asks the node for full
+ * transactions only while a gateway wants them, and for ten minutes afterwards. Looking them up by hash later
+ * would not work, because the node drops a transaction that has been replaced.
  */
 import type { Hex } from '#base/lib/bytes.ts'
 import type { PendingFollower, PendingReader, PendingSource } from '#cluster/link/server-deps.ts'
@@ -202,8 +203,8 @@ class Relay implements PendingSource {
       return
     }
 
-    // Bound the set while the new subscription has not begun, which may take long. That subscription can repeat only
-    // the last few transactions.
+    // Bound `reported` while the node has not accepted the new subscription, which may take long. It is safe
+    // to forget the older entries, because that subscription can repeat only the last few transactions.
     if (overlap?.reported.size === KEPT_MAX && !this.#subscription?.isActive) overlap.reported.clear()
     overlap?.reported.add(announced.hash)
     this.#add(announced)

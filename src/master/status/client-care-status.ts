@@ -1,7 +1,10 @@
 /**
- * Tracks the state of the optional node care tasks: flush control, peering and Engine API catch-up. States
- * appear in `drover maintain --status` and are logged when they change. A method that the node
- * does not support is reported here, not as an error of the master.
+ * Tracks the state of the optional tasks with which a master looks after its node. Flush control schedules
+ * geth's trie flushes, peering connects the cluster's nodes with each other, and engine catch-up sends blocks
+ * to a node whose consensus client is down.
+ *
+ * States appear in `drover maintain --status` and are logged when they change. A method that the node does
+ * not support is reported here, not as an error of the master.
  */
 import type { Fields, Logger } from '#base/io/logger.ts'
 

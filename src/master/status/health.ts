@@ -105,8 +105,8 @@ export class HealthChecks {
   }
 
   /**
-   * Returns how many blocks the node is behind the cluster. It does so in every phase, because a node that
-   * rewinds also takes the master out of `serving`.
+   * Returns how many blocks the node is behind the cluster. It does so even if the master does not report
+   * `serving`, because a node that has rewound is behind, and also keeps its master from serving.
    */
   #lag(): number {
     const { nodeHead, clusterHead } = this.#parts
@@ -135,7 +135,10 @@ export class HealthChecks {
   }
 }
 
-/** Sets `master/client-unsupported` if the node's profile is not sufficient, unless the node is only not ready yet. */
+/**
+ * Sets `master/client-unsupported` if the node's profile shows that it lacks what the master needs to prove
+ * blocks. A node that is merely not ready yet does not count.
+ */
 export function reportProfile(profile: ProfileTracker, conditions: MasterConditions): void {
   const now = profile.now()
   if (profile.isSufficient()) {

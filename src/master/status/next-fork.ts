@@ -1,6 +1,7 @@
 /**
- * Reports on the chain's rules: an upcoming fork for which this release has no trusted rules, as soon as the master
- * learns of it, and why the rules at the head are not trusted.
+ * Reports on the chain's rules, which are *trusted* if they are known to execute its blocks correctly. It
+ * reports an upcoming fork for which this release has no trusted rules, as soon as the master learns of it,
+ * and why the rules at the head are not trusted.
  */
 import { describeFork, isTimeFork } from '#ethereum/chain/fork/rules.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'

@@ -1,7 +1,8 @@
 /**
- * Owns what a master knows of its node's head. That comes from three sources: the node announces heads over its
- * connection, `followHeads` fetches the latest one and processes it, and `pollClient` polls the node independently,
- * so that the status stays current while a long branch is processed.
+ * Owns what a master knows of its node's head. That comes from three sources. The node announces heads over
+ * its connection. The loop `followHeads` fetches the latest one and *processes* it, by proving the blocks
+ * that lead to it. And `pollClient` polls the node independently, so that the status stays current while a
+ * long branch is processed.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { ClientChain } from '#ethereum/chain/block/client-chain.ts'

@@ -1,6 +1,10 @@
 /**
- * Owns what a master reports of itself: to the other masters in its heartbeats, and to gateways in its status.
- * A setter sends a heartbeat at once if heartbeats contain its value.
+ * Owns what a master reports of itself: to gateways in its status, and to the other masters in its
+ * *heartbeats*, the records that it periodically writes to the feed. A setter sends a heartbeat at once if
+ * heartbeats contain its value.
+ *
+ * The master's *phase* is `serving` while it keeps up with its node, `syncing` while it does not, and
+ * `draining` while it shuts down.
  */
 import type { Logger } from '#base/io/logger.ts'
 import type { Phase } from '#cluster/feed/records/records.ts'
@@ -34,12 +38,15 @@ export class ReportedState {
     return this.#phase
   }
 
-  /** True while a maintenance lease is held or requested. Heartbeats then report `maintaining` as the phase. */
+  /**
+   * True while a maintenance lease, the permission for the node to stall, is held or requested. Heartbeats
+   * then report `maintaining` as the phase.
+   */
   get maintaining(): boolean {
     return this.#maintaining
   }
 
-  /** The block that no source proves, if any. */
+  /** The block that the master can prove neither by execution nor with a change source, if any. */
   get stopped(): StopReport | undefined {
     return this.#stopped
   }
@@ -65,7 +72,7 @@ export class ReportedState {
 
     this.#deps.log.info('master phase changed', { from: this.#phase, to: phase })
     this.#phase = phase
-    this.#deps.sendHeartbeat() // the other masters' ranks depend on the phase
+    this.#deps.sendHeartbeat() // the order in which masters publish depends on their phases
     this.#deps.statusChanged()
   }
 
@@ -82,7 +89,7 @@ export class ReportedState {
     this.#deps.sendHeartbeat()
   }
 
-  /** Announces a block that no source proves, and sets `fork/stopped`. Undefined clears both. */
+  /** Announces a block that cannot be proven, and sets `fork/stopped`. Undefined clears both. */
   setStopped(report: StopReport | undefined): void {
     const before = this.#stopped
     if (report?.block === before?.block && report?.text === before?.text) return

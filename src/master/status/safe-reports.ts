@@ -1,9 +1,12 @@
 /**
  * Decides which of the node's safe blocks a master publishes (docs/internals/fork-choice.md).
  *
- * A restarted node has forgotten its safe block, and reports an older one until its consensus client sets it again.
- * So the first report on a connection is withheld if it is below the feed's safe block, for as long as it is repeated.
- * A node that has also lost blocks passes through older safe blocks while it imports them again, which are withheld too.
+ * A restarted node has forgotten its safe block, and reports an older one until its consensus client sets it
+ * again. Publishing that block could move the cluster's safe block back. So if the node's first safe block on
+ * a new connection is below the feed's, the master withholds it until the node reports a different one.
+ *
+ * A node that has also lost blocks passes through older safe blocks while it imports them again. Until its
+ * head has passed the one that the feed had at the reconnect, every safe block below the feed's is withheld.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 

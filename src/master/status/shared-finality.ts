@@ -2,9 +2,10 @@
  * Tracks the newest block that is finalized both on the feed and at the node. A forwarded call about
  * the blocks up to it needs no check of the node's head, and its result can be cached.
  *
- * Each poll of the node's finalized block confirms that the feed's finalized block is on the node's chain. A new
- * epoch begins if it is not, if the node's finality has moved back, or if the connection is a new one. The
- * node's responses from an earlier epoch may no longer be valid.
+ * Each poll of the node's finalized block confirms that the feed's finalized block is on the node's chain. An
+ * *epoch* is a period in which the node's finalized blocks have stayed the same chain, so that its responses
+ * about them remain valid. A new epoch begins if that confirmation fails, if the node's finalized block has
+ * moved back, or if the node has reconnected.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { ExecutionClient } from '#master/client/client.ts'

@@ -1,7 +1,11 @@
 /**
- * The budget for the requests that a master sends its node for portable calls (P11 in
- * docs/internals/promises.md). Each use has its own token bucket, so that callers can starve neither the
- * probes nor the samples. A call costs one unit, and one more for each million gas.
+ * The budget for the requests that a master sends its node for portable calls, so that they never overload it
+ * (P11 in docs/internals/promises.md). A call costs one unit, and one more for each million gas.
+ *
+ * The requests have three uses. A *probe* tests how the node executes calls at a block. A *sample* repeats a
+ * call that a replica has served. A *confirmation* tests one detail that a caller's call depends on. Samples
+ * and confirmations are both *checks*. Each use has its own token bucket, its *share*, so that callers can
+ * starve neither the probes nor the samples.
  */
 import { LRUCache } from 'lru-cache'
 import type { Clock } from '#base/io/clock.ts'

@@ -1,4 +1,11 @@
-/** Sends the programs of portable calls to a node, and compares its responses with those of Drover's EVM. */
+/**
+ * Runs the programs of portable calls at a node, and compares its responses with those of Drover's EVM.
+ *
+ * A *program* is an `eth_call`, usually with state overrides, that both can run. A block's *probe* is a fixed
+ * set of programs, whose results form the block's call profile. A *check* is a single program with the
+ * outcome that Drover's EVM has computed for it. A *sample* is a check that repeats a call which a replica
+ * has served.
+ */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { CallProfile, Comparison, Program, Sample } from '#ethereum/chain/call-profile.ts'
 import { assemble } from '#ethereum/evm/portable/assemble.ts'
@@ -84,9 +91,12 @@ export async function probeBlock(
 }
 
 /**
- * Returns the node's response to a check. An error counts only if it recurs, and if the node serves a control
- * call with the same input and as much output. The control call detects a size limit, whatever its error
- * message.
+ * Runs a check at the node, and returns its response.
+ *
+ * An error other than a revert may be due to the node's limits, and not to the way it executes the program.
+ * So it counts as the node's response only under two conditions. First, the node must serve a control call
+ * that has the same input and returns as many bytes, which rules out a size limit, whatever its error
+ * message. Second, the error must recur when the check is repeated.
  */
 export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Promise<NodeResponse> {
   const startMs = clock.nowMs()
@@ -141,8 +151,9 @@ export async function refusesSender({ call }: Program, theirs: ClearResponse, as
 }
 
 /**
- * Finds the cause of a sample's difference: the sender, the innermost callee that differs when it is called
- * by itself, or else the recipient.
+ * Finds the cause of a sample's difference. It is the sender, if the node refuses every call from it.
+ * Otherwise the node runs `sample.parts`, a program that calls each of the sample's callees by itself, and
+ * the cause is the innermost one that differs. If none does, it is the recipient.
  */
 export async function findCulprit(sample: Sample, theirs: ClearResponse, ask: Ask): Promise<Culprit> {
   const { sender, recipient, parts } = sample

@@ -1,11 +1,22 @@
 /**
- * The master's part of portable calls (docs/internals/portable-calls.md, which defines profiles,
- * fingerprints, facts and samples). While replicas ask for reports, the master probes each new head of its
- * node, in parallel with the proving of that block. It also makes the replicas' checks at the node, and keeps
- * their outcomes for all replicas: the confirmed or failed facts, and what samples have refuted.
+ * The master's part of portable calls (docs/internals/portable-calls.md). It tests at its node that Drover's
+ * EVM executes calls as the node does, and keeps the outcomes for all replicas.
  *
- * All of this work has one budget (`budget.ts`). A check that exceeds it is not made, and its call is
- * forwarded to the node as usual.
+ * - A *probe* runs a fixed set of test calls at one block. The result is that block's *profile*: the opcodes
+ *   and prices that the node has confirmed. The profile's *fingerprint* is a hash of that behaviour and of the
+ *   node's version. All other outcomes hold for one fingerprint only.
+ * - A *confirmation* is a test call for details that the probe does not cover, such as a call to one system
+ *   account. Each such detail is recorded as a *fact*, which is confirmed or has failed.
+ * - A *sample* repeats a call that a replica has served. If the results differ, the account at fault is
+ *   *refuted*, and calls that involve it go to the node. Several unrelated differences *suspend* portable
+ *   calls.
+ *
+ * Replicas request confirmations and samples, which are both *checks*. They also poll for *reports*, which
+ * list the new profiles, facts and refuted accounts. While they do, the master probes each new head of its
+ * node, in parallel with the proving of that block.
+ *
+ * All of this work has one budget (`budget.ts`), with a *share* for each kind. A check that exceeds it is not
+ * made, and its call is forwarded to the node as usual.
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -46,7 +57,7 @@ import {
 } from './node-checks.ts'
 import { Refutations } from './refutations.ts'
 
-/** What a probe costs in units of the budget. */
+/** What a probe costs in units of the budget, of which a cheap call costs one. */
 const PROBE_UNITS = 10
 /** A check with more gas than this is charged to the share for costly work. */
 const COSTLY_GAS = 5_000_000
@@ -63,8 +74,8 @@ const UNCLEAR_MS = 60_000
  */
 const HEAD_BLOCKS = 4
 /**
- * How many of the newest profiles every new replica receives, and how many are kept for requests. The latter
- * exceeds the default state history.
+ * How many of the newest profiles every new replica receives, and how many are kept for replicas that ask for
+ * a certain block. The latter exceeds the default state history of 10,000 blocks.
  */
 const PROFILES_MAX = { reported: 4_096, kept: 16_384 }
 /**
@@ -127,7 +138,10 @@ export class PortableCalls {
   readonly #facts = new LRUCache<string, StoredFact>({ max: FACTS_MAX })
   #refutations = new Refutations()
 
-  /** A random ID of this process, by which a replica's cursor from before a restart is recognised. */
+  /**
+   * A random ID of this process. A replica's cursor, its position in the reports, includes it, so that a
+   * cursor from before a restart is recognised.
+   */
   #epoch: string | undefined
   /** Counts the changes that a report can carry. */
   #sequence = 0
@@ -147,8 +161,8 @@ export class PortableCalls {
   }
 
   /**
-   * Probes the node's head, unless that has been done or no replica needs it. Also probes one ancestor that
-   * was skipped.
+   * Probes the node's head, unless that has been done or no replica needs it. Also probes one recent ancestor
+   * that has no probe, because the node's head has passed over it.
    */
   probeHead(): void {
     if (this.#deps.clock.nowMs() > this.#askedMs + PAUSE_MS) return
@@ -199,13 +213,16 @@ export class PortableCalls {
     }
   }
 
-  /** Makes a check at the node, and returns what is then known of its facts. */
+  /**
+   * Makes a check at the node. For a confirmation, returns what is then known of its facts. Returns nothing
+   * for a sample, or if the replica's fingerprint is not the current one.
+   */
   async check(request: CheckRequest): Promise<readonly Fact[]> {
     const { block, fingerprint, check } = request
     if (!this.#isCurrent(fingerprint)) return []
 
-    // Run a sample without waiting for its block's probe. Calls that were served with an earlier block's
-    // profile need sampling most.
+    // Run a sample without waiting for its block's probe. If the block has no profile yet, the replica has
+    // served the call with an earlier block's, and such calls need sampling most.
     if (check.kind === 'sample') {
       await this.#withinBudget(request, 'samples', (ask) => this.#sample(check, request, ask))
       return []
@@ -214,7 +231,9 @@ export class PortableCalls {
     // Check the block's fingerprint, because the replica's profile may be from before the node was replaced.
     if ((await this.#profileAt(block))?.fingerprint !== fingerprint) return []
 
-    // Confirm the facts unless all are settled: failed, or confirmed and not yet due for renewal.
+    // Run the confirmation unless all its facts are settled: failed, or confirmed and not yet due for
+    // renewal. Also skip it if it has failed under `failureKey`, which records a failure that may be due to
+    // the caller's own input, and so must not count against the facts.
     const isSettled = (key: string): boolean => {
       const [fact] = this.#factOf(key)
       return fact !== undefined && (!fact.isConfirmed || fact.ttlMs > RENEWAL_MS)
@@ -235,7 +254,8 @@ export class PortableCalls {
 
   /**
    * Returns the profile of a block that a replica needs. If the node refuses the probe, returns the profiles
-   * of the few blocks below, which the replica can borrow.
+   * of the few blocks below, one of which the replica can use in its place. `isUnprobeable` tells the replica
+   * that the block will never get a profile with the current fingerprint.
    */
   async #reportOn(block: BlockRef): Promise<Pick<PortableReport, 'profiles' | 'isUnprobeable'>> {
     const own = await this.#profileAt(block)
@@ -257,8 +277,9 @@ export class PortableCalls {
   }
 
   /**
-   * Stores the profiles that a replica has kept across this master's restart. They are treated like profiles
-   * from an earlier connection to the node.
+   * Stores the profiles that a replica has kept across this master's restart, if they have the current
+   * fingerprint. They are used for older blocks, whose state the node may have pruned. A block at the head is
+   * probed again.
    */
   #restore(profiles: readonly CallProfile[]): void {
     for (const profile of profiles) {
@@ -318,7 +339,7 @@ export class PortableCalls {
     }
   }
 
-  /** Repeats a served call at the node, and refutes the culprit if the outcome differs. */
+  /** Repeats a served call at the node, and refutes the account at fault if the outcome differs. */
   async #sample(sample: Sample, { block, fingerprint }: CheckRequest, ask: Ask): Promise<void> {
     const { clock, metrics } = this.#deps
     const theirs = await responseTo(sample, ask, clock)
@@ -352,7 +373,11 @@ export class PortableCalls {
     return started
   }
 
-  /** Runs a confirmation at the node, and records its facts as confirmed or failed. */
+  /**
+   * Runs a confirmation at the node, and records its facts as confirmed or failed. If the check has a
+   * `failureKey`, a failure is recorded under that key instead, so that one caller's input cannot fail the
+   * facts for all callers.
+   */
   async #confirm(check: Confirmation, { fingerprint }: CheckRequest, ask: Ask): Promise<void> {
     const { clock, metrics } = this.#deps
     const { facts, sender, failureKey } = check
@@ -401,8 +426,11 @@ export class PortableCalls {
   }
 
   /**
-   * Returns a block's profile, and probes the block if needed. Unless `share` is given, the block's depth
-   * decides which share of the budget is charged.
+   * Returns a block's profile, and probes the block if needed. Returns undefined if the probe fails or
+   * exceeds the budget.
+   *
+   * A probe is reused until the node reconnects or changes its version, and a failed one until its `retryMs`.
+   * Unless `share` is given, a block at the head is charged to `probes`, and an older one to `costly`.
    */
   async #profileAt(block: BlockRef, share?: Share): Promise<CallProfile | undefined> {
     const { status, isEnabled, connectionId, clock } = this.#deps
@@ -482,8 +510,11 @@ export class PortableCalls {
 }
 
 /**
- * Returns the facts that a response contradicts. If the check ran the driver with a row for each fact, only
- * the innermost row that differs counts.
+ * Returns the facts that a response contradicts, which is usually all or none of them.
+ *
+ * The exception is a check that runs the *driver*, a contract that makes several calls, the innermost callee
+ * first, and returns a row of output for each. If there is one row for each fact, only the fact of the first
+ * row that differs has failed.
  */
 function failedFacts(check: Confirmation, theirs: ClearResponse): readonly string[] {
   const { facts, isDriver } = check

@@ -1,8 +1,12 @@
 /**
- * What the node has refuted under one fingerprint (docs/internals/portable-calls.md#sampling). Each
- * difference between a served call and the node's response refutes one culprit, whose calls then go to the
- * node. Several unrelated differences suspend portable calls, because they suggest that the chain differs in
- * a way that replicas cannot detect.
+ * The accounts for which a master's samples have shown portable calls to be wrong
+ * (docs/internals/portable-calls.md#sampling). A *sample* repeats a served call at the node. If the results
+ * differ, one *culprit* is *refuted*: the sender, a contract that the call reaches, or its recipient. Calls
+ * that involve a culprit then go to the node.
+ *
+ * Several unrelated differences suspend portable calls, because they suggest that the chain differs in a way
+ * that replicas cannot detect. The master starts a new list when the node's behaviour changes, as at a fork
+ * or an upgrade.
  */
 import type { Sample } from '#ethereum/chain/call-profile.ts'
 import { type ClearResponse, type Culprit, shorten } from './node-checks.ts'
