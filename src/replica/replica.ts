@@ -96,7 +96,10 @@ export async function runApplier(
   /** Undefined until the store has been opened and caught up. It survives a reconnect, as does `forks`. */
   let applier: Applier | undefined
   let forks: ForkTracker | undefined
-  /** When the store of an on-demand replica became unable to continue on the feed, if it has not started over yet. */
+  /**
+   * When the store of an on-demand replica became unable to continue on the feed. It is cleared once the
+   * store has started over at the head of a complete replica.
+   */
   let stuckSinceMs: number | undefined
 
   // Monitor the feed in the background, so that conditions are updated even while the applier is stuck.
@@ -140,7 +143,8 @@ export async function runApplier(
 
       await followFeed(applier, feed, { ...deps, forks, onRecords, isLocalStore }, signal)
 
-      // After a reset of the store, start with a new applier, as after a restart of the process.
+      // The store is reset to a newer block if the feed skips a gap. Continue with a new applier then, as
+      // after a restart of the process.
       if (applier.wasReset()) applier = undefined
     } catch (error) {
       if (signal.aborted) break
@@ -180,7 +184,7 @@ function obstacleOf(error: unknown): Obstacle | undefined {
   return undefined
 }
 
-/** Activates the condition of one obstacle, or of none, and clears those of the others. */
+/** Activates the condition of one obstacle, or of none, and clears the conditions of all other obstacles. */
 function reportObstacle(
   conditions: Conditions<ReplicaCondition>,
   obstacle: Obstacle | undefined,

@@ -5,8 +5,9 @@ import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { renderRun, verdictOf } from './report.ts'
 
 /**
- * The number of calls that a run must compare before it recommends `--trust-rules-at`. That is nearly as many
- * as `ruleProbes` returns.
+ * The number of calls that a run must compare before it recommends `--trust-rules-at`. Such a run begins with
+ * 536 test calls (`ruleProbes`: 256 opcodes + 28 precompile addresses × 10 input sizes), so it reaches this
+ * number even if a few of them are skipped.
  */
 const EVIDENCE_CALLS_MIN = 500
 
@@ -38,7 +39,7 @@ export const compareCommand = defineCommand({
       options: { rate: compareOptions.rate },
       origins,
     })
-    installPrebuiltWasm() // judging a refused simulation needs its hash functions
+    installPrebuiltWasm() // judging a refused simulation needs the hash functions in WebAssembly
 
     const run = await runComparison(values)
     const { ok, text } = verdictOf(run)
@@ -56,8 +57,9 @@ export const compareCommand = defineCommand({
 })
 
 /**
- * Returns advice on `--trust-rules-at`, and the block to set it to. The block is null if the flag should not
- * be set.
+ * Returns advice on `--trust-rules-at`, the flag that lets replicas run calls under the nearest rules, and
+ * the block to set it to. The flag is recommended only if the run has passed and has compared at least
+ * `EVIDENCE_CALLS_MIN` calls. Otherwise the block is null.
  */
 function adviseOnTrust(run: Run): { readonly block: number | null; readonly advice: string } {
   const { same, known, different } = run.summary.total

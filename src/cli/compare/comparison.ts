@@ -1,11 +1,16 @@
 /**
- * Sends requests to a node and a gateway at the same block, and reports for each call how the two replies
+ * Sends requests to a node and a gateway (the two *sides*), and reports for each call how the two replies
  * compare (its `Verdict`).
  *
- * Block tags are replaced by the newest block that both sides have. That is not enough on a live chain, so a
- * request with a mismatch is sent again in three cases: a reorg has replaced the block meanwhile, the call
- * reads a head that has moved, or the node was ahead and one side lacked what the other returned. Any other
- * mismatch is reported at once, even if a second attempt would hide it.
+ * Block tags are replaced by the *common block*, the newest one that both sides have. On a live chain, the
+ * replies can still differ through no fault of Drover, so a request with a mismatch is sent again in three
+ * cases:
+ *
+ * - A reorg has replaced the block meanwhile.
+ * - The call has no block parameter, like `eth_gasPrice`, and a side's head has moved.
+ * - The node was ahead of the gateway, and the mismatch may concern its newer blocks.
+ *
+ * Any other mismatch is reported at once, even if a second attempt would hide it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#base/lib/fault.ts'
@@ -28,8 +33,8 @@ import type { Endpoint } from './endpoint.ts'
 import { judge, judgeGenerated, judgeOutcomes, type Verdict } from '#ethereum/rpc/compare/judge.ts'
 
 /**
- * How long the common block is reused before it is looked up again, so that the node has never pruned its
- * state.
+ * How long the common block is reused before it is looked up again. It is short, so that the node cannot
+ * prune that block's state in the meantime.
  */
 const BLOCK_AGE_MS_MAX = 1_000
 /** How long to wait until both sides are on the same branch, or until the gateway has the node's head. */
@@ -70,8 +75,8 @@ export interface CallContext {
   /** The request as it was sent, which contains the call. */
   readonly request: Request
   /**
-   * The source that served the call for the gateway. Undefined if the call was not sent, or the gateway did
-   * not report a source.
+   * Who served the call behind the gateway, such as a replica or the node. Undefined if the call was not
+   * sent, or the gateway did not report it.
    */
   readonly from?: CallSource | undefined
 }
@@ -152,7 +157,9 @@ export class Comparison {
       const canRetry = attempt < ATTEMPTS_MAX && !hasSubmission
       if (canRetry && cause !== undefined && cause !== 'behind') continue
 
-      // Report explained mismatches as skipped, except those that persisted in retries after the gateway caught up.
+      // Report the mismatches as skipped if a movement of the chain explains them. The exception is a request
+      // that still differs in its last attempt, although the gateway caught up with the node before each
+      // retry.
       const hasPersisted = cause === 'ahead' && !hasSubmission
       const reason = cause === undefined || hasPersisted ? undefined : SKIP_REASONS[cause]
       for (const { call, verdict, from } of outcomes) {
@@ -176,7 +183,7 @@ export class Comparison {
       return 'reorg'
     }
 
-    // Count the calls that name a block which is no longer canonical.
+    // Count the calls that name a block which is no longer canonical, and which one side has deleted already.
     let explained = 0
     for (const mismatch of mismatches) if (await lacksSideBlock(mismatch, pair)) explained++
     if (explained === mismatches.length) return 'reorg'
@@ -247,7 +254,10 @@ async function lacksSideBlock({ call, replies }: Mismatch, { client, gateway }: 
   return false
 }
 
-/** Returns true if one side lacks the object, or if the call or a reply names a block above `number`. */
+/**
+ * Returns true if the mismatch may be due to a block above `number`, which only one side has. That is so if
+ * one side did not find what the call asks for, or if the call or a reply names such a block.
+ */
 function mayConcernNewerBlock({ call, replies }: Mismatch, number: number): boolean {
   const isNewer = (value: unknown): boolean =>
     typeof value === 'string' && /^0x[\da-f]{1,13}$/i.test(value) && Number(value) > number

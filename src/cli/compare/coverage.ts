@@ -7,7 +7,10 @@ import { type Call, nameOf } from '#ethereum/rpc/compare/calls.ts'
 import { EMPTY_BLOCK, exampleCalls, METHOD_NAMES, whyNoExample } from '#ethereum/rpc/compare/example-calls.ts'
 import type { Outcome } from './outcome.ts'
 
-/** Methods, tracers (see `nameOf`) and namespaces that were not compared for the same reason. */
+/**
+ * Methods, tracers (written as `debug_traceCall:callTracer`) and namespaces that were not compared for the
+ * same reason.
+ */
 export interface NotCompared {
   readonly reason: string
   readonly names: readonly string[]
@@ -53,7 +56,11 @@ export class Coverage {
   }
 }
 
-/** Returns why an outcome does not count as a comparison of the method, or undefined if it does. */
+/**
+ * Returns why an outcome does not count as a comparison of the method, or undefined if it does. An unexpected
+ * difference always counts. So do replies that are equal, or differ only by the node's dialect, unless they
+ * are errors or empty.
+ */
 function whyNotCompared(verdict: Outcome): string | undefined {
   if (verdict.kind === 'different') return undefined
   if (verdict.kind === 'refused') return 'the gateway refused it'

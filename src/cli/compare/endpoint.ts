@@ -14,7 +14,7 @@ const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 interface Exchange {
   /** One for each call, in their order. */
   readonly replies: readonly Reply[]
-  /** The source that served each call, if the server is a gateway and has reported it. */
+  /** Who served each call, such as a replica or the node, if the server is a gateway and has reported it. */
   readonly sources?: readonly (CallSource | undefined)[]
   readonly ms: number
 }

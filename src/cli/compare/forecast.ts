@@ -1,7 +1,7 @@
 /**
- * Forecasts what a cluster would do with captured traffic, from what it did with the replay: the share of the
- * calls that no longer need the node, why the other calls still do, and the cores that gateways and replicas
- * need at a given rate.
+ * Forecasts what a cluster would do with captured traffic, from what it did while `drover compare --file`
+ * replayed that traffic: the share of the calls that no longer need the node, why the other calls still do,
+ * and the cores that gateways and replicas need at a given rate.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import type { ClusterReports } from '#cluster/status/reports/member-report.ts'
@@ -15,8 +15,8 @@ import { UNKNOWN_SOURCE } from './outcome.ts'
 import { type ReasonCount, Reasons } from './reasons.ts'
 
 /**
- * The fewest requests from which cores are forecast. In a shorter replay, most of the CPU time goes to the
- * members' other work.
+ * The fewest requests from which cores are forecast. In a shorter replay, most of the members' CPU time goes
+ * to work other than these requests.
  */
 const MEASURED_REQUESTS_MIN = 500
 
@@ -51,12 +51,17 @@ export class Offload {
   }
 }
 
-/** Returns why a call still needs a node or an upstream, or undefined if Drover serves it alone. */
+/**
+ * Returns why a call still needs a node or an upstream, or undefined if Drover serves it alone.
+ *
+ * @param from who served the call behind the gateway, if the gateway has reported it
+ */
 function whyItStays({ method }: Call, verdict: Verdict, from: CallSource | undefined): string | undefined {
   if (verdict.kind === 'refused') return 'the gateway refuses it'
 
-  // Use the reason that the gateway reported. A node's response from the gateway's cache has one too, and
-  // counts as the node's, because a replay repeats calls faster than real callers do.
+  // Use the reason that the gateway reported. The gateway also reports one if it served an earlier response
+  // of the node from its cache. Such a call counts as needing the node, because a replay repeats calls faster
+  // than real callers do, and so hits the cache more often.
   if (from !== undefined) return from.reason && FORWARD_REASONS[from.reason]
 
   // Classify a call without a reported source, such as one that was not replayed, by its method.

@@ -1,4 +1,7 @@
-/** Generates read requests about the blocks, transactions and accounts that the chain has recently seen. */
+/**
+ * Generates read requests about the blocks, transactions and accounts that the chain has recently seen. They
+ * are drawn from each method's *examples*: sample calls whose parameters are filled in from a given block.
+ */
 import type { Prng } from '#base/lib/prng.ts'
 import { methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
@@ -22,7 +25,10 @@ const TRACED_DEPTH_MAX = 64
 const BATCH_SHARE = 0.05
 /** The share of the random single calls that use one of `HEAVY_METHODS`. */
 const HEAVY_SHARE = 0.04
-/** The heavy methods that random requests may use. None of them executes a whole block. */
+/**
+ * The methods that random requests may use although they are *heavy*, that is, can take much of a node's time
+ * or memory. None of them executes a whole block.
+ */
 const HEAVY_METHODS = ['debug_traceTransaction', 'trace_transaction', 'eth_getLogs']
 
 /** The blocks from which requests are generated. */

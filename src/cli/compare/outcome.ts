@@ -1,6 +1,7 @@
 /**
- * Decides how a compared call is counted, given the source that served it for the gateway. If the gateway
- * forwarded the call to the node, equal replies prove nothing about Drover.
+ * Decides how `drover compare` counts a call, given its *source*: who served it behind the gateway, such as a
+ * replica or the node. If the gateway forwarded the call to the node, equal replies prove nothing about
+ * Drover.
  */
 import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
 import { type CallSource, parseSources, SOURCES_HEADER } from '#ethereum/rpc/compare/sources.ts'
@@ -13,14 +14,14 @@ const FORWARDED: CallSource = { source: 'node', reason: 'other' }
 const LOCAL: CallSource = { source: 'gateway' }
 
 /**
- * A call's `Verdict`, or `forwarded` if the replies agree but the gateway only relayed the reply of a node or
- * an upstream.
+ * How the replies of the node and the gateway compare (the `Verdict`), or `forwarded` if they agree but the
+ * gateway only relayed the reply of a node or an upstream.
  */
 export type Outcome = Verdict | { readonly kind: 'forwarded'; readonly reason: string }
 
 /**
- * Returns the outcome of a call. Equal replies count only if Drover served the call itself, whereas a
- * difference always counts.
+ * Returns the outcome of a call. Replies that agree, or have only a documented (`known`) difference, count
+ * only if Drover served the call itself. Any other verdict stands, whoever served the call.
  */
 export function outcomeOf(verdict: Verdict, from: CallSource | undefined): Outcome {
   if (verdict.kind !== 'same' && verdict.kind !== 'known') return verdict
@@ -43,8 +44,8 @@ export function sourcesIn(
   const listed = parseSources(headers[SOURCES_HEADER] ?? '', count)
   if (headers['x-drover-explain'] === undefined) return listed
 
-  // For a call that the header does not list, use the source of the request as a whole. A gateway of release
-  // 0.3.0 lists no calls.
+  // If `X-Drover-Sources` does not list a call, use the source of the request as a whole. A gateway of
+  // release 0.3.0 lists no calls.
   const unlisted = headers['x-drover-forwarded'] === undefined ? LOCAL : FORWARDED
   return listed.map((source) => source ?? unlisted)
 }

@@ -1,6 +1,6 @@
 /**
- * Renders the result of a comparison: whether it passed, the calls by outcome, the failures, and the
- * forecast.
+ * Renders the result of `drover compare`: whether it passed, the calls by outcome, the failures, and the
+ * forecast of how much of the replayed traffic needs no node, and of the cores that it takes.
  */
 import { formatColumns } from '#service/options/format.ts'
 import type { Cores, Forecast } from './forecast.ts'
@@ -84,7 +84,10 @@ function outcomeLines({ requests, firstBlock, summary }: Run, rowsMax: number): 
   return lines
 }
 
-/** Renders one paragraph for each finding of a difference or a refusal, with an example request. */
+/**
+ * Renders one paragraph, with an example request, for each group of similar calls (`Finding`) that differed
+ * or that the gateway refused.
+ */
 function failureParagraphs(findings: readonly Finding[], rowsMax: number): string[][] {
   const all = findings.flatMap((finding) => {
     const { kind, name, count, request } = finding

@@ -1,4 +1,7 @@
-/** Runs a comparison: checks both sides, and sends them generated or captured requests. */
+/**
+ * Runs `drover compare`: checks the node and the gateway, and sends both the same requests, which are
+ * generated or read from a file of captured traffic.
+ */
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { createPrng } from '#base/lib/prng.ts'
@@ -106,7 +109,10 @@ export interface Run {
   readonly requests: number
   readonly firstBlock: number
   readonly summary: Summary
-  /** Present if captured traffic was replayed as callers send it. */
+  /**
+   * The share of the traffic that needs no node, and the cores that it takes. Present only with `--file` and
+   * without `--untrusted-rules`.
+   */
   readonly forecast: Forecast | undefined
   readonly notes: readonly string[]
   /** Present if the run stopped early. */
@@ -123,7 +129,8 @@ export async function runComparison(values: Values): Promise<Run> {
   const isGenerated = path === undefined && !untrustedRules
   const notes: string[] = []
 
-  // Use HTTP, which shares its port with WebSockets, because a gateway reports each call's source in HTTP headers.
+  // Reach the gateway over HTTP even if its URL is a WebSocket's, because it reports who served each call in
+  // HTTP headers. Both protocols share one port.
   const httpUrl = values.gatewayUrl.replace(/^ws/, 'http')
   if (httpUrl !== values.gatewayUrl) notes.push('The requests went to the gateway over HTTP.')
   const pairs = createPairs(httpUrl, values)
@@ -167,7 +174,8 @@ export async function runComparison(values: Values): Promise<Run> {
         return
       }
 
-      // Run generated heavy calls one at a time across all workers, to limit the load on the node.
+      // Run generated calls that take much of a node's time or memory one at a time across all workers, to
+      // limit the load on the node.
       const compare = () => comparison.compare(next.value, pair)
       const isQueued = isGenerated && next.value.calls.some(isHeavy)
       const compared = isQueued ? lastHeavy.then(compare) : compare()
@@ -238,7 +246,7 @@ function createPairs(httpUrl: string, values: Values): Pair[] {
   }))
 }
 
-/** Yields the probes of the EVM's rules, and then `requests`. */
+/** Yields the calls that test each opcode and precompile of the EVM, and then `requests`. */
 async function* withProbes(requests: Requests | undefined): AsyncGenerator<Request> {
   for (const call of ruleProbes()) yield { isBatch: false, calls: [call] }
   yield* requests ?? []

@@ -1,4 +1,7 @@
-/** Collects the outcomes and latencies of a comparison by method. */
+/**
+ * Collects the outcomes and latencies of `drover compare` by method. Similar calls whose outcome needs an
+ * explanation, such as a difference in the same field, are grouped into one *finding*.
+ */
 import { type Call, nameOf, type Request } from '#ethereum/rpc/compare/calls.ts'
 import type { Coverage, NotCompared } from './coverage.ts'
 import { requestText } from './endpoint.ts'
@@ -36,8 +39,8 @@ export interface Summary {
   readonly calls: number
   readonly total: Counts
   /**
-   * Why calls were `known`, `forwarded` or `skipped`. The counts in each list add up to the total of that
-   * kind.
+   * Why calls were `known` (they have a documented difference), `forwarded` or `skipped`. The counts in each
+   * list add up to the total of that kind.
    */
   readonly reasons: Partial<Record<Outcome['kind'], readonly ReasonCount[]>>
   readonly methods: readonly (Counts & {
@@ -74,7 +77,8 @@ export class Report {
     if (!isFailure) this.#reasons[verdict.kind].add(verdict.reason, method)
     if (verdict.kind === 'forwarded') return
 
-    // Add the call to a finding that differs from it only in numbers, if there is one.
+    // Add the call to an existing finding if their reasons, or the paths of their differences, are equal
+    // apart from numbers.
     const what = verdict.kind === 'different' ? verdict.path : verdict.reason
     const key = `${verdict.kind} ${name} ${withoutNumbers(what)}`
     const existing = this.#findings.get(key)

@@ -1,7 +1,7 @@
 /**
- * Starts anvil, the dev cluster's node, under a watchdog process. With `--datadir`, its chain survives a
- * restart. The cluster reaches anvil through a proxy, so that an outage can be simulated without losing the
- * chain.
+ * Starts anvil, the dev cluster's node, under a *watchdog*: a process that outlives `drover dev` long enough
+ * to stop anvil. With `--datadir`, the watchdog first saves the chain, so that it survives a restart. The
+ * cluster reaches anvil through a proxy, so that an outage can be simulated without losing the chain.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'

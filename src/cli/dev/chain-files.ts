@@ -5,7 +5,9 @@ import { join } from 'node:path'
 export function chainFiles(dir: string) {
   return {
     log: join(dir, 'anvil.log'),
-    /** The lock that the watchdog process holds for as long as it may still save the chain. */
+    /**
+     * The lock that anvil's parent process (watchdog.ts) holds for as long as it may still save the chain.
+     */
     lock: join(dir, 'anvil.lock'),
     /** The chain, as `anvil_dumpState` returns it. */
     state: join(dir, 'anvil-state.hex'),

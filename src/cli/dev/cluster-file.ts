@@ -223,7 +223,8 @@ function sectionsOf(
       client: mayHaveApiKey ? `\${${NODE_URL_VARIABLE}}` : client,
       genesis: genesisPath,
       ...given('master'),
-      // Leave the sources of state to the replicas, because a master copies the state from a replica.
+      // Omit the options that name a source for state sync. Only replicas use them, and a master copies the
+      // state from a replica.
       stateSyncEnode: undefined,
       rethDatadir: undefined,
       ...(isOnDemand && { localProving: 'off' }),
@@ -248,9 +249,13 @@ function sectionsOf(
   }
 }
 
-/** Returns the options that the user has set and that are among a section's `keys`, except the `inherited` ones. */
+/**
+ * Returns the options that the user has set and that are among a section's `keys`. It omits those among
+ * `inherited`, the keys that the section inherits from the top level of the file.
+ */
 function givenKeys(values: DevOptions, keys: Keys, inherited: Keys = {}): Section {
-  // Always write the last two options, because their defaults in `drover dev` differ from those of the roles.
+  // Always write the log level and `--min-free-disk`, because their defaults in `drover dev` differ from
+  // those of the roles.
   const written = [...values.given, 'logLevel', 'freeDiskBytesMin']
 
   const section: Record<string, string> = {}

@@ -2,8 +2,9 @@
  * Starts the cluster of `drover dev`: writes a cluster file, and runs it with the supervisor of `drover run`. Around
  * that, it adds what a demo needs: anvil, a load balancer, some traffic, and the dashboard's buttons.
  *
- * The roles start in stages, so that none warns about another that is still starting. The scope owns each process as
- * soon as it starts, so a failed or interrupted startup leaves nothing behind.
+ * The roles start in stages, so that none warns about another that is still starting. Each process is
+ * registered with the command's `Scope` as soon as it starts, and stops when that closes. So a failed or
+ * interrupted startup leaves nothing behind.
  */
 import { existsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -114,7 +115,7 @@ interface DevDeps {
   readonly log: Logger
   readonly scope: Scope
   readonly step: Step
-  /** Shows the findings from the check of the user's node. */
+  /** Shows what the checks of `drover doctor` have found about the user's node. */
   onFindings(findings: Examination['findings']): void
 }
 
@@ -218,6 +219,10 @@ function listAddresses(processesOf: (role: Member) => readonly Running[]): DevCl
 /**
  * Starts the processes of the cluster file, stage by stage. Returns them with the JSON-RPC port, which is
  * that of the only gateway, or of the load balancer.
+ *
+ * @param config the path of the cluster file
+ * @param cluster the cluster's ID
+ * @param edited the parsed cluster file, if the user has edited it
  */
 async function startRoles(
   values: DevOptions,
@@ -287,8 +292,12 @@ async function startRoles(
 /**
  * Creates the supervisor of the roles. Once `markStarted` has been called, it restarts any role that exits.
  *
- * Before that, an exit fails the whole startup, because it means invalid options, directories or chain data, which a
- * restart would not fix. The exception is a damaged store, which the role replaces when it is restarted.
+ * Before that, an exit fails the whole startup, because it means invalid options, directories or chain data,
+ * which a restart would not fix. The exception is a damaged store, which the role replaces when it is
+ * restarted.
+ *
+ * @param retriesPorts true if a gateway or dashboard whose port is in use may try another port, instead of
+ * failing the startup
  */
 function createSupervisor({ retriesPorts }: { readonly retriesPorts: boolean }, { log, scope }: DevDeps) {
   let isUp = false
@@ -367,8 +376,9 @@ async function checkClient(clientUrl: string, values: DevOptions): Promise<Exami
     isThorough: false, // the master and the replica that syncs the state report on their own sources later
   })
 
-  // Ignore the failures that only prevent a first start. A master continues an existing feed even under rules with
-  // which it would not create one, and a master with a local store does not need the node's state to start.
+  // Ignore the failures that only prevent a first start. If the feed exists, a master continues it even if
+  // the check of the chain's rules fails, unless the node is on another chain. If the master has a local
+  // store, it does not need the node's state to start.
   const hasStore = hasFeed && existsSync(localStorePath({ dataPath: join(values.dataPath ?? '', 'm1') }))
   const failed = examined.findings.find(({ topic, status, code }) => {
     if (hasFeed && topic === 'rules' && code !== 'master/foreign-client') return false

@@ -24,8 +24,9 @@ import { responseSizeOptions } from '#base/io/storage/spools.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 
 /**
- * The options of the roles that `drover dev` takes as flags. Each goes into every section of the cluster file that has
- * its key. All other options of a role are set by editing that file.
+ * The options of the roles (master, replica, gateway and dashboard) that `drover dev` takes as flags. It
+ * writes each into the cluster file, in the section of every role that has this option. All other options of
+ * a role are set by editing that file.
  */
 export const roleOptions = {
   trie: {

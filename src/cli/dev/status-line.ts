@@ -1,6 +1,7 @@
 /**
- * The status line of `drover dev`: head, verified block, lag of each replica and requests per second. It is
- * redrawn in place on a terminal, and otherwise printed every ten seconds.
+ * The status line of `drover dev`: the head, the highest block that a replica reports as proven, the lag of
+ * each replica, and the requests per second. It is redrawn in place on a terminal, and otherwise printed
+ * every ten seconds.
  */
 
 import type { GatewayStatus } from '#gateway/status/status.ts'

@@ -1,16 +1,19 @@
 /**
- * Backfill: downloads the blocks that a store lacks in its block history window, newest first. This file
- * coordinates the work in the applier thread. Workers fetch, verify and encode ranges of blocks
- * (prepare-range.ts).
+ * Backfill: downloads the old blocks that a store lacks, newest first, as far back as `--block-history`
+ * reaches (the *window*). This file coordinates the work in the applier thread. Workers fetch, verify and
+ * encode ranges of blocks (prepare-range.ts). The work is done in *rounds*:
  *
- * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's node.
+ * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's
+ *    node.
  * 2. Ranges are requested by number, so several can be in flight. They are stored in order, in short commits.
  * 3. The round is followed by a pause proportional to its duration, which keeps the duty cycle.
  *
  * A block is stored only if its hash is the parent hash of the store's oldest block. Backfill therefore needs
- * no state of its own: it resumes after a kill, and starts over when the store is reset. A source counts as
- * failed only if it cannot provide the block with exactly that hash. A failure at an older block just ends
- * the round.
+ * no state of its own, and resumes after a kill. A source counts as failed only if it cannot provide the
+ * block with exactly that hash. A failure at an older block just ends the round.
+ *
+ * A *reset* restarts the store at a newer block when the feed skips a gap. The store *retains* its earlier
+ * blocks, but hides them until backfill has fetched the blocks in between.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { assertStored } from '#base/lib/assert.ts'
@@ -133,7 +136,10 @@ class Backfill {
   #oldestMin = 0
   /** The number of consecutive attempts in which no source has provided a block. */
   #failures = 0
-  /** While true, a round is a single block. It tests a source cheaply, and starts the first worker. */
+  /**
+   * While true, a round is a *probe* of a single block. It tests a source cheaply, and starts the first
+   * worker.
+   */
   #isProbing = true
   /** The master whose node provided the last blocks. */
   #preferred: string | undefined
@@ -231,7 +237,11 @@ class Backfill {
       if (next.number > number || clock.nowMs() >= untilMs) this.#refusals.delete(master)
   }
 
-  /** Stores ranges from one source, beginning with the block `next`. */
+  /**
+   * Runs one round: stores ranges from one source, from the block `next` down. The round ends after a fixed
+   * number of ranges, or earlier if the source declines, a range is incomplete, or the disk is low. It counts
+   * as `stored` if it has stored any block.
+   */
   async #round(source: Source, next: BlockRef, { gap }: Missing): Promise<Round> {
     const { workers, clock, hasFreeSpace } = this.#deps
     const isProbe = this.#isProbing
@@ -313,8 +323,9 @@ class Backfill {
       const takeNext = (): OlderRows | undefined => {
         const rows = blocks[count]
         if (rows === undefined || rows.block.hash !== hash) return undefined
-        // A block whose child has no trusted rules must have none either. Discard a block that was requested from
-        // a node before that was known, so that it is fetched again.
+        // If a block has no trusted rules, its ancestors must be marked as having none either, because it is
+        // not known since when the rules have been wrong. Discard a block that was requested from a node
+        // before its child turned out to have none, so that it is fetched again.
         if (kind === 'client' && isChildWithoutRules && !rows.isWithoutRules) return undefined
 
         hash = rows.parent
@@ -374,8 +385,9 @@ class Backfill {
 
     this.#showProgress()
 
-    // Give up the right to fetch from the node if the failure persists, because another replica may reach a master.
-    // If the cause is known to last, free the workers too.
+    // Only one replica, which the replicas elect, fetches from the nodes. Give up that role if the failure
+    // persists, because another replica may reach a master. If the cause is known to last, free the workers
+    // too.
     if (code === 'backfill/pruned' || code === 'backfill/rules-mismatch' || code === 'backfill/disk-low')
       this.#release()
     else if (this.#failures >= STALLED_FAILURES) this.#deps.members?.release()
@@ -463,13 +475,20 @@ interface Missing {
   readonly copied: number
   /** The number of blocks that remain to be backfilled. */
   readonly left: number
-  /** The number of blocks to fetch down to the first one that a reset has retained. */
+  /**
+   * The number of blocks to fetch before backfill reaches those that a reset has retained. At most `left`.
+   */
   readonly gap: number
   /** The next block to fetch, which is the parent of `oldest`. Undefined if no block is left. */
   readonly next?: BlockRef
 }
 
-/** Determines which blocks remain to be backfilled. Returns undefined during a multi-transaction commit. */
+/**
+ * Determines which blocks remain to be backfilled. Returns undefined while the applier is moving the head in
+ * several transactions.
+ *
+ * @param targetOf returns the number of the block down to which the store is to be filled
+ */
 function findMissing(
   store: BackfillDeps['store'],
   targetOf: (storeView: StoreView) => number,

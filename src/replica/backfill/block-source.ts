@@ -1,6 +1,7 @@
 /**
- * The source of old blocks that spares the node: first the snapshots, and then the other replicas. It runs in the state
- * sync thread, beside the server that answers those replicas, and backfill reaches it through a mailbox.
+ * A source of old blocks for backfill, which fills a store's block history backwards. It spares the node by
+ * trying first the snapshots, and then the other replicas. It runs in the state sync thread, beside the
+ * server that answers those replicas. Backfill runs in the applier thread, and reaches it through messages.
  */
 import type { BlockRange, BlockSource } from '#cluster/link/codec/state-sync.ts'
 import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#base/io/channel.ts'
@@ -8,7 +9,8 @@ import { orAborted } from '#base/lib/abort.ts'
 import type { Received } from './peer-blocks.ts'
 
 /**
- * How many fetched ranges are remembered for `reject`. Backfill verifies a range long before it is forgotten.
+ * How many fetched ranges are remembered, so that `reject` can blame the sender of a block that fails
+ * verification. Backfill verifies a range long before it is forgotten.
  */
 const REMEMBERED_MAX = 256
 const PENDING: Fetched = { frames: [], isPending: true }
@@ -19,6 +21,7 @@ type Fetched = Awaited<ReturnType<BlockSource['fetch']>>
 export interface BlockReader {
   /** Returns the frames, `pending` if they will become available, or undefined if the next reader is to be tried. */
   read(range: BlockRange): Promise<Received | 'pending' | undefined>
+  /** Gives up the role of the one replica that fetches old blocks from the node, if this replica has it. */
   release?(): void
 }
 

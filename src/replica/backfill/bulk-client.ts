@@ -1,6 +1,7 @@
 /**
- * Calls a master's node for backfill. The calls are marked as `bulk`, so the master serves its
- * other callers first. They name no finalized block, and therefore bypass its history cache.
+ * Calls a master's node for backfill, the download of the old blocks that a store lacks. The calls are marked
+ * as `bulk`, so the master serves its other callers first. They do not state which block is finalized, and
+ * therefore bypass the master's cache of responses about finalized blocks.
  */
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
 import { utf8 } from '#base/lib/bytes.ts'

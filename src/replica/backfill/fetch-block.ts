@@ -1,9 +1,11 @@
 /**
- * Fetches a block for backfill and verifies all of it: the body and receipts must match the header's roots,
- * and senders are recovered from the signatures. RLP is tried first, because it is the cheapest form for the
- * node and the replica. JSON is the fallback, and only a JSON response can show that the node lacks a block.
- * A block whose rules this release does not know is marked as without rules, and is stored with the node's
- * JSON.
+ * Fetches an old block for backfill, which fills a store's block history, and verifies all of it: the body
+ * and receipts must match the header's roots, and senders are recovered from the signatures. RLP is tried
+ * first, because it is the cheapest form for the node and the replica. JSON is the fallback, and only a JSON
+ * response can show that the node lacks a block.
+ *
+ * A block *without rules* is one whose fork, header or transactions this release does not know. It is marked
+ * as such, and is stored together with the node's JSON.
  */
 import {
   blockFromJson,
@@ -102,13 +104,16 @@ export async function fetchRawBlock(
   })
   if (frame === undefined || blobIndexIn(frame.block) < 0) return frame
 
-  // Raw receipts lack the blob gas price, so check separately that the node has the price that a replica
-  // computes.
+  // Raw receipts lack the blob gas price, which a replica computes itself. So ask the node for its price, and
+  // fall back to JSON unless the two are equal.
   const reported = await deps.blobPriceAt(number)
   return reported !== undefined && reported === ownBlobPrice(frame.block.header, deps) ? frame : undefined
 }
 
-/** Creates the `blobPriceAt` of a range. It makes one call for all blocks, when the first price is needed. */
+/**
+ * Creates the function that returns the node's blob gas price at a block of this range. It makes one call for
+ * all blocks, when the first price is needed.
+ */
 export function blobPricesOf(
   { newest, count }: BlockRange,
   callClient: CallClient,
@@ -186,8 +191,8 @@ async function fetchInAnyLayout(
   if (fetched === undefined) throw pruned('it returns the block without its transactions')
   if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
 
-  // Report the original error if the JSON contradicts proven fields: it was then wrong, not of an unknown
-  // layout.
+  // If the node's JSON contradicts fields that the header's roots prove, the response was wrong and not
+  // merely in an unknown format. Report the error of the first attempt then, unless that was an unknown fork.
   if (cause !== undefined && cause.code !== 'chain/unknown-fork' && fetched.ignored.length > 0) throw cause
   return fetched.frame
 }
@@ -304,8 +309,8 @@ function rejectIfDifferent(difference: Difference | undefined): void {
 }
 
 /**
- * Checks the blob gas price, which no root covers and which a replica computes itself. Rules from
- * `eth_config` are wrong for blocks of earlier forks.
+ * Checks that the node's blob gas price equals the one that a replica computes, because no root covers it.
+ * They can differ if the store's chain config came from `eth_config`, which does not describe earlier forks.
  */
 function checkBlobPrice(block: Block, receipts: readonly unknown[], deps: FetchDeps): void {
   const index = blobIndexIn(block)
@@ -332,8 +337,8 @@ function ownBlobPrice(header: Header, { config }: FetchDeps): bigint | undefined
 }
 
 /**
- * Replaces the claimed senders with recovered ones. A block without rules keeps a claim that cannot be
- * recovered.
+ * Replaces the senders that the source has reported with those recovered from the signatures. In a block
+ * without rules, a transaction whose sender cannot be recovered keeps the reported one.
  */
 function withSenders(frame: BlockFrame): BlockFrame {
   const { block, withoutRules } = frame

@@ -1,4 +1,7 @@
-/** The option for the block history window, which backfill fills with the blocks that a store lacks. */
+/**
+ * The option `--block-history`, which sets how far back a replica keeps blocks (its *window*). If it is set,
+ * *backfill* also downloads the blocks of that window that the store lacks.
+ */
 import type { Horizon, OptionTable, OptionValues } from '#base/lib/options.ts'
 import type { Store } from '#store/store.ts'
 
@@ -27,7 +30,10 @@ export function wantsBackfill({ history, serve }: Settings): boolean {
   return history !== undefined && serve !== 'state'
 }
 
-/** Returns the block history window of a replica's store. */
+/**
+ * Returns the block history window of a replica's store. Without `--block-history` it is 30 days, except that
+ * two kinds of store keep all blocks: one with `--serve index`, and one from a release that never pruned.
+ */
 export function blockWindowOf(
   { history, serve }: Settings,
   store: Pick<Store, 'predatesRetention'>,

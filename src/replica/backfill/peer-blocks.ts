@@ -1,13 +1,18 @@
 /**
- * Fetches old blocks from other replicas. If no replica has a block, they elect one that fetches it from the
- * node.
+ * Fetches old blocks for a store's block history from other replicas (*peers*). If no replica has a block,
+ * they elect one that fetches it from the node.
  *
- * The election is mutual exclusion by flags (Burns and Lynch, 1980). A replica that finds a block nowhere becomes a
- * candidate, and then polls all its peers. It wins if none of them has a claim, and withdraws if one is fetching or is a
- * candidate of lower rank. Two replicas cannot both win, because each sets its claim before it reads the other's. The
- * others copy the winner's blocks, and hold a new election when it gives up its claim, stops answering or stalls.
+ * Each replica has a random *rank*, and a *claim*: `none`, `candidate` or `fetching`. It reports both in
+ * every response, with the range of blocks that it has.
  *
- * A partition can leave two winners. That only costs the node some calls, and the one of higher rank yields later.
+ * The election is mutual exclusion by flags (Burns and Lynch, 1980). A replica that finds a block nowhere
+ * becomes a candidate, and then polls all its peers. It wins if none of them has a claim, and withdraws if
+ * one is fetching or is a candidate of lower rank. Two replicas cannot both win, because each sets its claim
+ * before it reads the other's. The losers copy the winner's blocks, and hold a new election when it gives up
+ * its claim, stops answering or stalls.
+ *
+ * A partition can leave two winners. That only costs the node some calls, and the one of higher rank yields
+ * later.
  */
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -131,8 +136,8 @@ export class PeerBlocks {
   }
 
   /**
-   * Requests the range from a peer that has it, or else from the leader. Returns undefined if no peer has the
-   * range or is going to fetch it.
+   * Requests the range from a peer that has it, or else from the peer that is going to fetch it from the
+   * node. Returns undefined if there is no such peer.
    */
   async #follow(range: BlockRange): Promise<Received | 'pending' | undefined> {
     const { random } = this.#deps
@@ -151,7 +156,8 @@ export class PeerBlocks {
       const frames = (await this.#ask(asked, range)).slice(0, range.count)
       if (frames.length > 0) return { frames, reject: () => this.#ban(asked, 'it sent an invalid block') }
 
-      // A peer that has the block but sends none is busy. Wait for such a peer or for the leader, and skip any other.
+      // A peer that has the block but sends none is busy. Wait for such a peer, or for the one that is going
+      // to fetch the block, and skip any other.
       const isBusy = asked.status !== undefined && hasBlock(asked.status, range.newest)
       if (!isBusy && this.#leader() !== asked) continue
       if (isBusy) this.#use(undefined)
@@ -194,7 +200,8 @@ export class PeerBlocks {
 
   /**
    * Returns the peer whose claim to fetch from the node takes precedence over this replica's, if there is
-   * one.
+   * one. A fetching peer comes before a candidate, and a lower rank before a higher one. While this replica
+   * is fetching, only a fetching peer of lower rank takes precedence.
    */
   #leader(): Peer | undefined {
     const byRank = this.#trusted().sort((a, b) => (a.status?.rank ?? 0) - (b.status?.rank ?? 0))
@@ -208,7 +215,10 @@ export class PeerBlocks {
     )
   }
 
-  /** Waits for peers, but stops relying on them once there has been no progress for too long. */
+  /**
+   * Waits for peers that should provide the range. After `limitMs` without progress, it stops relying on
+   * them: it bans a peer that has the block, and ignores the claim of one that has failed to fetch it.
+   */
   #waitFor(peers: readonly Peer[], { newest }: BlockRange, limitMs: number): 'pending' {
     const { clock, log } = this.#deps
     this.#waitingSinceMs ??= clock.nowMs()

@@ -1,7 +1,8 @@
 /**
- * The work of a backfill thread: turns a range of blocks into store rows. It fetches the blocks from a node,
- * several at once, or decodes the frames of another replica. Each block is verified against its own header.
- * Whether that header belongs to the chain is checked when the rows are stored (backfill.ts).
+ * The work of a backfill thread, which fills a store's block history backwards: turns a range of old blocks
+ * into store rows. It fetches the blocks from a node, several at once, or decodes the frames of another
+ * replica. Each block is verified against its own header. Whether that header belongs to the chain is checked
+ * when the rows are stored (backfill.ts).
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
@@ -40,6 +41,7 @@ interface ClientJob extends BlockRange {
   readonly master: string
   /** The hash of the newest block, if it is known. */
   readonly hash: BlockHash | undefined
+  /** True if the store's oldest block has no trusted rules. The older blocks are then marked likewise. */
   readonly isChildWithoutRules: boolean
 }
 
@@ -131,7 +133,11 @@ async function prepareAll(
   return { blocks: blocks.slice(0, end), failure }
 }
 
-/** Reduces the Faults of decoders and rules to those of backfill. */
+/**
+ * Maps a Fault to the code with which backfill reports it. An error of a decoder means that this source's
+ * block is `unproven`. An unknown fork makes the block `unprovable` from any source. The exception keeps its
+ * code: a master's announcement that its node may have other rules (`MISMATCH_KEY`), which can be withdrawn.
+ */
 function codeOf({ code, detail }: Fault): RangeFailure['code'] {
   if (code.startsWith('backfill/')) return code
   if (code !== 'chain/unknown-fork') return 'backfill/unproven'

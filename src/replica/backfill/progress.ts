@@ -1,6 +1,7 @@
 /**
- * Reports backfill progress in metrics, the shared status and log lines. The time estimate uses a moving
- * average of recent blocks, because block sizes change over the years.
+ * Reports the progress of backfill, the download of old blocks, in metrics, in log lines and in the status
+ * that the replica's threads share. The time estimate uses a moving average of recent blocks, because block
+ * sizes change over the years.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -40,8 +41,9 @@ export function createProgress({
   return {
     /**
      * Records backfilled blocks.
-     * @param ms the time that they took, including their pause, or undefined to leave them out of the
-     * estimate
+     *
+     * @param ms the time that they took, including the pause that the duty cycle adds, or undefined to leave
+     * them out of the estimate
      */
     copied(blocks: number, ms: number | undefined, source: 'replica' | 'client'): void {
       count += blocks

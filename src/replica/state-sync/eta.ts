@@ -1,8 +1,11 @@
 /**
- * Estimates the remaining time of state sync. Hashes are evenly distributed, so the fraction of the key space
- * that is done approximates the fraction of trie leaves. One contract can hold a large part of the state,
- * however, so three kinds of contract are counted separately: those whose size was sampled in advance, the
- * one being synced, and the largest other one so far.
+ * Estimates the remaining time of state sync, which downloads all accounts and slots (the *leaves* of the
+ * state trie) in the order of their hashed keys.
+ *
+ * Hashes are evenly distributed, so the fraction of the key space that is done approximates the fraction of
+ * the leaves. One contract can hold a large part of the state, however, so three kinds of contract are
+ * counted separately: those whose size was *sampled* (asked of the source in advance), the one being synced,
+ * and the largest other one so far.
  */
 import { compareBytes, equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
 import { isEnd, NO_SLOT, type Range, fractionBelow, splitKey } from '#store/base-state/entries.ts'
@@ -12,7 +15,10 @@ import { isEnd, NO_SLOT, type Range, fractionBelow, splitKey } from '#store/base
  * After a restart, the stored estimate is used until then.
  */
 const OWN_SHARE_MIN = 0.01
-/** Exponent that favours recent ranges in the time per leaf: the last third has four fifths of the weight. */
+/**
+ * The time per leaf is a weighted mean, in which the nth range has the weight n ** RECENCY. The last third of
+ * the ranges thus has 1 − (2/3)⁴ ≈ 80 % of the weight.
+ */
 const RECENCY = 3
 
 export class EtaEstimator {
@@ -66,8 +72,9 @@ export class EtaEstimator {
   }
 
   /**
-   * Extrapolates the leaves of the whole state, or returns 0 while the sample is too small. It leaves out the contracts
-   * that are counted separately, because an estimate that is too high would stop a copy that fits.
+   * Extrapolates the number of leaves in the whole state, or returns 0 while too little is synced. The result
+   * sizes the check for free disk space. It leaves out the contracts that are counted separately, because an
+   * estimate that is too high would stop a download for which the disk has room.
    */
   totalLeaves(): number {
     const { share, leaves, known, largest } = this.#done

@@ -1,6 +1,7 @@
 /**
- * Failover between the sources of state sync. Each source backs off on its own, so one that keeps failing
- * neither delays the others nor receives many requests. The failures also explain why state sync is stalled.
+ * Failover between the sources from which state sync downloads the full state, such as other replicas and
+ * nodes. Each source backs off on its own, so one that keeps failing neither delays the others nor receives
+ * many requests. The failures also explain why state sync is stalled.
  */
 import { Backoff } from '#base/lib/backoff.ts'
 import type { Fault } from '#base/lib/fault.ts'
@@ -33,8 +34,8 @@ const UNUSABLE_RETRY_MS: Readonly<Partial<Record<FaultCode, number>>> = {
   'reth-db/mismatch': 60_000,
 }
 /**
- * The faults that are logged as warnings, because the source is at fault. Others are normal while members
- * restart.
+ * The faults that are logged as warnings, because the source is to blame. All other faults are normal while
+ * members restart.
  */
 const WARNED = /^(peer|chain|store|state-import|reth-db)\/|^state-sync\/(no-code|malformed)$/
 
@@ -82,7 +83,11 @@ export class Failover {
     return sources.find(({ name }) => (this.#records.get(name)?.retryAtMs ?? nowMs) <= nowMs)
   }
 
-  /** Reports whether the source in use is no longer listed, or a much faster one has appeared: a local or a nearer one. */
+  /**
+   * Reports whether state sync should leave the source in use. It should if that source is no longer listed,
+   * or if a much faster one has appeared that is not failing: one on this machine's disk, or a clearly nearer
+   * one. A source on this machine's disk is never left.
+   */
   hasBetterThan({ name, isLocal }: SourceCandidate): boolean {
     if (isLocal) return false
     const sources = this.#deps.sources()
@@ -109,7 +114,11 @@ export class Failover {
     if (this.#hasNoSource) this.succeeded()
   }
 
-  /** Records a failure of `source` or, without one, of this replica. */
+  /**
+   * Records a failure of `source` or, without one, of this replica. It reports `no-source` once every source
+   * has failed in a way that needs an operator, and otherwise `stalled` once the failures have lasted for
+   * `STALL_GRACE_MS`.
+   */
   failed(fault: Fault, source: SourceCandidate | undefined): void {
     const { sources, clock, onProblem } = this.#deps
     this.#failingSinceMs ??= clock.nowMs()

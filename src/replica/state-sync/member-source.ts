@@ -1,10 +1,11 @@
 /**
- * State sync source that reads from another replica, even one that is still syncing. Its ranges carry no
- * proofs: a member has the cluster secret and is trusted like the feed.
+ * State sync source that copies the full state, in ranges of keys, from another replica, even one that is
+ * still syncing. Its ranges carry no proofs: a member has the cluster secret and is trusted like the feed.
  *
- * The other replica's synced state may be older than this store's first block, so this store lacks the
- * changes in between. In that case all rows of the other store are first fetched into an overlay
- * (store/base-state/local-layer.ts), which is then merged into each range.
+ * The other replica may have downloaded its copy before this store's start block. This store then lacks the
+ * changes in between, but the other store has a row for every key that blocks have changed. So those rows are
+ * first fetched into temporary tables, the *overlay* (store/base-state/local-layer.ts), which is then merged
+ * into each range.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
@@ -36,6 +37,7 @@ const NEW_OVERLAY: OverlayCursor = { first: undefined, next: FIRST_ROW }
 
 interface Deps {
   readonly store: Pick<Store, 'view'>
+  /** The database into which state sync downloads the state. It also holds the overlay. */
   readonly copy: KeyValue
 }
 
@@ -52,7 +54,8 @@ export function memberSource(name: string, sendRequest: StateRequester, deps: De
       const own = withSyncedState(deps.store, (_, mark) => mark.since)
       if (since.number >= own.number) return yield { ...range, readAt }
 
-      // The range is older than this store's changes, so advance it with the other store's rows.
+      // The range may have been read before this store's start block, so bring it up to date with the other
+      // store's rows.
       await fillOverlay(since, sendRequest, { ...deps, preparing })
       const merged = reading(deps.copy, (tx) => applyOverlay(tx, range, OVERLAY_ROWS_MAX))
       yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
@@ -90,8 +93,9 @@ async function fillOverlay(
       throw new Fault('state-sync/malformed', 'response contains a key that is too long')
     preparing()
 
-    // Start over if the other store's start block has changed. The overlay's markers of cleared storage need all
-    // slots written since, which a store that started later may lack.
+    // Start over if the other store's start block has changed. Where the overlay records that a contract's
+    // storage was cleared, it needs all slots that were written since, and a store that started later may
+    // lack some.
     if (startedWith !== undefined && startedWith !== first) {
       from = NEW_OVERLAY.next
       startedWith = NEW_OVERLAY.first

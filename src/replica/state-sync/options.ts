@@ -50,8 +50,9 @@ export const stateSyncOptions = {
 export type StateSyncOptions = OptionValues<typeof stateSyncOptions>
 
 /**
- * Returns whether the options select an on-demand replica. A feed that starts at genesis gives every replica the full
- * state, and an index replica stores none.
+ * Returns whether the options select an on-demand replica. That takes `--state on-demand`, which is ignored
+ * in two cases: with `--serve index`, which stores no state, and with `--genesis` and a permanent data
+ * directory.
  */
 export function isOnDemandReplica(
   options: Pick<StateSyncOptions, 'stateMode'> & {
@@ -60,8 +61,8 @@ export function isOnDemandReplica(
     readonly isTemporary?: boolean
   },
 ): boolean {
-  // With a feed from genesis, a replica is on-demand only in a temporary directory, because any other may
-  // hold the full state of an earlier run.
+  // With a feed from genesis, a replica is on-demand only in a temporary directory, because a permanent one
+  // may hold the full state of an earlier run.
   const keepsGenesisState = options.genesisPath !== undefined && !options.isTemporary
   return options.stateMode === 'on-demand' && !keepsGenesisState && options.serve !== 'index'
 }

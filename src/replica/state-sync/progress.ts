@@ -54,7 +54,9 @@ export function createProgress({
     return true
   }
 
-  /** Shows the progress that a sync marker records. */
+  /**
+   * Shows the progress that is stored with the download: the key that it has reached, and the remaining time.
+   */
   const show = ({ next, secondsLeft }: Pick<StateSyncMarker, 'next' | 'secondsLeft'>): void => {
     ratio.set(fractionBelow(next))
     left.set(secondsLeft)
@@ -83,7 +85,10 @@ export function createProgress({
       isInterrupted = true
     },
 
-    /** Excludes one-time preparation from the estimate, because it does not predict the remaining time. */
+    /**
+     * Excludes the time that a source spends on one-time work ahead of its first range, such as verifying a
+     * copy of reth's database, because it does not predict the remaining time.
+     */
     preparing({ isLocal }: Pick<SourceCandidate, 'isLocal'>): void {
       lastMs = clock.nowMs()
       if (!isLocal && isTimeToLog())

@@ -14,12 +14,19 @@ import { notReady } from './store-reads.ts'
 export interface Source {
   /** Identifies the source in log lines. */
   readonly name: string
-  /** True if its ranges come from the staged state (store/base-state/staged-state.ts). */
+  /**
+   * True if its ranges come from the staged state, the verified copy of reth's database
+   * (store/base-state/staged-state.ts).
+   */
   readonly isStaged?: true
   /**
-   * Yields consecutive ranges starting at the key `from`, or none if the source has nothing new yet. The iterator
-   * may be abandoned while a request is in flight, so whatever needs closing belongs to the signal of `open`.
-   * @param preparing called before each write that the source needs ahead of its first range; it may throw
+   * Yields consecutive ranges of accounts and slots from the key `from` on, each with the block at which it
+   * was read. It yields none if the source has nothing new yet. The iterator may be abandoned while a request
+   * is in flight, so a source must close its resources when the signal of `open` aborts, and not when the
+   * iterator ends.
+   *
+   * @param preparing to be called for each step of the work that the source needs ahead of its first range.
+   * It throws if the disk is low
    */
   ranges(from: Uint8Array, preparing: () => void): AsyncIterable<Range & { readonly readAt: BlockRef }>
   /**
@@ -50,8 +57,8 @@ export interface SourceCandidate {
 }
 
 /**
- * The depth up to which the finalized block is used. geth keeps the state of 128 blocks, and mainnet's
- * finalized block is 64 to 95 below the head.
+ * The finalized block is used as long as it is at most this far below the head. geth keeps the state of 128
+ * blocks, and mainnet's finalized block is 64 to 95 below the head.
  */
 const FINAL_DEPTH_MAX = 96
 /** The depth of the block that is used instead when the finalized block is older. */

@@ -48,8 +48,9 @@ export interface DiscoveredPeers {
   /** The addresses in `--masters`, if that option is set. */
   readonly masters: readonly string[]
   /**
-   * The replicas that serve state, or undefined if the options choose them. `slot` holds the server that has
-   * admitted this replica, if any, and `full` those that have the whole state.
+   * The replicas that serve state (`servers`), or undefined if the options choose them. A server admits only
+   * a few syncing replicas at once, by leasing each a *slot*. `slot` lists the server that has admitted this
+   * replica, if any, and `full` the servers that have the whole state.
    */
   readonly state:
     | {
@@ -121,8 +122,9 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
       return database.isUsable ? [database, ...peers()] : [...peers(), database]
     }
 
-    // After a wrong copy, try nodes first, whatever `--state` is, because all replicas may have discarded the same
-    // wrong copy. Also rotate the replicas, because that copy probably came from the first one.
+    // If an earlier download has failed to match the state root, try nodes first, whatever `--state` is,
+    // because all replicas may have had the same wrong copy and discarded it. Also rotate the replicas,
+    // because that copy probably came from the first one.
     if (isRepairing) {
       const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
       const first = attempts % Math.max(1, replicas.length)
@@ -130,8 +132,8 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
       return orNone(all, 'no master or replica has been discovered')
     }
 
-    // Begin with the sources that the operator has provided. The elected replica then tries the nodes, and any other
-    // the replica that has admitted it.
+    // Begin with the sources that the operator has provided. The elected replica then tries the nodes. Any
+    // other replica tries the server that has leased it a slot.
     const sources = [...dump, ...stateFrom.map(member)]
     if (syncsFromNode(options) && isElected())
       return [
@@ -164,8 +166,8 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
   let roundTrips = new Map<string, RoundTripView | undefined>()
 
   /**
-   * Measures the round trip to each master. It runs beside a download, which then moves to a nearer one
-   * (failover.ts).
+   * Measures the round trip to each master. It runs while a download is under way, which then moves to the
+   * node of a nearer master if there is one (failover.ts).
    */
   const measureMasters = async (signal: AbortSignal): Promise<void> => {
     const { id: name, secret } = options

@@ -1,6 +1,7 @@
 /**
- * Entry point of state sync, which makes a cluster independent of its node's state. A replica
- * downloads the full state from a node or another member, or loads it from a dump, and serves it to other members. See
+ * Entry point of state sync, which makes a cluster independent of its node's state. A replica downloads the
+ * full state from a node or another member, or loads it from a dump, and serves it to other members. The
+ * *syncer* (syncer.ts) does the download, into a database of its own (`copy`). See
  * docs/internals/replica.md#state-sync.
  */
 import type { Exchange } from '#cluster/net/exchange.ts'
@@ -38,7 +39,9 @@ export interface StateSyncDeps
   readonly rethFiles?: RethFiles
   readonly sharedStatus: SharedStatus
   readonly condition: LabelledGauge<{ code: typeof CONDITIONS }>
-  /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
+  /**
+   * Opens the store, which reads the keys that it lacks from `copy`. Called once the applier has caught up.
+   */
   readonly openStore: () => Store
   /**
    * Starts the fetcher of snapshot chunks, which shares the `state-sync/stalled` condition. Returns its handlers

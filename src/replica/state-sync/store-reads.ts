@@ -1,6 +1,7 @@
 /**
- * Guarded store reads for state sync, which runs concurrently with the applier: each checks that the synced
- * state still matches the store's chain.
+ * Guarded store reads for state sync. The *synced state* is the copy of the full state that it downloads, and
+ * is valid only if the blocks at which it was read are on the store's chain. The applier can change that
+ * chain at any time, so each read checks this first.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -12,9 +13,11 @@ import { withView, type Store } from '#store/store.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 /**
- * Runs `read` on a store view for which the synced state is valid.
- * @throws Fault state-sync/not-ready during a multi-transaction commit, or if the synced state belongs to another
- *   chain
+ * Runs `read` on a store view for which the synced state is valid. `read` also gets the marker that records
+ * how far the download has come, and at which blocks it has read.
+ *
+ * @throws Fault state-sync/not-ready if the store is based on a snapshot, while the applier is moving the
+ * head in several transactions, or if the synced state belongs to another chain
  */
 export function withSyncedState<T>(
   store: Pick<Store, 'view'>,
@@ -56,7 +59,10 @@ export function requireApplied(store: Pick<Store, 'view'>, block: BlockRef): voi
   })
 }
 
-/** Returns true if the store has read that two masters differ about a block, so that its own changes may be wrong. */
+/**
+ * Returns true if the feed has shown that two masters derived different deltas for one block. The delta that
+ * the store has applied may then be the wrong one.
+ */
 export function hasMismatch(storeView: StoreView): boolean {
   const stored = storeView.machine()
   return stored !== undefined && decodeState(decodeFeedProgress(stored).machine).state.mismatch !== undefined

@@ -1,9 +1,11 @@
 /**
  * The state syncer: downloads the state that predates the feed, in the background while the replica serves
- * requests. It is the only writer of the synced state (store/base-state/synced-state.ts).
+ * requests. It is the only writer of the result, the *synced state* or *copy*, which has a database of its
+ * own (store/base-state/synced-state.ts).
  *
- * It fetches ranges in key order from one source. After any Fault it resumes at the stored cursor with the
- * next source (failover.ts), so a kill or a lost connection costs at most two ranges.
+ * It fetches ranges of accounts and slots in key order from one source, and stores each with a *marker* of
+ * the key that it has reached. After any Fault it resumes at that key with the next source (failover.ts), so
+ * a kill or a lost connection costs at most two ranges.
  *
  * Invariant: a range is stored only after its bytecode, and only if the block at which it was read is
  * canonical in this store.
@@ -94,7 +96,7 @@ export async function runStateSyncer(
     }
   }
 
-  /** Frees what only the download needed, and maintains the join point. */
+  /** Frees the temporary tables that only the download needed, and maintains the join point. */
   const maintainCompleteCopy = (): void => {
     clearOverlay(deps.copy) // all its rows have been merged
     discardStagedState(deps.copy)
@@ -158,7 +160,11 @@ async function waitForChange(
 }
 
 /**
- * Returns the sync cursor that is valid for the store. Discards synced state that can never become valid.
+ * Returns the marker at which the download continues. If the synced state can never become valid for the
+ * store, it discards that state and returns the marker of an empty copy. That happens if the copy did not
+ * match the state root, if the store has moved to a newer start block, or if a reorg has removed a block at
+ * which it was read.
+ *
  * @throws Fault state-sync/not-ready
  */
 function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
@@ -271,7 +277,8 @@ async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): P
     }
   })
 
-  // A pipelined source gets several requests at once, and keeps one slot of its pipeline for the next range.
+  // Send several requests at once to a source with `pause`, which is a node's P2P port. Leave one of its
+  // `PIPELINE_DEPTH` requests for the next range.
   const requestsMax = source.pause ? PIPELINE_DEPTH - 1 : 1
   while (wanted.size > 0) {
     const hashes = [...wanted.values()].slice(0, requestsMax * CODES_MAX)

@@ -1,6 +1,7 @@
 /**
- * Finds the block of a state dump by its state root, among the headers that a replica has from the feed. A dump
- * need not name its block: all blocks with the same root have the same state.
+ * Finds the block of a state dump, the export of a node's state that `drover state import` loads. It searches
+ * for the dump's state root among the headers that a replica has from the feed. A dump need not name its
+ * block: all blocks with the same root have the same state.
  */
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { equalBytes, toHex } from '#base/lib/bytes.ts'
@@ -44,9 +45,10 @@ export function findDumpBlock(store: Pick<Store, 'view'>, { root, accounts, slot
 }
 
 /**
- * Returns the range of blocks at which a dump can be used, and the newest block that is unlikely to be
- * reorged out. A replica needs the dump's header and every later change, and cannot mix the dump with newer
- * synced state.
+ * Returns the range of blocks at which a dump can be used (`oldest` to `head`), and the newest block that is
+ * unlikely to be reorged out (`settled`). The replica must have the header of the dump's block, and every
+ * state change since. If state sync has begun, the dump must not be older than the block at which it began
+ * either.
  */
 function usableBlocks(storeView: StoreView) {
   const oldest = Math.max(

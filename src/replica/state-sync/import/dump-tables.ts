@@ -23,7 +23,7 @@ type Fields = Readonly<Record<string, unknown>>
 /** Decodes a row from its key and value. Returns undefined if the value is malformed. */
 type Decode<T> = (key: Uint8Array, value: unknown) => T | undefined
 
-/** Reads the rows of one table in order, holding one piece of a file in memory. */
+/** Reads the rows of one table in order. It holds only one *piece* in memory, about a megabyte of a file. */
 export class TableReader<T> {
   readonly #files: readonly DumpFile[]
   readonly #decode: Decode<T>

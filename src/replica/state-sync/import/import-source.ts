@@ -1,6 +1,7 @@
 /**
- * State sync source that reads a dump which `drover state import` has verified. The syncer treats it like any
- * other source, so the replica keeps serving, resumes after a kill, and passes the state on to other replicas.
+ * State sync source that reads a *dump*: an export of a node's state, which `drover state import` has loaded
+ * into a separate staging database and verified against a state root. State sync treats it like any other
+ * source, so the replica keeps serving, resumes after a kill, and passes the state on to other replicas.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -14,7 +15,9 @@ import type { Store } from '#store/store.ts'
 import type { SourceCandidate } from '#replica/state-sync/source.ts'
 import { withSyncedState } from '#replica/state-sync/store-reads.ts'
 
-/** Packs in one range (1 MB). */
+/**
+ * The most packs (database rows of consecutive accounts and slots) in one range: 512 × 1,900 bytes ≈ 1 MB.
+ */
 const PACKS_MAX = 512
 
 /** The database in which `drover state import` leaves a verified dump for the replica. */
@@ -35,8 +38,8 @@ export function markVerified(staging: KeyValue, block: BlockRef): void {
 }
 
 /**
- * Returns true if a dump of `block` can still be used: the store has every change since that block, and the block is
- * canonical or above the head. A dump without a block has not been verified.
+ * Returns true if a dump of `block` can still be used: the store has every state change since that block, and
+ * the block is canonical or above the head. `block` is undefined for a dump that has not been verified.
  *
  * @throws Fault state-sync/not-ready
  */

@@ -1,9 +1,11 @@
 /**
- * Converts a state dump into a staging database in the format of the synced state, and computes its state root.
- * No replica reads that database until the root has been matched to a header (import-source.ts).
+ * Loads a *dump*, an export of a node's state in three tables, into a separate *staging* database, and
+ * computes its state root. That database has the format in which state sync stores its download. No replica
+ * reads it until the root has been matched to a header (import-source.ts).
  *
- * The codes are stored first. Accounts and slots are then merged in key order and appended in ranges. After
- * each write, the position in each table is recorded, so a killed import repeats at most one range.
+ * The bytecode is stored first. Accounts and slots (*entries*) are then merged in key order and appended in
+ * ranges. After each write, the position in each table is recorded, so a killed import repeats at most one
+ * range.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#ethereum/chain/codec/rlp.ts'
@@ -37,11 +39,16 @@ import {
 
 /** Accounts and slots in one transaction. */
 const RANGE_ENTRIES = 16_384
-/** Packs that are read at once while the state root is computed. */
+/**
+ * The packs (database rows of consecutive entries) that are read at once while the state root is computed.
+ */
 const PACKS_AT_ONCE = 256
 const POSITIONS_KEY = utf8('dump positions')
 const ROOT_KEY = utf8('dump root')
-/** The placeholder in the sync marker until the dump's block is known. It is on no chain. */
+/**
+ * Until the dump's block is known, the database's progress row (the sync marker) names this block, which is
+ * on no chain.
+ */
 const NO_BLOCK = { number: 0, hash: toHex(FIRST_KEY) as BlockHash }
 
 export interface StagingDeps {

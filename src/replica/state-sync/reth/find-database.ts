@@ -5,7 +5,8 @@ import { type MdbxFile, readCommit } from './mdbx.ts'
 import { hasBlock, readCheckpoint } from './tables.ts'
 
 /**
- * The attempts to probe a file. A probe reads only a few pages, so a commit of reth rarely overlaps even one.
+ * The attempts to read a file's genesis and newest block. An attempt fails if reth commits meanwhile, which
+ * is rare, because it reads only a few pages.
  */
 const ATTEMPTS_MAX = 8
 

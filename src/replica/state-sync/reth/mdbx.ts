@@ -1,11 +1,16 @@
 /**
- * Reads an MDBX file while another process writes it, with positioned reads alone: no lock and no reader slot.
+ * Reads an MDBX file, such as reth's database, while another process writes it. It uses positioned reads
+ * alone: it takes no lock, and does not register as a reader.
  *
- * MDBX copies on write, so the pages of the newest commit stay intact until a later commit exists. A read is therefore
- * exact if the newest meta page is the same before and after it. Otherwise its result, or its error, is discarded.
+ * The file consists of pages that form B+ trees, and a *node* here is one entry of a page. Three *meta pages*
+ * at the start of the file point to the trees of the latest commits.
  *
- * The file is not trusted: every offset is checked, keys must ascend, and a read visits a bounded number of pages.
- * Pages have no checksums, so a damaged value goes unnoticed here.
+ * MDBX copies on write, so the pages of the newest commit stay intact until a later commit exists. A read is
+ * therefore exact if the newest meta page is the same before and after it. Otherwise its result, or its
+ * error, is discarded.
+ *
+ * The file is not trusted: every offset is checked, keys must ascend, and a read visits a bounded number of
+ * pages. Pages have no checksums, so a damaged value goes unnoticed here.
  */
 import { compareBytes, equalBytes, fromHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -30,8 +35,8 @@ const DEPTH_MAX = 32
  */
 const PAGES_MAX = 8_192
 /**
- * The most adjacent pages that are read at once. A direct read has no read-ahead, and costs about as much CPU
- * time for this many pages as for a few.
+ * The most adjacent pages that are read at once. Reads bypass the page cache, so the kernel does not read
+ * ahead, and one read costs about as much CPU time for this many pages as for a few.
  */
 const ADJACENT_PAGES_MAX = 32
 /** The maximum size of a value, which is far more than the largest contract. */
@@ -204,8 +209,9 @@ export class Cursor {
   }
 
   /**
-   * Opens a cursor whose keys are the values of the current row, from `from` on, in a table with duplicates. They are
-   * stored in a nested tree or page, unless there is only one.
+   * Opens a cursor over the values of the current row, from `from` on, in a table that allows several values
+   * (*duplicates*) for one key. They are the cursor's keys, because MDBX stores them as the keys of a nested
+   * tree or page, unless there is only one.
    */
   duplicates(from: Uint8Array): Pick<Cursor, 'key' | 'next'> {
     const value = this.value()

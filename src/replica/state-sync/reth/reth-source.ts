@@ -1,7 +1,12 @@
 /**
- * State sync source that reads the database file of a reth on this machine, while reth runs (docs/internals/replica.md).
- * Its ranges have no proofs, so it first stages the whole state (stage-state.ts), and yields nothing until that has
- * the state root of a header from the feed. Bytecode is checked against its hash, and is not staged.
+ * State sync source that reads the database file of a reth on this machine, while reth runs
+ * (docs/internals/replica.md). What it reads has no proofs, so it works in three phases:
+ *
+ * 1. *Copying* stages the whole state, which means storing it where it is not served (stage-state.ts).
+ * 2. *Hashing* compares the root of the staged state with that of a header from the feed.
+ * 3. *Loading* yields the verified state in ranges, which state sync stores like those of any source.
+ *
+ * Bytecode is checked against its hash, and is not staged.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
@@ -38,7 +43,10 @@ const WAIT_INTERVAL_MS = 250
 const WAIT_MS_MAX = 180_000
 /** Complete copies with a wrong root before the source gives up. Each may take hours. */
 const COPIES_MAX = 2
-/** Staged packs are freed after this many ranges, because each commit waits for the disk. */
+/**
+ * The staged rows that have been loaded are freed only after this many ranges, because each commit waits for
+ * the disk.
+ */
 const RANGES_PER_RELEASE = 8
 const LOG_EVERY_MS = 30_000
 /** Roughly the share of the time that each phase takes. */
@@ -84,8 +92,9 @@ export class RethSource {
   }
 
   /**
-   * Returns the candidate, or undefined if there is no database or the state is complete. It also updates the shared
-   * status, by which the replicas elect the one that reads.
+   * Returns the database as a candidate source, or undefined if there is no database or the state is
+   * complete. It also publishes this replica's progress. The replicas elect one of them to read the database,
+   * and prefer the one that has copied the most.
    *
    * @param isWanted returns false once another replica has been elected
    */
@@ -136,8 +145,9 @@ export class RethSource {
         report()
         await pause()
 
-        // Free the staged packs that have been loaded. That is safe only once a range has been stored: from then on,
-        // a reorg of `readAt` discards the staged state together with the sync marker.
+        // Free the staged rows that have been loaded. That is safe only once a range has been stored. From
+        // then on, a reorg of `readAt` restarts state sync and discards all staged state, so the freed rows
+        // are never needed again.
         loaded++
         if (loaded % RANGES_PER_RELEASE === 0) releaseStagedBelow(copy, from)
         yield { ...readStagedRange(copy, from), readAt }
@@ -185,8 +195,9 @@ export class RethSource {
   }
 
   /**
-   * Pins the block at which the staged state is checked, while the store's rows at that block are being
-   * copied. That may take longer than any state history window.
+   * Keeps the applier from pruning the state of the block against whose root the staged state is checked. The
+   * check begins by copying the store's rows at that block (its `overlay` phase), which may take longer than
+   * the store keeps state history.
    */
   #pinHistory(): void {
     const { copy, sharedStatus } = this.#deps

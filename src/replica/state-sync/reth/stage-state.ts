@@ -1,6 +1,13 @@
 /**
- * Builds the staged state (store/base-state/staged-state.ts) from reth's database, one short step at a time. Each step
- * starts from what is stored, so a kill, a reorg or a restart of the node can come between any two.
+ * Builds the staged state (store/base-state/staged-state.ts) from reth's database.
+ *
+ * First, ranges of keys are copied, each at whatever block reth has reached. Then comes the *check* against
+ * the state root of one block. The store has a row for every key that blocks have changed, so its rows at
+ * that block are copied into an *overlay*, which corrects the ranges. Finally, ranges and overlay are hashed
+ * together.
+ *
+ * The work is done in short steps. Each starts from what is stored, so a kill, a reorg or a restart of the
+ * node can come between any two.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -82,8 +89,8 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
   if (check.phase === 'hashing') return hashStagedRange(copy, check) ? MOVED : { kind: 'mismatch', block }
 
   // Copy the store's rows at the check's block into the overlay. They undo the changes of later blocks, so
-  // the blocks of the ranges must still be canonical. The check's block must not be pruned either: the source
-  // pins it, but a restart releases the pin for a while.
+  // the blocks of the ranges must still be canonical. The state of the check's block must not be pruned
+  // either. reth-source.ts prevents that, except for a while after a restart.
   const rows = withSyncedState(store, (storeView) => {
     const isCanonical = [block, readAt ?? block].every((one) => hasApplied(storeView, one))
     if (!isCanonical || block.number < storeView.historyFrom) return undefined
@@ -96,9 +103,11 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
 }
 
 /**
- * Starts the check at a block that is unlikely to be reorged out, even if the ranges are newer: the store has
- * the previous value of every key that has changed since. Cleared storage cannot be restored, so if a block
- * in between may have cleared any, the check uses the block of the last range.
+ * Chooses the block against whose state root the ranges are checked, and starts the check. It prefers a block
+ * that is unlikely to be reorged out, even if the ranges are newer, because the store has the previous value
+ * of every key that has changed since. The store cannot restore a contract's storage that a block has
+ * cleared, however. So if a block in between may have done that, the check uses `readAt`, the block of the
+ * last range.
  */
 function beginCheck(readAt: BlockRef, { store, copy }: StagingDeps): void {
   const header = withSyncedState(store, (storeView) => {
@@ -111,8 +120,11 @@ function beginCheck(readAt: BlockRef, { store, copy }: StagingDeps): void {
 }
 
 /**
- * Returns the block of the store's chain at which a commit's state was written, or why there is none. The store must
- * have every change since the last block that is fully written, because these changes correct the rows.
+ * Returns the block of the store's chain whose state a commit of reth's database has, or else the reason why
+ * the commit cannot be used now. reth may have written only some changes of its newest blocks. The store's
+ * rows correct that, so the store must have every change after the last block that reth has written in full.
+ *
+ * @param since the block at which state sync began. The store has every change since then
  */
 export function blockOfCommit(commit: Commit, storeView: StoreView, since: BlockRef): BlockRef | string {
   const { number, written, isSyncing } = readCheckpoint(commit)

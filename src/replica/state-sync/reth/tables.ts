@@ -2,6 +2,10 @@
  * Decodes the tables of reth's database that hold the hashed state, and those that record the block of that
  * state. They are the same in reth 1 and 2, with either storage layout. Every function throws the Faults of
  * mdbx.ts.
+ *
+ * reth processes blocks in *stages*, of which `Finish` is the last, and each stage's *checkpoint* is the
+ * block that it has reached. With *partial persistence*, reth writes only some state changes of its newest
+ * blocks.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
@@ -18,7 +22,10 @@ import {
 import { encodeAccount } from '#store/rows/rows.ts'
 import { type Commit, damaged, unknownFormat } from './mdbx.ts'
 
-/** The stages that write the state. In a staged sync or an unwind, they are ahead of `Finish`. */
+/**
+ * The stages that write the state. Their checkpoints differ from that of `Finish` while reth syncs or unwinds
+ * stage by stage.
+ */
 const STATE_STAGES = ['Execution', 'AccountHashing', 'StorageHashing']
 /** The variant of a checkpoint's details that partial persistence adds to `Finish`. */
 const FINISH_DETAILS = 7
@@ -70,7 +77,8 @@ export function hasBlock(commit: Commit, { hash }: Pick<BlockRef, 'hash'>): bool
 }
 
 /**
- * Reads the accounts and slots from the key `from` on, in the order of state sync.
+ * Reads the accounts and slots from the key `from` on, in the order of state sync: accounts by their hashes,
+ * each followed by its slots.
  *
  * @param isFull returns true to end the range, given its number of entries so far. It is not called before
  * the first entry

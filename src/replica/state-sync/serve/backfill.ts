@@ -1,7 +1,9 @@
 /**
- * Serves ranges of stored blocks to replicas that backfill, whether this replica has them from the feed or from its own
- * backfill. All callers share one duty cycle. Every response also reports which blocks the store has, and
- * whether this replica is the one that fetches from the node (replica/backfill/peer-blocks.ts).
+ * Serves ranges of stored blocks to replicas that *backfill*, which means that they download the old blocks
+ * that they lack. All callers share one duty cycle.
+ *
+ * If no replica has a block, they elect one that fetches it from the node (replica/backfill/peer-blocks.ts).
+ * Every response therefore also reports which blocks the store has, and this replica's part in that election.
  */
 import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -17,7 +19,10 @@ const WAITING_MAX = 4
 
 export interface BlockServerDeps {
   readonly store: Pick<Store, 'view'>
-  /** Returns this replica's rank and claim in the election. */
+  /**
+   * Returns this replica's `rank`, which breaks ties in the election, and its `claim`: whether it is a
+   * candidate, is fetching from the node, or neither.
+   */
   readonly election: () => Pick<BlockResponse, 'rank' | 'claim'>
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
 }
@@ -34,7 +39,8 @@ export function createBlockServer(
   let resumeMs = Number.NEGATIVE_INFINITY
 
   const respond = ({ newest, count }: BlockRange): BlockResponse => {
-    // Read the claim before the store, so that a response without the claim covers all blocks fetched under it.
+    // Read the claim before the store. A response which says that this replica has stopped fetching then
+    // includes all blocks that it has fetched.
     const own = election()
     return withView(store, (view) => {
       // A store that cannot serve blocks reports the empty range from 1 to 0.

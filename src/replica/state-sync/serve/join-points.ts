@@ -1,7 +1,10 @@
 /**
- * Maintains a join point: the feed position and metadata from which a new replica can start
- * (store/base-state/join-point.ts). A candidate stays in memory until its head is finalized. It then replaces
- * the offered join point, which is stored with the synced state. An on-demand replica takes one at the head instead.
+ * Maintains the join point that this replica offers: a feed position from which a new replica can start, with
+ * the head and the state of fork choice at that position (store/base-state/join-point.ts).
+ *
+ * The replica captures a *candidate* at its head, and keeps it in memory until that block is finalized. The
+ * candidate then replaces the offered join point, which is stored in the database of state sync. An on-demand
+ * replica does not wait for finality, and asks for a join point at the head instead.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { Backoff } from '#base/lib/backoff.ts'
@@ -72,7 +75,9 @@ function hasStayed({ number, hash }: BlockRef, storeView: StoreView): boolean {
 }
 
 /**
- * Returns the encoded join point at the head, with the verified head and whether the head has trusted rules.
+ * Returns the encoded join point at the head, for an on-demand replica. The result also has the highest block
+ * up to which every block is proven (`verified`), and whether the head lacks trusted rules.
+ *
  * @throws Fault state-sync/not-ready
  */
 export function headPoint(storeView: StoreView): {

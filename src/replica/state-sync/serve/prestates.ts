@@ -1,7 +1,8 @@
 /**
- * Serves a master the prestate of a block (the state that it reads) when the master's node has
- * pruned that state. The master is some blocks ahead of this store, possibly on another branch, so the state
- * changes of the most recently requested blocks are cached.
+ * Serves a master the *prestate* of a block, the state that the block reads, when the master's node has
+ * pruned that state. This replica executes the block to find out what it reads. The master may be some blocks
+ * ahead of this store, possibly on another branch, so the state changes of the most recently requested blocks
+ * are cached.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { blockFromRlp } from '#ethereum/chain/block/block-rlp.ts'
@@ -33,15 +34,17 @@ export function createPrestateHandler(store: Pick<Store, 'view'>): NonNullable<S
       const mark = storeView.stateSyncMarker()
       const { repairedAt } = storeView
 
-      // Refuse while masters differ about a block, because this store's state may then be wrong. No state root checks
-      // a frame that is built on a prestate, and the master may be the first of a new generation.
+      // Refuse while two masters have published different deltas for a block, because this store's state may
+      // then be wrong. The error would go unnoticed, because no state root checks a frame that is built on a
+      // prestate. It could even spread to a new generation, if this master is the first to write one.
       if (hasMismatch(storeView)) return { rows: [] }
       requireTrusted(storeView)
       if (storeView.catchingUpTo !== undefined || !(mark ?? storeView.baseMarker()))
         throw notReady('replica has no synced state for its chain')
       if (storeView.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
 
-      // Discard the cached changes after a repair, because they were computed from state that may have been wrong.
+      // Discard the cached changes if the store's state has been found wrong, or has been repaired, since
+      // they were computed.
       if (recentRepairedAt !== repairedAt) recent.clear()
       recentRepairedAt = repairedAt
 

@@ -1,6 +1,11 @@
 /**
- * Serves state sync requests from other members: ranges, bytecode, prestates and join points.
- * Each response is one short read.
+ * Serves the requests with which other members get state from this replica. Each response is one short read.
+ *
+ * - `range`: accounts and slots from the copy of the full state that this replica has downloaded.
+ * - `rows`: the store's own rows, which have the keys that blocks have changed since.
+ * - `codes`, `trieNodes` and `slotCount`: bytecode, nodes of the state trie, and a contract's estimated size.
+ * - `prestate`: the state that a block reads, for a master whose node has pruned it.
+ * - `joinPoint` and `headPoint`: a join point at a finalized block, or at the head.
  */
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import type { Exchange } from '#cluster/net/exchange.ts'
@@ -21,7 +26,10 @@ import { createPrestateHandler } from './prestates.ts'
 import type { RejoinProgress } from '#store/progress/shared-status.ts'
 import { readTrieNodes } from '#store/trie/read-nodes.ts'
 
-/** Packs in one response to a member (240 KB). */
+/**
+ * The most packs (database rows of consecutive accounts and slots) in one response: 128 × 1,900 bytes ≈ 240
+ * KB.
+ */
 const PACKS_MAX = 128
 /** Changed accounts and slots in one response to a member. */
 const ROWS_MAX = 4_096
@@ -38,6 +46,7 @@ export function createStateServer(
   }: {
     /** Returns true while this replica's own state sync has no usable source. */
     readonly hasNoSource?: () => boolean
+    /** Returns how far the store has read a feed that has lost records, while it tries to rejoin that feed. */
     readonly rejoinProgress?: () => RejoinProgress
     /** The handlers of further requests, such as those for blocks and snapshots. */
     readonly extraHandlers?: StateHandlers | undefined
@@ -52,8 +61,8 @@ export function createStateServer(
           if (!isKey(from)) throw malformed()
           requireTrusted(storeView)
 
-          // Read the marker again in this transaction, because the syncer may have written since the view
-          // read it.
+          // Read the download's progress again in this transaction, because state sync may have written since
+          // the store's view was opened.
           const mark = readSyncMarker(tx)
           if (mark === undefined || !isValidFor(mark, storeView))
             throw notReady('synced state changed during the request')
@@ -100,8 +109,9 @@ export function createStateServer(
 
         const found = readTrieNodes(storeView, request)
         if ('reason' in found) throw notReady(found.reason)
-        // Refuse if this store has not rejoined a truncated feed whose head is at the same block. The master
-        // would take the nodes for the feed's state, but a store with that state would have rejoined by now.
+        // Refuse if the feed has lost records, and the store has not rejoined it although the heads of both
+        // are at the requested height. A store with the feed's state at that block would have rejoined by
+        // now. So this store's state differs, and the master would mistake its trie nodes for the feed's.
         if (request.block.number === found.head && rejoinProgress?.().feedHead === found.head)
           throw notReady('replica has not rejoined the feed, which has lost records')
         return found

@@ -1,8 +1,9 @@
 /**
- * State sync source that reads from a node over snap/1 while its chain keeps growing. Each page
- * of accounts is read with all its storage at one block. If the node prunes that block's state first, the
- * next page starts at the key reached so far, possibly inside a contract, at a newer block. Unlike geth's
- * snap sync, there is no trie healing.
+ * State sync source that reads from a node over snap/1 while its chain keeps growing. Each *page* of
+ * accounts, which is one response of the node, is read with all its storage at one block. If the node prunes
+ * that block's state first, the next page starts at the key reached so far, possibly inside a contract, at a
+ * newer block. Unlike geth's snap sync, it needs no trie healing, because the store has its own row for every
+ * key that has changed meanwhile.
  */
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import { rlpStrings } from '#ethereum/chain/codec/rlp-fields.ts'

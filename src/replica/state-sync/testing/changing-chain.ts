@@ -15,7 +15,10 @@ import type { Prng } from '#base/lib/prng.ts'
 import { createChainBuilder, makeAddress, withoutPreimages } from '#store/testing/frame-builder.ts'
 import type { ServedState } from '#ethereum/devp2p/testing/snap-node.ts'
 
-/** The number of slots that each account can have. The first account's slots span several packs. */
+/**
+ * The number of slots that each account can have. The first account has so many that state sync stores them
+ * in several database rows.
+ */
 const SLOT_CAPACITIES = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]
 const CODES = [0, 0, 1, 23, 24, 2_500].map((length) => new Uint8Array(length).fill(7))
 const ADDRESSES = SLOT_CAPACITIES.map((_, i) => makeAddress(i + 1))

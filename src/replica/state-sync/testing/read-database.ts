@@ -10,7 +10,10 @@ import { type Commit, readCommit } from '#replica/state-sync/reth/mdbx.ts'
 import { readCheckpoint, readCode, readStateRange } from '#replica/state-sync/reth/tables.ts'
 import { fileOf } from './reth-database.ts'
 
-/** Reads the checkpoint and the state in ranges of `entriesMax`. `root` is undefined if a code is missing or wrong. */
+/**
+ * Reads the block that the database has reached, and its state in ranges of `entriesMax` accounts and slots.
+ * The resulting state `root` is undefined if a code is missing or wrong.
+ */
 export function readDatabase(image: Uint8Array, entriesMax: number) {
   const file = fileOf(() => image)
   const read = <T>(reader: (commit: Commit) => T): T =>

@@ -1,4 +1,7 @@
-/** Writes the state of a test block as reth would store it, in an MDBX file with tiny pages. */
+/**
+ * Writes the state of a test block as reth would store it, in an MDBX file with tiny pages. A *node* here is
+ * one entry of a page, and *duplicates* are several values under one key.
+ */
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, compareBytes, concatBytes, fromHex, trimZeros, utf8 } from '#base/lib/bytes.ts'
 import type { MdbxFile } from '#replica/state-sync/reth/mdbx.ts'
@@ -8,8 +11,8 @@ export const PAGE_BYTES = 512
 const HEADER_BYTES = 20
 const META_PAGES = 3
 /**
- * The longest value that is stored in its node. A longer one gets pages of its own, and longer duplicates a
- * tree.
+ * The longest value that is stored in its node. A longer one gets pages of its own, and longer duplicates get
+ * a nested tree.
  */
 const INLINE_BYTES_MAX = 200
 const PageFlag = { branch: 1, leaf: 2, large: 4, nested: 0x40 }
@@ -25,13 +28,13 @@ interface Node {
 }
 
 export interface DatabaseContent {
-  /** The database's chain, up to the block that `Finish` names. */
+  /** The database's chain, up to the block that reth's last sync stage, `Finish`, has reached. */
   readonly chain: readonly TestBlock[]
   /** The block whose state the tables have. Default: the last. */
   readonly state?: TestBlock
-  /** The last block that is fully written, with partial persistence. */
+  /** The last block whose state changes are all written, if reth has written only some of the later ones. */
   readonly written?: number
-  /** The block that the other stages have reached, in a staged sync. */
+  /** The block that the stages before `Finish` have reached, if reth is syncing stage by stage. */
   readonly executed?: number
   readonly commitId?: number
 }

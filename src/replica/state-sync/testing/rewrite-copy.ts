@@ -1,4 +1,7 @@
-/** Alters complete synced state in place, as if it had come from a source with wrong values. */
+/**
+ * Alters the complete copy of the state that state sync has downloaded, as if it had come from a source with
+ * wrong values.
+ */
 import { assert } from '#base/lib/assert.ts'
 import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { compareEntries, END_KEY, type Entry, FIRST_KEY } from '#store/base-state/entries.ts'

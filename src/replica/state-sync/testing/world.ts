@@ -121,7 +121,10 @@ export class World {
   }
 }
 
-/** A store that follows the world's chain, with its syncer, state server and trie builder. */
+/**
+ * A store that follows the world's chain, with the tasks that download the full state (the *syncer*), serve
+ * it to other replicas, and build its trie.
+ */
 export class Replica {
   readonly warnings: string[] = []
   readonly copy: KeyValue
@@ -242,8 +245,10 @@ export class Replica {
   }
 
   /**
-   * Advances time until the repair marker has this `verdict`, and then checks the state. While it waits for
-   * `trusted`, it also adds a block about every second and checks the state after each.
+   * Advances time until the store's diagnosis of its state is `wanted`, and then checks the state. The
+   * diagnosis is `trusted`, `wrongBase` (the downloaded copy is suspected) or `wrongRows` (the store's own
+   * rows are). While it waits for `trusted`, it also adds a block about every second and checks the state
+   * after each.
    */
   async untilVerdict(wanted: RepairMarker['verdict']): Promise<void> {
     for (let ticks = 1; this.#verdict() !== wanted; ticks++) {

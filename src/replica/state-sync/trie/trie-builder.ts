@@ -1,10 +1,13 @@
 /**
- * The trie builder: drives the build of a store's state trie in the background, on the applier's thread,
- * in steps of a few milliseconds between blocks. The store keeps the build's cursor, so a kill costs one step.
+ * The trie builder: drives the build of a store's state trie in the background, on the applier's thread, in
+ * steps of a few milliseconds between blocks. The store keeps the build's cursor, so a kill costs one step.
+ * If the store is based on a snapshot that includes a trie, that trie is *imported*, which saves most of the
+ * build.
  *
- * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's,
- * the replica serves no state, discards the whole copy, and has its sources fill it again. If that does not
- * help, the store itself is replaced.
+ * A store's state consists of its base state, usually the *copy* that state sync has downloaded, and its *own
+ * rows*, which blocks have written. The root of the finished trie verifies both. If it differs from the
+ * header's, the replica serves no state and *repairs* it: it discards the whole copy, and state sync
+ * downloads it again. If that does not help, the store itself is replaced.
  */
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { isDiskShortage, type SpaceClaim } from '#base/io/storage/disk-floor.ts'
@@ -29,7 +32,8 @@ const STEP_MS = 5
 const STEP_LEAVES_MIN = 64
 const STEP_LEAVES_MAX = 8_192
 /**
- * The build's lowest duty cycle. It may exceed that of state sync, because the build loads only this machine.
+ * The build's lowest duty cycle. It may exceed that of state sync (`--sync-duty-cycle`), because the build
+ * loads only this machine.
  */
 const DUTY_CYCLE_PERCENT_MIN = 50
 const POLL_INTERVAL_MS = 250
@@ -39,8 +43,8 @@ const IDLE_INTERVAL_MS = 1_000
 const NO_STATE_GRACE_MS = 15_000
 const LOG_EVERY_MS = 30_000
 /**
- * The most times that the copy is replaced. After that, all sources are wrong or a block has written a wrong
- * value.
+ * The most times that the copy is replaced. If the root still differs after that, either all sources of the
+ * copy are wrong or a block has written a wrong value.
  */
 const REPAIR_ATTEMPTS_MAX = 2
 /** The reason to log for each way in which a build can show the copy to be wrong. */
@@ -198,8 +202,8 @@ class TrieBuilder {
       return
     }
 
-    // A store that is based on a snapshot gets one attempt, which replaces an imported trie. It must then wait for a
-    // newer snapshot to replace its chunks.
+    // A store that is based on a snapshot has no copy to discard. It gets one attempt, which rebuilds the
+    // trie in case the imported one was wrong. After that, it must wait for a newer snapshot.
     if (copy === undefined && verdict === 'wrongBase') return
 
     const discarded = copy && { copyNumberMin: copy.copyNumber + 1 }
@@ -228,7 +232,7 @@ class TrieBuilder {
   }
 
   /**
-   * Claims the disk space that the rest of the trie needs. A build that still waits for its state claims
+   * Reserves the disk space that the rest of the trie needs. A build that still waits for its state reserves
    * nothing, and neither does a repair, which reuses the space of the old rows.
    */
   #claimSpace(status: TrieStatus): void {
@@ -255,7 +259,10 @@ class TrieBuilder {
     }
   }
 
-  /** Starts over if the state is being copied again, or if a base state that did not match has been replaced. */
+  /**
+   * Restarts the build if state sync has begun a new copy, or if the base state has been replaced during a
+   * repair. A new base state also gets a new attempt at an import.
+   */
   #followBase(): void {
     const { store } = this.#deps
     const marker = withView(store, (storeView) => storeView.stateSyncMarker())
@@ -282,7 +289,10 @@ class TrieBuilder {
     log.info('state trie complete: its root matches the header', { block })
   }
 
-  /** Sets `trie/no-state` if the build is waiting for state, and no copy or snapshot has begun to arrive in time. */
+  /**
+   * Sets `trie/no-state` if the build is waiting for state, and no copy or snapshot has begun to arrive
+   * within `NO_STATE_GRACE_MS`. It does so at once if the options rule out both.
+   */
   #checkForState(isWaiting: boolean): void {
     const { store, clock } = this.#deps
     const lacksState =
@@ -293,7 +303,9 @@ class TrieBuilder {
     this.#conditions.set('trie/no-state', lacksState && (isLate || !this.#options.mayFindState))
   }
 
-  /** Sets the conditions that follow from the store's repair marker. */
+  /**
+   * Sets the conditions that report a state which does not match its root, from the diagnosis in the store.
+   */
   #reportRepairState(): void {
     const marker = withView(this.#deps.store, (storeView) => storeView.repairMarker())
     this.#conditions.set('trie/mismatch', !isTrusted(marker))

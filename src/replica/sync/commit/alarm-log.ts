@@ -7,7 +7,9 @@ import type { Logger } from '#base/io/logger.ts'
 import type { Alarm } from '#cluster/feed/fork-choice/effects.ts'
 import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 
-/** An alarm with the same code and producer is logged at most this often. */
+/**
+ * An alarm with the same code and producer (the master that wrote the record) is logged at most this often.
+ */
 const SAME_ALARM_EVERY_MS = 60_000
 /** The most pairs of code and producer whose last log line is remembered. */
 const REMEMBERED_MAX = 256

@@ -1,7 +1,8 @@
 /**
- * Tracks the node settings and fee suggestions that masters announce on the feed, and shares them with the RPC
- * threads. If nodes differ, the lowest limits and the highest fee apply, because every node accepts those.
- * Nothing expires while the feed is silent, so the settings outlast an outage of all masters.
+ * Tracks the nodes' RPC settings, such as their gas caps, and their suggested priority fees (*tips*), which
+ * masters announce on the feed. It shares them with the RPC threads. If nodes differ, the lowest limits and
+ * the highest fee apply, because every node accepts those. Nothing expires while the feed is silent, so the
+ * settings outlast an outage of all masters.
  */
 import { type ClientSettings, strictestSettings } from '#ethereum/chain/client-settings.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -66,7 +67,10 @@ export class AnnouncedSettings {
     }
   }
 
-  /** Updates the shared settings and fee suggestion from a heartbeat or head event. Ignores other records. */
+  /**
+   * Updates the shared settings and tip from a heartbeat, or from a master's report of a new head. Ignores
+   * other records.
+   */
   onRecord({ producer, body }: Pick<FeedRecord, 'producer' | 'body'>): void {
     if (body.kind !== 'heartbeat' && body.kind !== 'headEvent') return
 

@@ -1,6 +1,10 @@
 /**
- * Keeps earlier states of fork choice in the store, so that it can rejoin a trimmed feed that has lost its tail
- * (follow/rejoin.ts). They are rows of the side-chain table, which snapshots and join points include.
+ * Keeps *checkpoints*, earlier states of fork choice, in the store. If the feed loses its newest records, the
+ * store replays fork choice from a checkpoint before the loss (follow/rejoin.ts). It could not do so from the
+ * feed's start if that has been trimmed.
+ *
+ * Each checkpoint overwrites one of a few numbered *slots*. These are rows in the table of non-canonical
+ * frames, so snapshots and join points include them.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { FeedMachine } from '#cluster/feed/fork-choice/machine.ts'
@@ -57,7 +61,10 @@ export function readFeedCheckpoints(stored: Pick<StoreWriter, 'side'>): FeedChec
   })
 }
 
-/** Returns a change that writes the store's checkpoints back after a reset, or undefined if it has none. */
+/**
+ * Returns a change that writes the store's checkpoints back after the store has been reset to a newer block,
+ * or undefined if it has none.
+ */
 export function copyFeedCheckpoints(
   stored: Pick<StoreWriter, 'side'>,
 ): ((writer: StoreWriter) => void) | undefined {

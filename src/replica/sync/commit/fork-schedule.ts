@@ -2,12 +2,13 @@
  * Tracks the hard forks that masters announce in their heartbeats, so that a replica has the rules of a fork
  * that was scheduled after its feed started.
  *
- * A fork counts while a live master announces it. It becomes permanent once that master's node has activated
- * it on the cluster's chain, unless the master announces it as unknown or untested.
+ * A fork counts while a live master announces it. It becomes *permanent* once that master's node has
+ * activated it on the cluster's chain, unless the master announces it as unknown or untested.
  *
- * If the masters' schedules differ from some time on, calls at later timestamps are forwarded until the chain
- * decides: a master whose node has followed the cluster's chain past that time overrules one whose node has
- * not.
+ * If the masters' schedules differ from some time on, the replica stores a *mismatch* at that time. This
+ * entry acts like an unknown fork, so calls at later timestamps are forwarded. A master can announce a
+ * mismatch too, if its node may have other rules than replicas. The chain settles the conflict: a master
+ * whose node has followed the cluster's chain past that time overrules one whose node has not.
  */
 import { firstDifference, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
 import { configText, UNNAMED_FORK_KEYS, withForks } from '#ethereum/chain/fork/later-forks.ts'
@@ -33,7 +34,10 @@ import type { Heartbeat } from '#cluster/feed/records/records.ts'
 export const MISSED_HEARTBEATS_MAX = 600
 /** The most forks that are stored. The oldest entries are dropped. */
 const FORKS_MAX = 1_024
-/** The `by` of the mismatch that a replica stores while the masters' schedules differ. */
+/**
+ * Each stored fork names the master that announced it in `by`. This is the `by` of the mismatch that a
+ * replica stores while the masters' schedules differ.
+ */
 const ALL_MASTERS = '*'
 /** The `by` of a fork that has become permanent, and so no longer depends on any master. */
 const PERMANENT = ''
@@ -128,7 +132,10 @@ export function createForkTracker(
   const isHeadWithoutRules = (): boolean =>
     withView(store, (storeView) => storeView.isWithoutRules(storeView.heads.head.number))
 
-  /** Returns the timestamps of the forks that the cluster's chain has passed, but that a master's schedule denies. */
+  /**
+   * Returns the timestamps of the forks that the cluster's chain has passed, but that a master's schedule
+   * denies. Each is a reason for a mismatch from that time on.
+   */
   const denials = (master: Master): number[] => {
     // Find the permanent forks that the master schedules for later, although its node has followed the chain past
     // their time.
@@ -138,15 +145,19 @@ export function createForkTracker(
       master.forks.some((fork) => fork.key === key && fork.at > master.followedTo)
     const times = passed.filter((fork) => isTimeFork(fork) && isDenied(fork)).map(({ at }) => at)
 
-    // Add a reached fork at which the master departs from the baseline, if its node has not followed the chain that
-    // far. Such a node is probably outdated, so its schedule must not cancel the fork.
+    // Also add the first time at which the master's schedule differs from the initial and permanent forks, if
+    // one of those forks activates then, the chain has reached it, and the master's node has not. Such a node
+    // is probably outdated, so its schedule must not cancel the fork.
     const at = firstDifference(configOf(master), configOf(baseline))
     const isFork = configOf(baseline).schedule.times.some((fork) => fork.at === at)
     const isOutdated = at !== undefined && isFork && master.followedTo < at && isReached(mismatchFrom(at))
     return isOutdated ? [...times, at] : times
   }
 
-  /** Returns the announcements that count, followed by a mismatch if they conflict. */
+  /**
+   * Returns the forks of all masters that are not overruled, followed by a mismatch if their schedules
+   * conflict.
+   */
   const announcements = (): StoredFork[] => {
     // Find each pair of masters whose schedules differ, and the timestamp from which they do.
     const live = [...masters.values()]
@@ -261,7 +272,8 @@ export function createForkTracker(
       )
       conditions.set('fork/no-rules', hasNoRules)
 
-      // `fork/passed` means that the masters have rules which this replica lacks, so wait for a report from them.
+      // `fork/passed` means that the masters have rules which this replica lacks. So do not set it before a
+      // heartbeat or a stored fork shows which rules they have.
       const hasNoReport = heartbeats === 0 && forks.length === 0
       setCondition('fork/passed', hasNoRules || hasNoReport ? undefined : reached[0])
       conditions.set('fork/schedules-differ', conflict !== undefined, conflict && { timestamp: conflict.at })

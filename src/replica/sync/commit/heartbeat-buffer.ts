@@ -1,7 +1,8 @@
 /**
- * Buffers heartbeats during catch-up before they update the fork schedule. A heartbeat proves that a fork has
- * activated only if its head is known to be canonical, so it waits until the preceding blocks are in the
- * batch.
+ * Buffers the masters' heartbeats while a store that is far behind applies blocks in batches. Heartbeats
+ * announce hard forks, and so update the store's fork schedule. A heartbeat proves that a fork has activated
+ * only if the head that it reports is known to be canonical, so it waits until the preceding blocks are in
+ * the batch.
  *
  * A change to the schedule is committed separately, before the head moves. A reader that sees the new head
  * therefore also sees the rules for that head, even after a kill.

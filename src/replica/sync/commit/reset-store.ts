@@ -1,6 +1,7 @@
 /**
- * Resets the store when the feed skips to a newer start block (a `rebase` record). Any key may have changed
- * in the gap, so all state is stale.
+ * Resets the store when the feed skips a gap and continues at a newer start block. Any key may have changed
+ * in the gap, so all state is stale. The feed's record for this is called `rebase`, and has nothing to do
+ * with rebasing a store on a newer snapshot.
  *
  * The first transaction writes the new start block, the feed position and the fork-choice state at that
  * position. If a replica is killed after that transaction, it finishes the reset at its next start.
@@ -32,11 +33,14 @@ export interface StoreReset {
   readonly rebase: Rebase
   readonly position: number
   readonly finality: { readonly safe: BlockRef; readonly finalized: BlockRef }
-  /** The encoded feed progress to store. */
+  /** The encoded state of fork choice after the record, with the record's position and hash. */
   readonly progress: Uint8Array
 }
 
-/** Captures the reset for a `rebase` record, which must be the last record that `machine` has processed. */
+/**
+ * Captures the reset for a `rebase` record, which must be the last record that fork choice (`machine`) has
+ * processed.
+ */
 export function planReset({ position, bytes }: LogRecord, rebase: Rebase, machine: FeedMachine): StoreReset {
   const heads = machine.heads()
   assert(heads !== undefined, 'a feed has heads after its generation record')
@@ -60,7 +64,8 @@ export function resetStore(
     position,
   })
 
-  // Read what must survive the reset. That includes the checkpoints, because the feed may lose this very record.
+  // Read what must survive the reset. That includes the checkpoints, the earlier states of fork choice from
+  // which the store recovers if the feed loses records. The feed may lose this very record.
   const storeView = store.view()
   const { sequence, compress } = storeView
   const start = { header: headerFromRlp(baseHeader), hashesBelow: startBlock.hashesBelow }

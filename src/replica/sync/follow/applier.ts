@@ -1,16 +1,20 @@
 /**
  * The applier: applies feed records to the store, as its only writer. Each record passes through fork choice
- * (docs/internals/fork-choice.md). The decisions are collected and written in one transaction, together with the
- * fork-choice state and the feed position. A kill at any point therefore loses nothing and applies nothing
- * twice, and a reorg is atomic.
+ * (docs/internals/fork-choice.md), which may *decide* to move the head or finality. The decisions are
+ * collected and written in one transaction, together with the fork-choice state and the feed position. A kill
+ * at any point therefore loses nothing and applies nothing twice, and a reorg is atomic.
  *
- * A head change that is too large for one transaction is first stored as a plan and then carried out in
- * several, while nothing is served (commit-writer.ts). Records that decide nothing are not written: after a
- * restart they are read again, with the same result. A failed transaction leaves the applier unchanged and
- * can be retried.
+ * A head change that is too large for one transaction is first stored as a *plan*, the list of blocks to undo
+ * and apply. It is then carried out in several transactions, while nothing is served (commit-writer.ts).
+ * Records that decide nothing are not written: after a restart they are read again, with the same result. A
+ * failed transaction leaves the applier unchanged and can be retried.
  *
- * The applier never chooses a head itself. It halts at a decision whose frame fails verification, and then
- * keeps reading without writing for as long as a reorg can still remove that frame.
+ * The applier never chooses a head itself, but it can delay one in two ways:
+ *
+ * - It *holds back* a head that is lower than the store's for up to two block times, in case a higher one
+ *   follows.
+ * - It *halts* at a decision whose frame fails verification. It then keeps reading without writing, for as
+ *   long as a reorg can still remove that frame.
  */
 import { type HeadMove, MOVE_BLOCKS_MAX, RETAINED_MOVES_MAX } from '#ethereum/chain/block/head-move.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -106,12 +110,18 @@ export class Applier {
   #pending = new PendingHeadChange()
   /** An estimate of the rows that `#pending` writes. */
   #pendingRows = 0
-  /** True if finality has moved, or a mismatch must be stored. */
+  /**
+   * True if finality has moved, or if fork choice has found that two masters differ about a block, which must
+   * be stored.
+   */
   #mustCommit = false
 
-  /** Heads for the next `moved`. */
+  /** The heads that have been decided since the RPC threads were last notified. */
   #decided: HeadContext[] = []
-  /** Moves for the next `moved`. Moves to a held-back head wait until that head is committed. */
+  /**
+   * The head moves since the RPC threads were last notified. Moves to a held-back head wait until that head
+   * is committed.
+   */
   readonly #moves = new HeadMoveQueue()
 
   /** Set while the decided chain contains a frame that has failed verification. */
@@ -253,8 +263,8 @@ export class Applier {
   }
 
   /**
-   * Runs one small compaction step (compaction.ts). Call it when no record is waiting. Returns true while
-   * there is more to do.
+   * Runs one small step of upkeep, such as indexing logs or pruning history (compaction.ts). Call it when no
+   * record is waiting. Returns true while there is more to do.
    */
   compact(): boolean {
     assert(!this.#writer.hasPlan(), 'compaction does not run during a multi-transaction commit')
@@ -267,8 +277,9 @@ export class Applier {
   }
 
   /**
-   * Commits a change that moves no head. Returns false if the store cannot be written now. The commit may use
-   * the disk's reserve, so a task that adds data must itself check that enough disk space is free.
+   * Commits a change that moves no head. Returns false if the store cannot be written now. The commit is
+   * allowed even if less than `--min-free-disk` is free, so a task that adds data must itself check the free
+   * space.
    */
   tryCommit(change: (writer: StoreWriter) => void): boolean {
     if (!this.canCommit()) return false

@@ -1,6 +1,7 @@
 /**
- * The block history window: how far behind the head a store has blocks, receipts and logs. Pruning deletes what has
- * left the window, and a restore or backfill fills it. It always covers the state history and the finalized block.
+ * The block history window: how far behind the head a store has blocks, receipts and logs. Pruning deletes
+ * what has left the window. Restoring a snapshot fills it, and so does *backfill*, the download of older
+ * blocks. It always covers the state history and the finalized block.
  */
 import type { Horizon } from '#base/lib/options.ts'
 import type { StoreView } from '#store/store-view.ts'
@@ -40,8 +41,9 @@ export function oldestWanted(window: Horizon, storeView: StoreView, store: Sized
     head + 1 - Math.ceil(((head + 1 - oldest) * limit) / Math.max(1, used))
   const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
 
-  // Go down at least to the blocks that a reset has retained. They count towards the size, but can be read only once
-  // the gap above them is closed.
+  // A store that was reset to a newer block keeps its earlier blocks hidden, until the gap above them is
+  // filled. They count towards the size all the same, so a size limit must not stop the filling before it
+  // reaches them.
   const bytesMax = sizeLimitOf(window)
   const belowGap = storeView.retainedTo() ?? Number.POSITIVE_INFINITY
 

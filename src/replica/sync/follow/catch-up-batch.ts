@@ -1,7 +1,8 @@
 /**
- * Applies one batch of finalized blocks during catch-up (catch-up.ts). Every record still passes through fork
- * choice and the side-chain store, as in the applier, but state is written in bulk and without history. Fork
- * schedules from heartbeats are stored before the blocks that need them.
+ * Applies one batch of finalized blocks during *catch-up*, which brings a store that is far behind close to
+ * the feed's end (catch-up.ts). As in the applier, every record passes through fork choice, and frames wait
+ * in the *side-chain store* until they are canonical. However, state is written in bulk and without history.
+ * The forks that heartbeats announce are stored before the blocks that need them.
  */
 import type { Part } from '#ethereum/chain/part.ts'
 import { trimFrame } from '#store/rows/trim-frame.ts'
@@ -42,7 +43,9 @@ export class CatchUpBatch {
   readonly #deps: CatchUpBatchDeps
   readonly #start: StartingPoint
   readonly #stepMachine: AnnouncingStep
-  /** The target block of an earlier run that was interrupted. */
+  /**
+   * The block at which a batch was to end that a kill has interrupted. The store may have some of its writes.
+   */
   readonly #interruptedTarget: number | undefined
 
   readonly #bulk: BulkApply
@@ -51,8 +54,8 @@ export class CatchUpBatch {
   readonly #applied = new Map<BlockHash, { readonly number: number; readonly timestamp: number }>()
   readonly #heartbeats: HeartbeatBuffer
   /**
-   * Complete frames of this batch that are not applied yet: their metadata from the feed, and the prepared
-   * frame if a read-ahead thread has verified it.
+   * Complete frames of this batch that are not applied yet: their metadata from the feed (`named`), and the
+   * result of verifying and converting them to rows (`ready`), if a thread that reads ahead has done so.
    */
   readonly #frames = new Map<
     BlockHash,
@@ -83,12 +86,14 @@ export class CatchUpBatch {
   }
 
   /**
-   * Applies blocks from one entry of `finalized` to the next, until block `enough` or until the batch is
-   * full.
+   * Applies blocks from one entry of `finalized` to the next, until the block with the number `enough`, or
+   * until the batch has reached its memory limit.
    *
+   * @param finalized the feed positions at which the batch may end, each with the finalized block that is the
+   * head there
    * @returns the number of entries reached, or 0 if aborted, if a frame fails verification, or if the batch
-   *   does not match the state root. The head is then unchanged, and the applier reports a bad frame when it
-   *   reaches it.
+   * does not match the state root. The head is then unchanged, and the applier reports a bad frame when it
+   * reaches it.
    */
   async run(records: RecordStream, finalized: readonly FinalizedBlock[], enough: number): Promise<number> {
     assert(records.position() === this.#start.position, "a batch starts at the store's position")
@@ -210,7 +215,10 @@ export class CatchUpBatch {
     return prepareFrame(bytes, named, options, compress)
   }
 
-  /** Returns the part of the chain that the store holds. */
+  /**
+   * Returns the part of the chain that the store holds: the state, the blocks with their receipts and logs
+   * (`index`), or all.
+   */
   #holds(): Part {
     return this.#deps.store.identity()?.holds ?? 'all'
   }

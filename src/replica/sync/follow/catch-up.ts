@@ -3,13 +3,15 @@
  *
  * First, fork choice alone scans the remaining records, without decoding frames, for the positions at which
  * the head was a block that was never undone later. Blocks that are finalized and older than the state
- * history window need no history, so they are applied in batches (`Store.bulk`). Each batch ends at a point
- * where the store, the fork-choice state and the feed position agree. A read-ahead thread supplies the
- * records if there is one (reader.ts). The applier handles the remaining blocks. If the window has a size limit,
- * batches may also cover its older part, so that a long window does not delay the start.
+ * history window need no history, so they are applied in batches (`Store.bulk`). Each batch ends at one of
+ * those positions, where the store, the fork-choice state and the feed position agree. Another thread reads
+ * and verifies the records ahead, if there is one (reader.ts).
  *
- * A kill leaves the store either at the end of a batch, or marked with the target block of the interrupted
- * batch. In the second case the same blocks, or more, are applied again.
+ * The applier then applies the remaining blocks one by one, with history. That is slow, so if the window has
+ * a size limit, batches also cover its older part, and the replica starts with a shorter history.
+ *
+ * A kill leaves the store either at the end of a batch, or marked with the *target*, the block at which the
+ * interrupted batch was to end. In the second case the same blocks, or more, are applied again.
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
@@ -75,7 +77,8 @@ export async function catchUp(
   finishPlannedCommit(options, deps)
   store.dropAboveHead()
 
-  // Rejoin a feed that has lost records. A store with half a batch cannot, because it needs those very records.
+  // Rejoin a feed that has lost records which the store has applied. A store with half a batch cannot,
+  // because it needs those very records to complete the batch.
   const interrupted = interruptedTarget(deps)
   if (deps.rejoin !== undefined && (await isAheadOfFeed(store, feed))) {
     if (interrupted !== undefined) throw incompleteBatch(interrupted)
@@ -102,7 +105,8 @@ export async function catchUp(
   if (scan.reset !== undefined) await skipTo(scan.reset, found.position, deps, signal)
   if (signal.aborted) return readStartingPoint(store)
 
-  // Leave a few blocks to the applier, unless an interrupted batch must be completed. A reset has discarded that batch.
+  // Leave the blocks to the applier if there are fewer than `blocksMin`, unless an interrupted batch must be
+  // completed. If the store has just been reset, that batch is gone.
   const resumeTarget = scan.reset === undefined ? interrupted : undefined
   const start = readStartingPoint(store)
   const { head } = start.heads
@@ -121,8 +125,9 @@ export async function catchUp(
 }
 
 /**
- * Skips to a `rebase` record and resets the store. The blocks before it are discarded, but the forks that
- * heartbeats announced there still count.
+ * Skips to a `rebase` record, with which the feed continues at a newer start block after a gap, and resets
+ * the store to that block. The blocks before it are discarded, but the forks that heartbeats announced there
+ * still count.
  */
 async function skipTo(
   reset: StoreReset,
@@ -183,8 +188,8 @@ async function runBatches(
 }
 
 /**
- * Prunes the store between two batches. A long catch-up must keep to the limits, because the file never
- * shrinks.
+ * Prunes the store between two batches. Even a long catch-up must keep to the limits on the block history and
+ * on the state's size, because the database file never shrinks.
  */
 function prune({ store, blockWindow, stateBytesMax, sharedStatus }: CatchUpDeps): void {
   const commit = (change: (writer: StoreWriter) => void): void => {
@@ -210,7 +215,10 @@ interface BatchPlan {
   readonly batchBlocks: number
 }
 
-/** Completes an interrupted multi-transaction commit, which must happen before anything else. */
+/**
+ * Completes a head change that takes several transactions, if a kill has interrupted one. That must happen
+ * before anything else.
+ */
 function finishPlannedCommit(options: ApplierOptions, deps: CatchUpDeps): void {
   const start = readStartingPoint(deps.store)
   if (start.plan !== undefined) new Applier(options, { ...deps, moved: () => {} }, start).flush()
@@ -238,8 +246,8 @@ async function applyReorg(
     applier.buffer(records)
   applier.flush()
 
-  // Run no batch if the store has not reached the target, because the applier has halted or holds the reorg
-  // back.
+  // Run no batch if the applier has not reached that finalized block. It has then halted at a bad frame, or
+  // is delaying a reorg to a lower head.
   return readStartingPoint(deps.store).position === target.position + 1 ? finalized.slice(end + 1) : []
 }
 

@@ -26,12 +26,18 @@ const STALE_MS_MIN = syncLimits.headStaleMinMs.value
 const DEV_BLOCK_TIME_MS_MIN = 900
 /** How many blocks are examined to determine the block time. */
 const RECENT_BLOCKS = 16
-/** Arrivals are sampled, so two equal intervals may seem to differ by this much. */
+/**
+ * The block number is checked only twice per second, so two equal intervals between blocks may seem to differ
+ * by this much.
+ */
 const SAMPLING_ERROR_MS = 500
 /** A private chain whose head is older than this has artificial timestamps. */
 const REAL_TIMESTAMP_AGE_MS_MAX = 7 * 86_400_000
 
-/** What the stored blocks show about the pace of the chain. */
+/**
+ * What the stored blocks show about the pace of the chain. `onDemand` is a dev chain that mines a block for
+ * each transaction.
+ */
 export type ChainPace = { readonly headTimestampMs: number } & (
   | { readonly kind: 'public'; readonly blockTimeMs: number }
   | { readonly kind: 'private' | 'dev'; readonly blockTimeMs: number | undefined }
@@ -84,7 +90,11 @@ export function createChainWatch({ sharedStatus, clock, metrics, conditions, hea
   }
 }
 
-/** Returns the block time by which a block counts as overdue, or undefined if the chain has none. */
+/**
+ * Returns the block time by which a block counts as overdue, or undefined if the chain has none. It comes
+ * from the chain's known pace or its headers if possible, and otherwise from `observedMs`, the steady
+ * interval at which masters have announced blocks.
+ */
 function blockTimeOf(chain: ChainPace | undefined, observedMs: number | undefined): number | undefined {
   switch (chain?.kind) {
     case 'public':
@@ -170,7 +180,10 @@ class Arrivals {
     return this.#clock.nowMs() - this.#sinceMs
   }
 
-  /** Returns the median interval, if enough of the recent ones are close to it. */
+  /**
+   * Returns the median interval if the blocks arrive steadily: at least eight of the recent intervals, and
+   * three quarters of them, must be close to it.
+   */
   steadyBlockTimeMs(): number | undefined {
     const median = medianMs(this.#intervalsMs) ?? 0
     const close = this.#intervalsMs.filter((ms) => Math.abs(ms - median) <= SAMPLING_ERROR_MS + median / 10)

@@ -1,8 +1,10 @@
 /**
  * Writes the applier's transactions, and tracks the heads that are in the store. A head change is one
- * transaction, together with the fork-choice state and the feed position. One that is too large for that is
- * first stored as a plan (commit-plan.ts) and then carried out in several transactions. A failed transaction
- * can be retried.
+ * transaction, together with the fork-choice state and the feed position.
+ *
+ * If a head change is too large for that, its *plan* is stored first: the list of blocks to undo and apply
+ * (commit-plan.ts). The plan is then carried out in several transactions, during which the store is not
+ * served. A failed transaction can be retried.
  *
  * The undoing and applying of blocks is in src/replica/sync/reorg/.
  */
@@ -81,7 +83,7 @@ export class CommitWriter {
   /** The sequence number of the last commit. */
   #sequence: number
   #heads: Heads
-  /** The position at which the heads in the store were decided. */
+  /** The feed position of the record that decided the heads in the store. */
   #servedAt: number
   /** The plan of a partly committed head change. */
   #plan: CommitPlan | undefined
@@ -106,8 +108,8 @@ export class CommitWriter {
   }
 
   /**
-   * Returns the row count at which the applier should commit: at most half a transaction, so that the next
-   * block still fits. Falling back to a plan would stop serving.
+   * Returns the row count at which the applier should commit: at most half of a transaction's limit, so that
+   * the next block still fits. Exceeding the limit would require a plan, during which nothing is served.
    */
   bufferedRowsMax(): number {
     return Math.min(BATCHED_ROWS_MAX, this.#rowsMax() / 2)
@@ -165,8 +167,8 @@ export class CommitWriter {
   /** Commits one transaction, and records its duration. */
   commit(change: (writer: StoreWriter) => void, space?: WriteSpace): void {
     const startedMs = this.#deps.clock.nowMs()
-    // Raise the sequence before the commit, so that a reader whose view has an older one can detect that
-    // a newer one may exist.
+    // Raise the sequence number that the threads share before the commit. An RPC thread whose view of the
+    // store has a lower number then knows that it may be outdated.
     this.#deps.sharedStatus.setSequence(this.#sequence + 1)
     this.#sequence = this.#deps.store.commit(change, space)
     this.#deps.metrics.commitDuration.observe((this.#deps.clock.nowMs() - startedMs) / 1_000)
@@ -198,9 +200,9 @@ export class CommitWriter {
   }
 
   /**
-   * Computes the state roots of a head change in memory, and returns the first that is wrong, if the store
-   * has a trie. It checks even those that a master claims to have proven, because a stored plan cannot be
-   * abandoned.
+   * Computes the state root after each block of a head change in memory, if the store has a trie, and reports
+   * the first that is wrong. It checks even the blocks that a master claims to have proven, because a stored
+   * plan cannot be abandoned.
    */
   #findWrongRoot({ apply }: HeadChangeBlocks, storeView: StoreView): Outcome | undefined {
     const below = apply[0] && rewoundTrie(storeView, apply[0].number - 1)

@@ -1,6 +1,11 @@
 /**
- * Compaction, the applier's idle work: indexes logs, merges diff layers into the state, prunes state history and
- * blocks that have left their windows, and merges old runs.
+ * Compaction, the applier's idle work. It has these tasks:
+ *
+ * - It adds the logs of new blocks to the log index.
+ * - It *merges* the *diff layers*, which hold the newest blocks' state changes, into the state tables.
+ * - It prunes the state history and the blocks that have left their windows.
+ * - It regroups old entries of the log index (`joinPostings`) and of the state history (`widen`) into lists
+ *   that cover more blocks, which are faster to search.
  *
  * Each transaction is one small step, because the next block may arrive at any moment. No step runs right
  * after a head change: other replicas on the machine then need the CPU for the same block, and callers that
@@ -14,7 +19,10 @@ import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
 import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
 
-/** Log index entries merged per transaction. Each entry moves twice, so this exceeds twice the new ones. */
+/**
+ * Log index entries regrouped per transaction. Each entry moves twice, from a list of 1 block to one of 16
+ * and then 128, so this exceeds 2 × `INDEXED_ROWS_MAX`.
+ */
 const MERGED_POSTINGS_MAX = 24_000
 /** Log index entries written per transaction, plus at most one block. */
 const INDEXED_ROWS_MAX = 10_000
@@ -27,13 +35,13 @@ const COMPACTION_DELAY_MS = 100
 /** Blocks that may arrive without an idle period before compaction runs anyway. */
 const DEFERRED_BLOCKS_MAX = 4
 /**
- * After a new head, merging takes only the steps that its block has added to the budget, and then waits this
- * long.
+ * Each new block allows a number of merge steps in proportion to its size (the *budget*). Once they are
+ * spent, merging waits until this long after the last block.
  */
 const MERGE_PAUSE_MS = 1_000
 /**
- * New rows that add one step to the merge budget. A state change counts as two rows, and the divisor makes
- * merging at least a fifth faster than new blocks arrive.
+ * The new rows that add one step to the merge budget. A step merges `stepChanges` state changes, each of
+ * which counts as two rows. Dividing by 1.2 makes merging at least a fifth faster than changes arrive.
  */
 const ROWS_PER_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
 
@@ -68,8 +76,8 @@ export class Compactor {
   #isDone = false
 
   /**
-   * The budget of merge steps, which each commit raises in proportion to its rows. Merging pauses when the
-   * budget is spent, so that the layers of sixteen blocks are not all merged between two new blocks.
+   * The budget of merge steps, which each commit raises in proportion to its rows. Diff layers become due for
+   * merging sixteen at a time, and the budget spreads that work over the following blocks.
    */
   #mergeSteps = 0
   #isMergePaused = false
@@ -163,7 +171,10 @@ export class Compactor {
   }
 }
 
-/** Checks whether the store's state has outgrown `bytesMax`, and can be dropped now. */
+/**
+ * Checks whether the store's state has outgrown `bytesMax`, the limit of an on-demand replica, and can be
+ * dropped now. It cannot while the head is in a gap.
+ */
 export function mustDropState(store: Store, bytesMax: number | undefined): boolean {
   if (bytesMax === undefined || store.stateBytes() <= bytesMax) return false
   return withView(store, (storeView) => !storeView.isInGap(storeView.heads.head.number))

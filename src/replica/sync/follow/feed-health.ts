@@ -107,8 +107,8 @@ export function createFeedHealth(
 
 /**
  * Creates the function that polls the feed's end and measures how long a record waits until it is applied.
- * The end found by one poll becomes a target that the applier must reach in time. If the applier makes no
- * progress, the last record is read to learn the masters' head.
+ * The end found by one poll becomes a *target*, which the applier must reach within `BEHIND_MS_MAX`. If the
+ * applier makes no progress, the function also reads the feed's last record to learn the masters' head.
  */
 function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
   const { sharedStatus, clock, metrics, conditions } = deps
@@ -132,7 +132,8 @@ function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
     if (next > end) onRecords()
     end = next
 
-    // If the applier is stuck, announce the masters' head from the last record in its place.
+    // If the applier is stuck, take the masters' head from the last record, and share it with the RPC threads
+    // as the applier would. They then know that the newer blocks exist.
     const isStuck = position < next && position === lastPosition
     if (!isStuck) return
     const [last] = await feed.read(next - 1, { maxBytes: 1 })

@@ -1,7 +1,8 @@
 /**
- * First pass of catch-up: runs only fork choice over a range of the feed, to find out which blocks are
- * finalized. It records the positions at which the head was a block that was never undone later. Frames are
- * not decoded.
+ * First pass of *catch-up*, which brings a store that is far behind close to the feed's end by applying
+ * finalized blocks in batches, without state history. This pass runs only fork choice over a range of the
+ * feed, to find out which blocks are finalized. It lists the positions at which the head was a block that was
+ * never undone later, because a batch can end only at those. Frames are not decoded.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { assert } from '#base/lib/assert.ts'
@@ -27,14 +28,15 @@ export interface FeedScanOptions {
   readonly horizonBlocks: number
   readonly horizonBytes: number
   /**
-   * The target of an interrupted catch-up. It must be reached in any case, because it was finalized when that
-   * run started.
+   * The block at which an interrupted batch was to end. It must be reached in any case, because it was
+   * finalized when that batch started.
    */
   readonly resumeTarget: number | undefined
 }
 
 /**
- * How many of the newest finalized blocks are exempt from thinning, which bounds the memory of a long scan.
+ * To bound the memory of a long scan, the list of finalized blocks is *thinned*: most of its older entries
+ * are dropped. This many of the newest entries are exempt.
  */
 const RECENT_KEPT = 2_048
 /** The length from which the list is thinned. */
@@ -44,17 +46,22 @@ const THINNED_BLOCKS = 64
 
 export interface FeedScan {
   /**
-   * In ascending order. The last is at or below fork choice's floor, and below the blocks that need
-   * history.
+   * In ascending order. The last is at or below the block that fork choice can no longer undo, and below the
+   * blocks that need history.
    */
   readonly finalized: readonly FinalizedBlock[]
   /** Position of the last record that undid a block which the store has. */
   readonly undoneAt: number | undefined
-  /** The last `rebase` record. The store is reset there, and `finalized` lists only later blocks. */
+  /**
+   * The last record with which the feed skips a gap (`rebase`). The store is reset there, and `finalized`
+   * lists only later blocks.
+   */
   readonly reset: StoreReset | undefined
 }
 
-/** Scans the feed from a starting point to `end`. It advances the starting point's `machine`. */
+/**
+ * Scans the feed from a starting point to `end`. It advances the starting point's fork choice (`machine`).
+ */
 export async function scanFeed(
   feed: RecordLog,
   { machine, position, heads: { head } }: StartingPoint,

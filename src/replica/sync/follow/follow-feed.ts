@@ -1,6 +1,7 @@
 /**
- * The applier's loop at the feed's end: applies records as they arrive, and compacts the store in between. All waiting
- * happens here; the applier itself is synchronous.
+ * The applier's loop at the feed's end: applies records as they arrive. In between, it *compacts* the store,
+ * which is upkeep such as indexing logs and pruning history. All waiting happens here; the applier itself is
+ * synchronous.
  */
 import type { GenesisSource } from '#ethereum/chain/fork/genesis.ts'
 import { describeMismatch } from '#cluster/feed/fork-choice/mismatch.ts'
@@ -29,7 +30,10 @@ const DISK_LOW_PAUSE_MS = 1_000
 
 export type FollowOptions = ReplicaOptions &
   ApplierOptions & {
-    /** The retention margin below which `feed/low-retention` is reported. If unset, the margin is not watched. */
+    /**
+     * `feed/low-retention` is reported if the feed would drop this store's next record within this time,
+     * should the replica stop. If unset, that is not watched.
+     */
     readonly feedRetentionMinMs?: number
     /** Set for a master's own store, which serves no traces. */
     readonly isLocalStore?: boolean | undefined
@@ -61,8 +65,9 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
 export type FollowContext = FollowDeps & { readonly conditions: Conditions<ReplicaCondition> }
 
 /**
- * Applies records until the feed is lost, the store is reset or the signal is aborted. Between records, it
- * compacts the store and commits held-back heads.
+ * Applies records until the feed is lost, the store is reset to a newer block, or the signal is aborted.
+ * Between records, it compacts the store. It also commits a reorg to a lower head once the applier stops
+ * *holding it back*, which it does for a short time in case a higher head follows.
  */
 export async function followFeed(
   applier: Applier,
@@ -100,8 +105,9 @@ export async function followFeed(
       )
       if (applier.wasReset()) return
 
-      // A dev node may change its state without a block. Instead of halting its master's local store, which would
-      // alert the operator, fail it, so that the master continues without the store.
+      // A dev node may change its state without a block, so a master's local store may find a wrong state
+      // root. Throw in that case, so that the master continues without the store. Halting at that block would
+      // alert the operator.
       const haltReason = deps.isLocalStore && applier.followsDevNode() && applier.halted()
       if (haltReason) throw new Fault('store/state-root', haltReason)
 

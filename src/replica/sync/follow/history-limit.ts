@@ -1,8 +1,9 @@
 /**
- * Applies the size limit of the state history window, and reports the window to the operator.
+ * Applies the size limit of the state history *window*, which `--state-history` sets as a length, a size or
+ * both. It also reports to the operator if the history is shorter than intended.
  *
- * While the disk is low, a history with a size limit stops growing. It is not shrunk, because LMDB reuses freed pages
- * but never returns them to the file system.
+ * While the disk is low, a history with a size limit stops growing. It is not shrunk, because LMDB reuses
+ * freed pages but never returns them to the file system.
  */
 import type { Horizon } from '#base/lib/options.ts'
 import type { Conditions } from '#base/telemetry/conditions.ts'
@@ -15,11 +16,14 @@ import { oldestRetained, type Reads, sizeLimitOf } from './state-history.ts'
  */
 export const LOW_DISK_BYTES_MIN = 256e6
 /**
- * With a full window, `replica/short-history` clears only below this share of the size limit, because history is
- * freed a segment at a time.
+ * Once the history has its intended length again, `replica/short-history` clears only below this share of the
+ * size limit. The margin is needed because history is freed many blocks at a time, so its size fluctuates.
  */
 const FULL_WINDOW_SHARE = 0.9
-/** The same share while the history is still shorter than its window. */
+/**
+ * The share of the size limit below which that condition clears while the history is still shorter than
+ * intended.
+ */
 const PARTIAL_WINDOW_SHARE = 0.5
 
 export interface HistoryLimitDeps {
@@ -54,7 +58,8 @@ export class HistoryLimit {
     else this.#lowDiskBytes = undefined
     const bytesMax = Math.min(configured, this.#lowDiskBytes ?? configured)
 
-    // Compute the window that the operator intends. A size belongs to it only if the window is nothing but a size.
+    // Compute the oldest block that the operator intends to keep. With `10000,32GB` that is 10,000 blocks
+    // back, and the size is only a cap. With `32GB` alone, the size itself is the intent.
     const isSizeAlone = horizon.kind === 'bytes'
     const intended = oldestRetained(horizon, storeView, () => (isSizeAlone ? bytes : 0))
     const oldestBySize = oldestRetained({ kind: 'bytes', bytes: bytesMax }, storeView, () => bytes)

@@ -1,9 +1,10 @@
 /**
- * The life cycle of an on-demand replica's store (docs/decisions/0107). It starts at the head of a complete replica,
- * drops its state at a size limit (compaction.ts), and starts over whenever it cannot continue on the feed.
+ * The life cycle of an on-demand replica's store (docs/decisions/0107). It starts at the head of a complete
+ * replica, and drops its state at a size limit (compaction.ts). Whenever it cannot continue on the feed, it
+ * *starts over*: it discards its content, and moves to the head of a complete replica again.
  *
- * Invariant: a key without a row has not changed since the start block. Rows are therefore deleted only all at once, in
- * the transaction that moves the start block.
+ * Invariant: a key without a row has not changed since the start block. Rows are therefore deleted only all
+ * at once, in the transaction that moves the start block.
  */
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
@@ -18,8 +19,8 @@ import type { FollowDeps } from './follow-feed.ts'
 import { requireFeed } from './starting-point.ts'
 
 /**
- * A store that is fewer than this many records behind catches up instead of starting over, and so keeps its
- * keys.
+ * A store that is fewer than this many records behind catches up instead of starting over, and so keeps the
+ * state that it has.
  */
 const RESUME_RECORDS_MAX = 256
 /**
@@ -78,8 +79,8 @@ export async function joinAtHead(
     if (!(error instanceof Fault)) throw error
     if (canContinue) return log.info('reading the feed without a join point', { reason: error.message })
 
-    // Keep retrying, unless the feed is untrimmed and no replica has been known for a long time. A new store can
-    // then read the whole feed instead.
+    // Throw, so that the caller retries, unless the feed is untrimmed and no replica has been known for
+    // `PEER_WAIT_MS`. In that case, have the next start build a new store, which can read the whole feed.
     if (first > 0 || error.detail['tried'] !== 0) throw error
     if (clock.nowMs() < (stuckSinceMs ?? 0) + PEER_WAIT_MS) throw error
 

@@ -1,9 +1,13 @@
 /**
  * Returns a store to a feed that has lost records which the store has applied (docs/decisions/0094).
  *
- * The store is not rolled back, because its synced state, its base snapshot and its callers rely on its finalized
- * block. Instead, fork choice runs from the last checkpoint that the store has in common with the feed, until the
- * masters have published as much as was lost. One ordinary head change then leads from the store's chain to the feed's.
+ * The store is not rolled back, because its base state and its callers rely on its finalized block. Instead,
+ * a second instance of fork choice (the *replay*) starts from a *checkpoint*, a state of fork choice that the
+ * store saved at a record that the feed still has. It runs until the masters have published as much as was
+ * lost. One ordinary head change then leads from the store's chain to the feed's.
+ *
+ * A frame is published in one or more *parts*, and is *unfinished* until its last part is on the feed. Parts
+ * and frames wait in the *side-chain store* until their block is canonical.
  *
  * Invariant: nothing is written before that commit, so an interrupted attempt is simply repeated.
  */
@@ -33,7 +37,10 @@ import type { ApplierDeps, ApplierOptions } from './applier.ts'
 import { CommitWriter } from './commit-writer.ts'
 import { readStartingPoint, type StartingPoint } from './starting-point.ts'
 
-/** How far the feed's head may pass the store's while its finalized block is still lower. */
+/**
+ * The store waits for the feed's finalized block to reach its own, but only until the feed's head is this
+ * many blocks above the store's.
+ */
 const FINALITY_WAIT_BLOCKS = 64
 
 type Options = ApplierOptions & { readonly isLocalStore?: boolean | undefined }
@@ -123,8 +130,8 @@ class Replay {
     this.#decidedAt = from?.decidedAt ?? 0
     this.#frames = new UnappliedFrames(sideChain, options.verify, deps)
 
-    // Make the side-chain store match the replay's unfinished frames. Empty parts replace those before the
-    // checkpoint.
+    // Make the side-chain store match the replay's unfinished frames. The parts from before the checkpoint
+    // are not available, so empty ones take their place.
     for (const producer of machine.unfinished().keys()) sideChain.dropParts(producer)
     for (const [producer, count] of this.#machine.unfinished())
       for (let index = 0; index < count; index++) sideChain.keepPart(producer, index, new Uint8Array())
@@ -165,15 +172,18 @@ class Replay {
     return { feedHead: chain.at(-1)?.number ?? -1, common: common?.number ?? -1 }
   }
 
-  /** Returns true if a generation record is of the store's cluster and chain. */
+  /**
+   * Returns true if the feed's first record, which defines its generation, names the store's cluster and
+   * chain.
+   */
   #isOwn({ cluster, generation }: FeedEffect & { kind: 'adopted' }): boolean {
     const identity = this.#deps.store.identity()
     return identity?.cluster === cluster && identity.genesisHash === generation.genesisHash
   }
 
   /**
-   * Resets the store, as after any gap, if the feed now starts at a block that no frames connect with the
-   * store's chain. Returns whether it has done so.
+   * Resets the store to the feed's new start block `base`, which discards its state, as after any gap. It
+   * does so only if no frames connect that block with the store's chain. Returns whether it has done so.
    */
   #resetTo(
     { base, baseHeader, startBlock }: Pick<Generation, 'base' | 'baseHeader' | 'startBlock'>,
@@ -188,8 +198,9 @@ class Replay {
   }
 
   /**
-   * Resets the store to the feed's head `base`, once that block is above both the gap and the store's head.
-   * Returns whether it has done so.
+   * Resets the store to the feed's head `base`, because the two have different states at a block that the
+   * store cannot undo. It waits until `base` is above both the gap and the store's head. Returns whether it
+   * has reset the store.
    */
   #resetAfterGap(base: BlockRef, record: LogRecord): boolean {
     const machine = this.#machine
@@ -214,12 +225,13 @@ class Replay {
     return this.#storedChain.has(hash) && number < (this.#voidFrom ?? Infinity)
   }
 
-  /** Keeps the parts and frames that an effect delivers. */
+  /** Keeps the parts and frames that a decision of fork choice delivers. */
   #collect(effect: FeedEffect, body: RecordBody): void {
     const { sideChain } = this.#stored
     switch (effect.kind) {
       case 'partKept':
-        // Drop any earlier parts when a frame begins, because a rebase abandons them without a `partsDropped`.
+        // Drop any earlier parts when a frame begins. If the feed skips a gap, fork choice abandons them
+        // without a `partsDropped`.
         if (effect.index === 0) sideChain.dropParts(effect.producer)
         return sideChain.keepPart(effect.producer, effect.index, Uint8Array.from((body as FramePart).bytes))
       case 'partsDropped':

@@ -20,7 +20,10 @@ interface StartDeps extends FollowContext, Pick<ApplierDeps, 'moved'> {
   readonly feed: RecordLog
   readonly settings: AnnouncedSettings
   readonly onRecords: () => void
-  /** Set while an on-demand replica must start over. */
+  /**
+   * When the store of an on-demand replica became unable to continue on the feed. Set until it has started
+   * over.
+   */
   readonly stuckSinceMs: number | undefined
 }
 
@@ -62,7 +65,10 @@ export async function startApplier(
   return { applier, forks }
 }
 
-/** Creates the tracker of the settings that masters announce. It reports nodes whose trace format is not served. */
+/**
+ * Creates the tracker of the nodes' RPC settings, which masters announce. It sets a condition if a node's
+ * `trace_*` results have another format than the one that this replica serves.
+ */
 export function followSettings(options: FollowOptions, deps: FollowContext): AnnouncedSettings {
   const { sharedStatus, conditions } = deps
   shareTraceFormat(deps)
@@ -78,7 +84,9 @@ export function followSettings(options: FollowOptions, deps: FollowContext): Ann
   })
 }
 
-/** Shares the trace format that the store has from its feed with the RPC threads. */
+/**
+ * Tells the RPC threads the format of `trace_*` results that the feed's first record has set for this store.
+ */
 function shareTraceFormat({ sharedStatus, store }: FollowContext): void {
   sharedStatus.settings.setTraceFormat(store.identity()?.traceFormat ?? 'reth')
 }
@@ -125,7 +133,8 @@ async function open(
   })
 
   const prepare = async () => {
-    // Never move an archive's store to a join point, because only an operator may discard its state history.
+    // Never move the store of an archive (`--state-history all`) to a join point, because only an operator
+    // may discard its state history.
     if (fetchJoinPoint && isOnDemand)
       await joinAtHead({ stuckSinceMs: deps.stuckSinceMs, genesisPath }, { ...deps, fetchJoinPoint }, signal)
     else if (fetchJoinPoint && (horizon.kind !== 'all' || store.identity() === undefined))
@@ -147,8 +156,9 @@ async function open(
 }
 
 /**
- * Marks the store as damaged if `cause` shows that it cannot rejoin a truncated feed, unless it is an
- * archive. Returns the error to exit with.
+ * Marks the store as damaged, so that the next start rebuilds it, if `cause` shows that it cannot continue on
+ * a feed that has lost records. An archive (`--state-history all`) is never marked. Returns the error to exit
+ * with.
  */
 export function markIfUnusable(
   cause: unknown,

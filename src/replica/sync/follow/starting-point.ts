@@ -1,7 +1,7 @@
 /**
- * Determines where a replica starts applying the feed. An empty store is initialised from the feed's
- * generation record, at the given genesis or at the start block that the record names. An existing store is
- * validated against its feed, and the fork-choice state is restored at the stored position.
+ * Determines where a replica starts applying the feed. An empty store is initialised from the feed's first
+ * record, the *generation record*, at the given genesis or at the start block that the record names. An
+ * existing store is validated against its feed, and the fork-choice state is restored at the stored position.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { toBlockHash } from '#ethereum/chain/codec/rlp-fields.ts'
@@ -27,9 +27,11 @@ import { commonAncestorNumber, readPlan, type CommitPlan } from '#store/progress
 import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 import { hasLost } from '#cluster/feed/codec/truncation.ts'
 
-/** The state of the store when sync starts. */
+/** The state of the store when it starts to apply the feed. */
 export interface StartingPoint {
+  /** Fork choice, restored at `position`. */
   readonly machine: FeedMachine
+  /** The frames that have arrived on the feed, but are incomplete or not canonical. */
   readonly sideChain: SideChainStore
   /** The next feed position to read. */
   readonly position: number
@@ -42,7 +44,7 @@ export interface StartingPoint {
   readonly historyFrom: number
   /** The last block whose logs are in the index. */
   readonly indexed: number
-  /** The plan of an unfinished multi-transaction commit. */
+  /** The blocks to undo and apply in an unfinished head change that takes several transactions. */
   readonly plan?: CommitPlan | undefined
 }
 
@@ -60,7 +62,8 @@ export async function prepareStore(
 ): Promise<StartingPoint> {
   store.finishRestart()
 
-  // Check the feed state too, because a kill may have come between creating the store and writing that state.
+  // Check for the fork-choice state too, because a kill may have come between creating the store and writing
+  // that state.
   if (store.identity() === undefined || !hasFeedState(store))
     await initialiseFromFeed(store, genesis, log, signal)
 
@@ -265,8 +268,8 @@ function restore(storeView: StoreView): StartingPoint {
 }
 
 /**
- * Returns the canonical chain as fork choice sees it. During a multi-transaction commit, this is the
- * resulting chain.
+ * Returns the recent canonical blocks as fork choice sees them. If a head change is unfinished (`plan`), they
+ * are those of the chain that it leads to.
  */
 function canonicalOf(storeView: StoreView, plan: CommitPlan | undefined): BlockRef[] {
   const { head, finalized } = storeView.heads

@@ -1,7 +1,8 @@
 /**
- * The state history window: how far back state can be read. The operator sets it as a block count, a span of
- * chain time, a size, one of the first two with a size, or everything. The history of unfinalized blocks is always
- * kept, because they may have to be undone. This file also measures the block time, which converts time to blocks.
+ * The state history window: how far back state can be read. The operator sets it as a block count or a span
+ * of chain time, either of which may have a size limit, as a size alone, or as everything. The history of
+ * unfinalized blocks is always kept, because they may have to be undone. This file also measures the block
+ * time, which converts time to blocks.
  */
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { isPlausibleBlockTime, medianGapMs } from '#ethereum/chain/header/timestamps.ts'
@@ -20,9 +21,10 @@ const BLOCKS_AT_ONCE = 16
 /** Block time assumed if neither the store nor the feed shows it: that of the fastest chains. */
 const LEAST_BLOCK_SECONDS = 0.2
 /**
- * The ratio of the window's size limit to the bytes of feed records that catch-up applies with history. Those
- * blocks are limited because they are applied one by one, which is slower than in batches. With the default
- * size limit, this allows about 700 mainnet blocks.
+ * Limits how much history a store builds while it catches up from far behind. Blocks with history are applied
+ * one by one, which is slower than in batches. So only the feed's newest records get history, up to the
+ * window's size limit divided by this number. By default that is 32 GB / 256 = 125 MB, or about 700 mainnet
+ * blocks.
  */
 export const SIZE_PER_CATCH_UP_BYTE = 256
 /** The blocks over which the mean block time is measured. */

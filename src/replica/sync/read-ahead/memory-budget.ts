@@ -1,4 +1,8 @@
-/** The memory budget of catch-up: divides a share of the free memory between the batch and read-ahead. */
+/**
+ * The memory budget of *catch-up*, in which a store that is far behind applies blocks in large batches. It
+ * divides a share of the free memory between the state changes of a batch, and the feed records that other
+ * threads (*readers*) have read ahead.
+ */
 import { freeBytes } from '#base/io/memory-guard.ts'
 import type { Memory } from '#base/io/memory.ts'
 

@@ -1,6 +1,7 @@
 /**
- * Prepares a finalized block's frame for a catch-up batch: verifies it and converts it to store rows. Also
- * defines the interface of the reader threads that do this ahead of the applier.
+ * Prepares a finalized block's frame for *catch-up*, in which a store that is far behind applies blocks in
+ * batches. To *prepare* a frame is to verify it and convert it to store rows. This file also defines the
+ * interface of the *readers*, the threads that do this ahead of the applier.
  */
 import type { Part } from '#ethereum/chain/part.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -33,7 +34,10 @@ export interface Reader {
 export interface FeedRange extends FrameRequirements {
   readonly from: number
   readonly end: number
-  /** The part that the store holds; undefined means `all`. */
+  /**
+   * The part of the chain that the store holds: the state, the blocks with their receipts and logs (`index`),
+   * or `all`, which is the default.
+   */
   readonly holds?: Part | undefined
   /** Limit on the bytes that all readers together may read ahead. */
   readonly aheadBytesMax: number
@@ -49,7 +53,10 @@ type PrepareOptions = Pick<FeedRange, 'verify' | 'hasPartialState' | 'holds'>
 /** Starts a reader for a range. It runs until it is closed or the signal is aborted. */
 export type StartReader = (range: FeedRange, signal: AbortSignal) => Promise<Reader>
 
-/** Verifies a frame, and returns its store rows or the reason why it is bad. */
+/**
+ * Verifies a frame against its metadata on the feed (`named`), and returns its store rows or the reason why
+ * it is bad.
+ */
 export function prepareFrame(
   bytes: Uint8Array,
   named: CompleteFrame,

@@ -1,6 +1,8 @@
 /**
- * Read-ahead for catch-up: a worker thread reads a range of the feed, decompresses and verifies frames, and
- * converts them to rows. That is half of the work, and leaves only the writing to the applier.
+ * Read-ahead for a store that is catching up from far behind. A worker thread, the *reader*, reads a range of
+ * the feed, decompresses and verifies frames, and converts them to rows. That is half of the work, and leaves
+ * only the writing to the applier. Several readers can share a range, by taking turns at *runs* of
+ * consecutive records.
  *
  * The reader posts records in order, and pauses while the unconsumed bytes exceed a limit (backpressure). It
  * makes no decisions and keeps no state. If it fails, a new reader (restart-reader.ts) or the applier itself
@@ -26,7 +28,7 @@ const TRANSFER_BYTES_MIN = 4_096
 /** A message from a reader thread to the applier. */
 export interface ReaderBatch {
   readonly records: readonly PreparedRecord[]
-  /** The bytes that these records count against the limit. */
+  /** The size of these records and their rows, which counts against the limit on unconsumed bytes. */
   readonly bytes: number
 }
 

@@ -1,6 +1,7 @@
 /**
- * Delivers the records of a feed range to catch-up, in order and exactly once. They come from a read-ahead
- * thread while there is one, and after that are read on the applier's own thread.
+ * Delivers the records of a feed range to a store that is catching up, in order and exactly once. They come
+ * from a thread that reads and verifies them ahead of the applier, for as long as there is one. After that,
+ * they are read on the applier's own thread.
  */
 import { assert } from '#base/lib/assert.ts'
 import type { Logger } from '#base/io/logger.ts'

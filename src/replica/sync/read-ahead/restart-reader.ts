@@ -1,7 +1,9 @@
 /**
- * Restarts a read-ahead reader that stops early because it lost the feed or one of its threads failed. The
- * new reader starts after the last delivered record, so none is delivered twice; records that were sent but
- * not delivered are read again. The applier waits for the restart, because it would be slower without
+ * Restarts a *reader*, which reads and verifies feed records in other threads ahead of an applier that is
+ * catching up. A reader stops early if it loses the feed or one of its threads fails.
+ *
+ * The new reader starts after the last delivered record, so none is delivered twice; records that were sent
+ * but not delivered are read again. The applier waits for the restart, because it would be slower without
  * read-ahead. After several attempts without a stable run in between, read-ahead is abandoned.
  */
 import type { Clock } from '#base/io/clock.ts'
@@ -12,7 +14,10 @@ import type { StartReader } from './prepared-frame.ts'
 /** Restarts of short-lived reader threads, after which catch-up continues without them. */
 export const RESTARTS_MAX = 6
 const RESTART = {
-  /** The first pause. Six attempts then take 6.3 s, enough for a feed host or a broker to come back. */
+  /**
+   * The first pause, which doubles. Six attempts then take 0.1 + 0.2 + … + 3.2 = 6.3 s, enough for a feed
+   * host or a broker to come back.
+   */
   minMs: 100,
   maxMs: 5_000,
   /**

@@ -12,9 +12,12 @@ export class PendingHeadChange {
   readonly undo: BlockRef[] = []
   /** The blocks to apply, oldest first. */
   readonly apply: BlockRef[] = []
-  /** Side-chain frames that can be deleted once the head change is committed. */
+  /** The non-canonical blocks whose stored frames can be deleted once the head change is committed. */
   readonly dropped = new Set<BlockHash>()
-  /** The store's blocks from this number on have frames that the feed has lost and replaced (rejoin.ts). */
+  /**
+   * Set if the feed has lost records, and now has other frames for the store's blocks from this number on
+   * (rejoin.ts). Those blocks must be undone and applied again.
+   */
   #voidFrom: number | undefined
 
   /** Restores the head change that was unfinished when the replica stopped. */
@@ -75,8 +78,8 @@ export class PendingHeadChange {
   }
 
   /**
-   * Returns the blocks whose frames leave the side-chain store after the head change: the applied and the
-   * dropped.
+   * Returns the blocks whose frames need not be kept among the non-canonical ones after the head change:
+   * those that it applies, and those that are dropped.
    */
   obsoleteAfter(): Set<BlockHash> {
     return new Set([...this.apply.map(({ hash }) => hash), ...this.dropped])

@@ -1,8 +1,8 @@
 /**
- * Delays a reorg to a shorter branch, to keep the head number from going backwards (P3 in docs/internals/promises.md).
- * A decided head below the served one is held back until a decided head is at least as high, for at most two
- * block times. Most reorgs therefore keep or raise the head number, and an unavoidable decrease happens in a
- * single step.
+ * Delays a reorg to a shorter branch, to keep the head number from going backwards (P3 in
+ * docs/internals/promises.md). If fork choice decides on a head below the served one, the applier *holds it
+ * back*: it does not commit until a decided head is at least as high, for at most two block times. Most
+ * reorgs therefore keep or raise the head number, and an unavoidable decrease happens in a single step.
  *
  * The block time comes from the stored headers, so neither a restart nor a burst of blocks affects it. If
  * their timestamps are unusable, it is measured from the arrival of applied heads.
@@ -22,8 +22,9 @@ const BLOCK_TIME_MS_FIRST = 1_000
 /** Lower bound of the block time used for holding back a lower head. */
 const BLOCK_TIME_MS_MIN = 50
 /**
- * Upper bound of the block time used for holding back a lower head. Reads of a block that the node has dropped wait
- * for the end of the hold, so it must be shorter than the 28 s for which a gateway lets them wait by default.
+ * Upper bound of the block time used for holding back a lower head. Reads of a block that the node has
+ * dropped wait for the end of the hold. So the hold, at most 2 × 12 s, must be shorter than the 28 s for
+ * which a gateway lets them wait by default.
  */
 const BLOCK_TIME_MS_MAX = 12_000
 

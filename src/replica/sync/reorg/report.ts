@@ -9,7 +9,9 @@ export interface HeadChangeReport {
   readonly heads: Heads
   readonly undone: number
   readonly applied: number
-  /** Whether the reorg hold delayed this head until now. */
+  /**
+   * True if this head is lower than the previous one, and the applier has waited in vain for a higher one.
+   */
   readonly wasHeld: boolean
 }
 

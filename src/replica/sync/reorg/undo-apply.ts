@@ -29,9 +29,9 @@ export interface UndoApplyDeps {
 export interface UndoApplyResult {
   /** True if the head change is complete, false if the transaction is full. */
   readonly isDone: boolean
-  /** The highest verified block on the writer's chain. */
+  /** The highest block on the writer's chain up to which every block is proven. */
   readonly verified: BlockRef
-  /** The plan that the next transaction continues with. */
+  /** The blocks to undo and apply, with which the next transaction continues. */
   readonly plan: HeadChangeBlocks
 }
 
@@ -60,8 +60,8 @@ export function undoAndApply(
       const frame = writer.undo()
       rows += estimateRows(frame)
 
-      // Keep the frame, because a later reorg may return to it and subscribers need its logs, unless it is
-      // invalid.
+      // Keep the frame, because a later reorg may return to it and subscribers need its logs. The exception
+      // is a block from `voidFrom` on, for which the feed has lost this frame and now has another.
       if (block.number < voidFrom) {
         const encoded = encodeFrame(frame, compress)
         if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
@@ -75,8 +75,8 @@ export function undoAndApply(
     if (rows > 0 && rows + estimateRows(frame) > rowsMax) return { isDone: false, verified, plan }
     rows += estimateRows(frame)
 
-    // Remove the completed undo steps from a plan that applies the same blocks again, or they would be
-    // repeated.
+    // A plan with `voidFrom` applies the same blocks that it has undone. Remove its undo steps, which are
+    // complete by now, or a block would be undone again after it has been applied.
     if (plan.voidFrom !== undefined) plan = { undo: [], apply: plan.apply, dropped: [] }
 
     const isNext = verified.hash === writer.head().hash

@@ -1,6 +1,7 @@
 /**
  * The side-chain store: holds complete frames that are not canonical, the parts of incomplete frames, and the
- * reason for each frame that failed verification.
+ * reason for each frame that failed verification. A master (the *producer*) publishes a frame in one or more
+ * *parts*, each of which is a record on the feed.
  *
  * New data stays in memory until a commit writes it in the same transaction as the feed position, so a
  * restart finds exactly the data that fork choice expects. A failed transaction leaves the side-chain store

@@ -1,7 +1,7 @@
 /**
  * Holds the complete frames that have arrived on the feed but are not applied yet, and verifies each once.
  * Frames received since the last commit are cached in decoded form for the next commit. Older ones are read
- * from the side-chain store.
+ * from the *side-chain store*, which keeps encoded frames until their block is canonical.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -37,8 +37,8 @@ export class UnappliedFrames {
   }
 
   /**
-   * Assembles and verifies a frame whose last part has arrived. A bad frame is logged, and the reason is kept
-   * in the side-chain store.
+   * Assembles a frame from the records (*parts*) in which it was published, once the last has arrived, and
+   * verifies it. A bad frame is logged, and the reason is kept in the side-chain store.
    */
   add(named: CompleteFrame): void {
     const { store, compress, log, metrics } = this.#deps
@@ -68,8 +68,8 @@ export class UnappliedFrames {
   }
 
   /**
-   * Rejects a descendant of a bad frame. Nothing is committed during a halt, so keeping such frames would
-   * exhaust memory.
+   * Rejects a descendant of a bad frame without keeping it. The applier commits nothing while it is halted at
+   * the bad frame, so such frames would pile up in memory.
    */
   skip({ block, producer }: CompleteFrame): void {
     this.#sideChain.dropParts(producer)

@@ -1,4 +1,4 @@
-/** Verifies a frame before a replica applies it. The applier and catch-up batches share this check. */
+/** Verifies a frame before a replica applies it, whether on its own or in a batch while catching up. */
 import type { Compressor } from '#base/io/compress.ts'
 import type { CompleteFrame } from '#cluster/feed/fork-choice/effects.ts'
 import { checkFrame, type FrameVerdict, type VerifyMode } from '#cluster/feed/codec/frame-check.ts'

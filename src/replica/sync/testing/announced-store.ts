@@ -1,6 +1,7 @@
 /**
- * A store wrapper that asserts that the sequence in the shared status is raised before each commit. Otherwise
- * an RPC thread would keep reading the previous view.
+ * A store wrapper for tests. Before each commit, the applier must raise the commit's sequence number in the
+ * status that it shares with the RPC threads, or they would keep reading the previous view. The wrapper
+ * asserts that it does.
  */
 import { assert } from '#base/lib/assert.ts'
 import type { Store } from '#store/store.ts'

@@ -34,7 +34,9 @@ export class Feed {
   }
 
   /**
-   * Publishes the generation record.
+   * Publishes the feed's first record, which defines its generation.
+   *
+   * @param allowRewind marks the feed as that of a dev node, whose head may move back
    * @param startBlock makes it an attached feed, whose replicas start without state
    */
   async begin(allowRewind = false, startBlock?: StartBlock): Promise<void> {
@@ -52,7 +54,7 @@ export class Feed {
     })
   }
 
-  /** Appends the records of one producer. */
+  /** Appends records as the master with the ID `producer`. */
   async publish(producer: string, ...bodies: readonly RecordBody[]): Promise<void> {
     const records = bodies.map((body) => {
       const sequence = 1 + (this.#sequences.get(producer) ?? 0)
@@ -126,7 +128,10 @@ export function damaged(parts: readonly FramePart[]): FramePart[] {
   return parts.map((part) => ({ ...part, bytes: part.bytes.map((byte, i) => (i === 40 ? byte ^ 1 : byte)) }))
 }
 
-/** Returns a head event for a frame's block, which optionally names a safe and finalized block. */
+/**
+ * Returns the record with which a master reports a frame's block as its head, and optionally a safe and
+ * finalized block.
+ */
 export function headAt(frame: Frame, finalized?: Frame): RecordBody {
   const mark = finalized && refOf(finalized.block.header)
   const marks = mark && { safe: mark, finalized: mark }

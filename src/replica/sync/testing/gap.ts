@@ -27,7 +27,9 @@ export function slotBlocks(chain: ChainBuilder, count: number, value = 1): Frame
 }
 
 /**
- * Builds a feed with blocks 301 to 304, some frames without a head event, a gap, and blocks 501 to 503.
+ * Builds a feed with blocks 301 to 304, some frames that no master reports as its head, a gap, and blocks 501
+ * to 503.
+ *
  * @param beforeGap extra records to publish after block 304
  * @param hashesBelow the hashes of the last blocks before block 500
  */
@@ -59,7 +61,7 @@ export async function feedWithGap(
     await feed.publish('m1', ...partsOf(frame), headAt(frame, before[0]))
   if (beforeGap !== undefined) await feed.publish('m1', ...beforeGap(before[3] as Frame))
 
-  // Leave one frame without a head event, and another one incomplete.
+  // Leave one frame that never becomes the head, and another one incomplete.
   await feed.publish('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
 
   const after = refOf((before[3] as Frame).block.header)

@@ -12,10 +12,11 @@ import { heartbeatAt, Feed, headAt, partsOf } from './feed.ts'
 /** One step of a history: the leader undoes `depth` blocks and builds `depth + 1` new ones. */
 export interface Step {
   readonly depth: number
+  /** The number of records into which each of the leader's frames is split. */
   readonly parts: number
   /**
-   * Whether a second master publishes a sibling block, in two parts around the leader's head event. The
-   * leader may ignore it, or follow it at once or with its next block.
+   * Whether a second master publishes a sibling block, in two records: one before the leader reports its new
+   * head, and one after. The leader may ignore the sibling, or follow it at once or with its next block.
    */
   readonly sibling: 'none' | 'ignored' | 'followed' | 'followed later'
 }

@@ -1,6 +1,7 @@
 /**
- * A read-ahead reader for tests that runs on the applier's own thread and can be made to die. Messages are
- * cloned and transferred as they are between threads.
+ * A test double for the threads (*readers*) that read the feed ahead of an applier that is catching up. It runs
+ * on the applier's own thread, and can be made to die. Messages are cloned and transferred as they are
+ * between threads.
  */
 import type { Mailbox } from '#base/io/mailbox.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
@@ -14,7 +15,10 @@ import {
 import type { Reader, StartReader, FeedRange } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { stored } from './feed.ts'
 
-/** The length of one reader's run. It is small, so that the readers alternate often. */
+/**
+ * The number of consecutive records that one reader takes in its turn. It is small, so that the readers
+ * alternate often.
+ */
 const RUN_RECORDS = 3
 
 export interface ReaderFaults {
