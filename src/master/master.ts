@@ -45,7 +45,8 @@
  *   `health`        when the last feed record arrived       the feed's reader, and its own checks
  *   `maintenance`   this master's lease, which is the       operators, `controlFlushes`, the feed's reader and its own
  *                   permission for its node to stall        timeout; it has the feed from `joined` until a failure
- *   `statusSource`  the view of the feed that gateways get  `joinFromCheckpoint`, then this file at `joined`
+ *   `statusSource`  the view of the feed that gateways get  `joinFromCheckpoint`, then this file at `joined`;
+ *                                                           `pollClient` updates the view's finality
  *
  * The stages add this state:
  *
@@ -55,6 +56,8 @@
  *                                                           what they see
  *   `node.settings`       the node's limits and dialect,    its probes; `followHeads` reports each new head, and the
  *                         and the fees that it suggests     forwarder each transaction that the node rejects
+ *   `node.chain.store`    the local store, if there is one  its own threads, from `joined` on; the provers report to it
+ *                                                           when it cannot prove a block
  *   `reader.readBack`     the feed's heads and its masters  the feed's records, after `joinCluster` has restored it
  *                                                           from the checkpoint
  *                         the numbering of its own records  `joinCluster` and the publisher
@@ -63,7 +66,13 @@
  *                                                           blocks; `crossGaps` skips a gap, and drops queued frames
  *   `feed.rules`          the forks, and which are trusted  the chain, the prover and `watchForks`; it also merges what
  *                                                           other masters report on the feed
- *   the walker            the proven head                   itself; `crossGaps` resets it, and the executor with it
+ *   the walker            the proven head                   itself; `crossGaps` resets it
+ *   the executor          its last executed block, which    `joinCluster` and `crossGaps` open it at the feed's head; the
+ *                         is the proven head between two    provers advance it; the walker moves it back at a reorg, and
+ *                         blocks                            forward over blocks that another master has published
+ *
+ * Two of these have a second name. `reader` is a local variable of `#runPipeline`, and its `readBack` becomes
+ * `feed.readBack`. `feed.rules` is `node.chain.rules()`, which exists once `joinCluster` has opened the chain.
  *
  * One block: `follow-heads.ts` takes the node's new head, `chain-walker.ts` fetches its branch,
  * `prove/block-prover.ts` has the executor prove each block, and `publish/publisher.ts` appends the frame to the feed.

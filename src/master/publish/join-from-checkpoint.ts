@@ -55,6 +55,7 @@ export function joinFromCheckpoint(
     const checkpoint = await readCheckpoint(folder)
     if (checkpoint === undefined) return
 
+    // Build a view of the feed as the checkpoint saved it. Unlike the reader's, it receives no further records.
     const readBack = new ReadBack(options.id, random, { onAlarm() {}, onLease() {} })
     readBack.restore(checkpoint.state)
     const founded = readBack.generation()

@@ -15,7 +15,11 @@ export type PolledChain = Pick<ClientChain, 'blocks' | 'blockTimeMs'> &
   Record<'safe' | 'finalized', BlockRef | undefined>
 
 export class NodeHead {
-  /** Wakes `followHeads`. It is notified when the head may have changed, or is worth another attempt. */
+  /**
+   * Wakes `followHeads`. It is notified when the head may have changed, or is worth another attempt. A starting master
+   * consumes the first notification, which shows that the node is connected. `pollClient` notifies again for as long
+   * as the node's head is not processed.
+   */
   readonly changed = createNotify()
   readonly announced = new AnnouncedHeads()
 
