@@ -160,7 +160,9 @@ export class CoordinatorTerm {
     this.#switcher.recordFeeds(from, feeds)
     this.#loads.set(from, sent.load ?? 0)
 
-    // If the sender has a node that the head should follow, check whether this gateway has one too.
+    // `isHeld` means that the sender finds the served head overdue, and has a node to follow instead. If this
+    // gateway's nodes neither rule that out nor offer a later head, it should let another gateway coordinate
+    // (see `isFit`).
     const { follow } = this.#deps.feeds
     const isCurrent = message.kind === 'request' && compareRounds(message.round, this.state.round) === 0
     if (sent.isHeld && isCurrent && this.state.phase.kind === 'open') {
@@ -233,16 +235,23 @@ export class CoordinatorTerm {
     return 2 * onProbation.length > gateways.length
   }
 
-  /** Proposes the newest head to the state machine. Call it whenever a feed may have a new head. */
+  /**
+   * Proposes the newest head to the state machine. Call it whenever a feed may have a new head.
+   *
+   * During a takeover, it proposes an upper bound for the heads of earlier terms (marked with `isEnd`), or
+   * the head of this gateway's replicas while no bound is known. Afterwards it proposes the served head's
+   * successor.
+   */
   propose(): void {
     const { phase, ready, end } = this.state
     const bound = phase.kind === 'takeover' ? this.#upperBound() : undefined
     const head = phase.kind === 'takeover' ? (bound ?? this.#own()) : this.#next(phase.served)
     if (head === undefined || this.#switcher.isPausingHead()) return
 
+    // Do not repeat a proposal. The state machine keeps the last bound in `end`, and any other head in `ready`.
     const isEnd = bound !== undefined
-    const proposed = isEnd ? end : ready
-    if (proposed === undefined || !sameHead(head, proposed))
+    const lastProposed = isEnd ? end : ready
+    if (lastProposed === undefined || !sameHead(head, lastProposed))
       this.step({ kind: 'ready', head, isEnd, rollbacks: this.#deps.feeds.rollbacksAt(head) })
   }
 
@@ -317,7 +326,8 @@ export class CoordinatorTerm {
     const { feeds, clock } = this.#deps
     const { ledger, inheritedUntilMs } = this.state
 
-    // Prefer the ceiling to the end of the feed, because replicas can stay behind that end for long, for
+    // The first choice is the *ceiling*, the last head that the previous coordinator announced to this
+    // gateway. It is better than the end of the feed, because replicas can stay behind that end for long, for
     // example while they hold back a lower head. Raise the ceiling to the floor, which is later if the
     // previous term began a feed switch.
     const ceiling = this.#ceiling && raiseTo(this.#ceiling, ledger.floor)

@@ -141,7 +141,10 @@ export class FeedSwitcher {
   }
 
   /**
-   * Takes the next step towards the feed that an operator has requested.
+   * Takes the next step towards the feed that an operator has requested. An order for the feed that is
+   * already served is done. A forced order is approved at once. Any other must pass these checks in turn:
+   * every gateway can serve the feed, the served head is known, the feed has reached its block numbers, and
+   * the feed's chain contains its blocks.
    *
    * @param served undefined while the served head is unknown
    * @returns `SWITCHED`, the reason why the switch must wait, or undefined if there is nothing to report yet
@@ -161,8 +164,11 @@ export class FeedSwitcher {
       .filter(isWanted)
       .sort((a, b) => b.head.number - a.head.number || Number(isServed(b)) - Number(isServed(a)))
 
+    // The order is done if it names the served feed, unless a new feed has taken over that name.
     const isRecreated = to !== undefined && !isServed(to) && hasSameName(to.feed, floor.feed)
-    if (!isForced && isWanted(floor) && !isRecreated) return served && SWITCHED
+    const isAlreadyDone = !isForced && isWanted(floor) && !isRecreated
+    if (isAlreadyDone) return served === undefined ? undefined : SWITCHED
+
     if (to === undefined) return 'the coordinator is not connected to a ready replica of that feed'
 
     const second = others.find(({ feed }) => !hasSameName(feed, to.feed))
@@ -221,41 +227,50 @@ export class FeedSwitcher {
     const { feeds, clock, random } = this.#deps
     const { failoverMs } = this.#settings
 
-    // Compare with the feed's own head, because a dead gateway also stalls the served head.
-    const own = feeds.ready(served.feed, switchesOf(served)) ?? served
+    // Compare other feeds with the served feed's own newest block, and not with the served head, because a dead
+    // gateway also stalls the served head.
+    const servedFeedBlock = (feeds.ready(served.feed, switchesOf(served)) ?? served).head.number
     const servableHere = new Set(feeds.servable().map(({ feed }) => feed))
     const isServedFeedServable = servableHere.has(served.feed)
-    const isBetter = (number: number): boolean => number > own.head.number || !isServedFeedServable
+    const beatsServedFeed = (block: number): boolean => block > servedFeedBlock || !isServedFeedServable
 
-    // Find the better feeds that this gateway can serve, and those that only other gateways can.
-    const better = this.#candidates().filter(
+    const betterHere = this.#candidates().filter(
       (to) =>
-        servableHere.has(to.feed) && isBetter(to.head.number) && objectionByNumbers(served, to) === undefined,
+        servableHere.has(to.feed) &&
+        beatsServedFeed(to.head.number) &&
+        objectionByNumbers(served, to) === undefined,
     )
-    const elsewhere = [...this.#servableByGateway.values()].flat().filter(({ feed, head }) => {
-      const isBetterThanOwn = better.every((to) => feed === served.feed && head >= to.head.number)
-      return !servableHere.has(feed) && head >= served.head.number && isBetter(head) && isBetterThanOwn
-    })
-    this.#hasAlternative = [...better, ...elsewhere].some(({ feed }) => feed !== served.feed)
 
-    // Time how long the served feed takes to reach the highest block of those feeds. While a node head is served,
-    // keep the timer running even if no feed qualifies, because all are behind that head for a moment after each block.
-    const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
-    const isHealthy = isServedFeedServable && ahead.length === 0 && !isNodeHead(served)
+    // A feed that only other gateways can serve counts if there is no better feed here. The served feed also
+    // counts if another gateway has it at least as far as all of those, because that avoids a switch.
+    const betterElsewhere = [...this.#servableByGateway.values()].flat().filter(({ feed, head }) => {
+      if (servableHere.has(feed) || head < served.head.number || !beatsServedFeed(head)) return false
+      if (betterHere.length === 0) return true
+      return feed === served.feed && betterHere.every((to) => head >= to.head.number)
+    })
+    this.#hasAlternative = [...betterHere, ...betterElsewhere].some(({ feed }) => feed !== served.feed)
+
+    // Time how long the served feed takes to reach the highest block of the better feeds. While a node head is
+    // served, keep the timer running even if no feed is better, because all feeds are behind that head for a
+    // moment after each block.
+    const betterBlocks = [
+      ...betterHere.map((to) => to.head.number),
+      ...betterElsewhere.map(({ head }) => head),
+    ]
+    const isHealthy = isServedFeedServable && betterBlocks.length === 0 && !isNodeHead(served)
     if (failoverMs === 0 || isHealthy) {
       this.#behind = undefined
-    } else if (
-      this.#behind === undefined ||
-      (isServedFeedServable && own.head.number >= this.#behind.number)
-    ) {
-      // Reaching the block restarts the timer only if the feed is servable. A feed that has lost the replicas for
-      // a part of the chain may still advance, and briefly be ahead of the others.
-      this.#behind = { number: Math.max(0, ...ahead), sinceMs: clock.nowMs() }
+      return
     }
-    if (this.#behind === undefined || clock.nowMs() < this.#behind.sinceMs + failoverMs) return
 
-    if (elsewhere.length > 0) this.lacksFeed = true
-    else if (better.length > 0) this.#compare(served, anyOf(better, random))
+    // Start the timer, or restart it if the served feed has reached that block. The feed must be servable for
+    // that, because one that has lost the replicas for a part of the chain may still advance.
+    if (this.#behind === undefined || (isServedFeedServable && servedFeedBlock >= this.#behind.number))
+      this.#behind = { number: Math.max(0, ...betterBlocks), sinceMs: clock.nowMs() }
+    if (clock.nowMs() < this.#behind.sinceMs + failoverMs) return
+
+    if (betterElsewhere.length > 0) this.lacksFeed = true
+    else if (betterHere.length > 0) this.#compare(served, anyOf(betterHere, random))
   }
 
   /**

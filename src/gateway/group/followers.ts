@@ -198,10 +198,13 @@ export class Followers {
   }
 
   /**
-   * Prepares a write that adds new gateways to the voters, and removes those that have left or are silent. Call it
-   * when the control store has just answered.
+   * Prepares a write that adds new gateways to the voters, and removes those that have left or whose promise
+   * has expired. Call it when the control store has just answered.
    *
-   * @param graceMs how long to wait if most voters are silent, so that they can start a term if they are alive
+   * If most voters are silent, this gateway may be the one that is cut off. It then delays their removal,
+   * because only a voter may start a term, and they should get the chance to replace it.
+   *
+   * @param graceMs how long to delay that removal
    */
   chooseVoters(graceMs: number): void {
     const nowMs = this.#deps.clock.nowMs()

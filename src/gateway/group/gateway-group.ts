@@ -32,7 +32,6 @@ import {
 } from '#ethereum/chain/block/decided-head.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
-import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
 import {
   continues,
   feedPositionOf,
@@ -138,10 +137,10 @@ export class GatewayGroup implements Head {
   #pauseMs: number | undefined
   /** Undefined until this gateway listens, and so knows its address. */
   #election: LeaderElection | undefined
-  /** When this gateway could first have served a head, or Infinity if it never could. */
+  /** When this gateway first became able to serve a head (`#isFit`), or Infinity until then. */
   #fitMs = Infinity
   /** When a replica last had the served head. */
-  #heldMs = -Infinity
+  #onReplicaMs = -Infinity
   /**
    * Time without a lease. Counted in ticks, so that a gateway that was paused first gets a chance to renew.
    */
@@ -186,7 +185,8 @@ export class GatewayGroup implements Head {
       metrics: deps.metrics,
       times: () => this.#route.times,
       send: (message) => {
-        // G7: until this incarnation has had a lease, report the head that the previous one saved.
+        // A report's `high` is the latest head that the gateway has leased. Until this incarnation has had a
+        // lease, report the head that the previous one saved instead (G7).
         if (message.kind === 'report') this.#send({ ...message, high: message.high ?? this.#restored() })
         else this.#send(message)
       },
@@ -240,11 +240,13 @@ export class GatewayGroup implements Head {
     const { head, holders } = this.#current
     if (head === undefined || (this.#isCutOff && !head.isOwn)) return false
 
-    // Stay ready for one lease duration while replicas have some other head, because a lease may arrive just
-    // before the statuses of the replicas that have its head.
+    // If no replica has the served head, stay ready for one lease duration as long as replicas have some
+    // other head. A lease on a new head may arrive just before the replicas report that they have it.
     const own = this.#own()
-    const isNew = this.#deps.clock.nowMs() < this.#heldMs + this.#settings.leaseDurationMs
-    return holders.length > 0 || (isNew && own !== undefined && this.#feeds.holders(own).length > 0)
+    const wasOnReplicaRecently = this.#deps.clock.nowMs() < this.#onReplicaMs + this.#settings.leaseDurationMs
+    return (
+      holders.length > 0 || (wasOnReplicaRecently && own !== undefined && this.#feeds.holders(own).length > 0)
+    )
   }
 
   take(input: FeedInput, feed = ''): void {
@@ -348,7 +350,8 @@ export class GatewayGroup implements Head {
         await pause()
       }
     } finally {
-      // Leave the group, and keep ticking until that is done or has timed out.
+      // Give up the lease, which sends the coordinator a `leave` message. Then keep ticking until the
+      // election has handed over this gateway's role, or that has timed out.
       this.#lease.leave()
       let untilMs = clock.nowMs() + takeoverMs
       void this.#tolerate(election.leave(this.#lease.head())).then(() => {
@@ -358,7 +361,9 @@ export class GatewayGroup implements Head {
         this.#route.tick(election.peers)
         election.lead?.tick()
 
-        // Repeat the message while no coordinator is reached, so that a peer relays a new coordinator's heartbeats.
+        // Handing over needs contact with the coordinator, which may have changed meanwhile. So repeat
+        // `leave` while no heartbeats arrive: other gateways relay it, and a coordinator sends its heartbeats
+        // back through the gateway that delivered the sender's last message.
         if (!this.#route.isReached()) this.#lease.leave()
         await clock.sleep(tickMs)
       }
@@ -439,6 +444,7 @@ export class GatewayGroup implements Head {
 
     const { follow } = this.#feeds
     const leased = this.#lease.head()
+    // `isHeld` reports that the leased head is overdue, and that this gateway has a node to follow instead.
     const isHeld = leased !== undefined && follow.isPossible() && follow.isOverdue(leased)
     const ready = this.#proposal()?.position
     const feeds = this.#feeds.servable()
@@ -499,8 +505,10 @@ export class GatewayGroup implements Head {
     const wasReached = this.#route.isReached() && this.#route.heartbeat?.term === heartbeat.term
     const promise = election.receive(via, heartbeat)
 
-    // Send the report before the promise, so that a new coordinator has it when it gains authority.
-    if (!wasReached && this.#route.heartbeat === heartbeat) this.#lease.contact(heartbeat.term)
+    // On first contact with a term, send it this gateway's report or lease request. Do so before the promise,
+    // so that a new coordinator already has the report when the promise gives it authority.
+    const wasAccepted = this.#route.heartbeat === heartbeat
+    if (!wasReached && wasAccepted) this.#lease.contact(heartbeat.term)
     if (promise !== undefined) this.#send(promise)
     this.#dialFailure = undefined
   }
@@ -566,11 +574,11 @@ export class GatewayGroup implements Head {
 
   /** Updates the condition for a served head that no replica has had for some time, although replicas are connected. */
   #reportMissingFeed(head: GroupHead | undefined): void {
-    const unheldMs = this.#deps.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
+    const withoutReplicaMs = this.#deps.clock.nowMs() - Math.max(this.#onReplicaMs, this.#fitMs)
     const isMissing =
       head !== undefined &&
       !isNodeHead(head) &&
-      unheldMs > this.#route.times.recoveryMs &&
+      withoutReplicaMs > this.#route.times.recoveryMs &&
       this.#feeds.summaries().some(({ replicas }) => replicas > 0)
 
     this.#deps.conditions.set('gateway/feed-missing', isMissing, {
@@ -580,8 +588,12 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Returns true if most voters are in contact, but the control store is down. No other gateway can serve until the
-   * missing voter is back, so a caller is better off waiting here.
+   * Returns true if the group is probably just waiting for a voter to restart: most voters are in contact,
+   * but the control store is down.
+   *
+   * A coordinator needs a promise from every voter, and can drop a silent voter only by writing to the store.
+   * Without the store, one silent voter therefore stops the leases of all gateways. Callers would gain
+   * nothing from trying another gateway, so this one should not declare itself cut off yet.
    */
   #awaitsRestart(): boolean {
     const election = this.#election
@@ -672,22 +684,22 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Returns the head at which this gateway can read old blocks without a lease (`local-head.ts`). It is the
-   * head of its own replicas if that is later than the last leased one, because replicas soon prune the state
-   * of an old head.
+   * Returns the head at which this gateway can read old blocks without a lease (`local-head.ts`). It prefers
+   * the current head of its own replicas to the group's last known head, because replicas soon prune the
+   * state of an old head.
    */
   #localHead(): GroupHead | undefined {
-    const last = this.#lease.head() ?? this.lastKnown()
+    const groupHead = this.#lease.head() ?? this.lastKnown()
     const own = this.#own()
-    if (last === undefined) return undefined
+    if (groupHead === undefined) return undefined
 
-    if (own === undefined) {
-      if (!isNodeHead(last)) return last
-      return this.#feeds.ready(last.feed, switchesOf(last), replicasHead) ?? last
-    }
+    // The replicas may not have a head that came from a node, so use any head that they do have.
+    if (isNodeHead(groupHead))
+      return own ?? this.#feeds.ready(groupHead.feed, switchesOf(groupHead), replicasHead) ?? groupHead
 
-    if (isNodeHead(last)) return own
-    return isLater(own, last) && own.finalized.number >= last.finalized.number ? own : last
+    const isOwnNewer =
+      own !== undefined && isLater(own, groupHead) && own.finalized.number >= groupHead.finalized.number
+    return isOwnNewer ? own : groupHead
   }
 
   /** Returns the last head of the previous incarnation, unless the group has left its feed. */
@@ -707,13 +719,19 @@ export class GatewayGroup implements Head {
     return mergeHeads(floor, [this.#restored(floor)], this.#feeds.replicas(floor.feed, 0).rollbacks)
   }
 
-  /** Returns true if this gateway could serve a head. */
+  /**
+   * Returns true if this gateway has a source of heads, so that it may become the coordinator and expects a
+   * lease.
+   */
   #isFit(): boolean {
-    if (this.#feeds.summaries().some(({ head }) => head !== null) || this.#first() !== undefined) return true
+    const hasFeedHead = this.#feeds.summaries().some(({ head }) => head !== null)
+    if (hasFeedHead || this.#first() !== undefined) return true
 
-    // If the head record still lists members, as after a crash of the whole group, an available node is
-    // enough. The new coordinator then waits for a first head itself.
-    return this.#feeds.follow.isPossible() && (this.#election?.record?.members.length ?? 0) > 0
+    // A gateway that has no head yet, but has a node to follow, is fit only if the head record still lists
+    // members, as after a crash of the whole group. It can then start a term at the recorded floor, because a
+    // new coordinator opens no head until it has accounted for what those members may have served.
+    const hasRecordedMembers = (this.#election?.record?.members.length ?? 0) > 0
+    return this.#feeds.follow.isPossible() && hasRecordedMembers
   }
 
   /** Returns the head with which this gateway could start the group, or undefined while it is not fit to. */
@@ -739,7 +757,7 @@ export class GatewayGroup implements Head {
       for (const move of this.#feeds.moves(head.feed)) this.#learn(move, head)
 
     const holders = this.#feeds.holders(head)
-    if (holders.length > 0) this.#heldMs = this.#deps.clock.nowMs()
+    if (holders.length > 0) this.#onReplicaMs = this.#deps.clock.nowMs()
     this.#feeds.noteServed(holders)
     return this.#current.set(head, holders)
   }
@@ -758,32 +776,57 @@ export class GatewayGroup implements Head {
     return hasGroupCaughtUp ? leased : before
   }
 
-  /** Picks the head of a gateway that is cut off under `--consistency session`. It follows its own replicas forward. */
-  #headWithoutLease(before: MarkedHead | undefined): MarkedHead | undefined {
+  /**
+   * Picks the head of a gateway that is cut off under `--consistency session`. Such a gateway follows its own
+   * replicas, but only forward, and serves each of their heads only once it has saved that head on disk.
+   *
+   * @param served the head that is served now, or undefined if this incarnation has not served any
+   */
+  #headWithoutLease(served: MarkedHead | undefined): MarkedHead | undefined {
     const { durableHead } = this.#deps
-    const own = this.#own()
+    const candidate = this.#own()
+    const lowerBound = served ?? this.#servedBeforeStart(candidate)
 
-    // The head must not move below the one that was served last, even by the previous incarnation.
-    const floor = own && this.#election?.record?.floor
-    const last = before ?? (floor ? this.#withRestored(floor) : durableHead?.restored(own?.feed))
-    const mayFollow = (next: GroupHead): boolean =>
-      last === undefined ||
-      (hasReached(next, last) &&
-        isLater(next, last) &&
-        next.finalized.number >= last.finalized.number &&
-        !fallsShortOf(withinFeed(last), next, this.#feeds.rollbacksAt(next)))
-
-    // Serve the replicas' head only once it is on disk.
-    const isMoving = own !== undefined && mayFollow(own)
-    if (isMoving)
-      durableHead?.save(own, () => {
-        this.#savedOwn = own
+    // Start to save the replicas' head. The callback may run at once, or after this method has returned.
+    const isAdvancing = candidate !== undefined && this.#mayAdvance(lowerBound, candidate)
+    if (isAdvancing)
+      durableHead?.save(candidate, () => {
+        this.#savedOwn = candidate
       })
-    const next = durableHead ? this.#savedOwn : own
 
-    let head: MarkedHead | undefined = isMoving ? before : last
-    if (next && mayFollow(next)) head = next
-    return head === undefined || head.isOwn ? head : { ...head, isOwn: true }
+    // Advance to the newest head whose save has finished. A gateway without a disk does not wait.
+    const saved = durableHead ? this.#savedOwn : candidate
+    if (saved !== undefined && this.#mayAdvance(lowerBound, saved)) return markAsOwn(saved)
+
+    // Otherwise stay at the lower bound. But if nothing is served yet, wait for the save that is under way.
+    if (served === undefined && isAdvancing) return undefined
+    return lowerBound && markAsOwn(lowerBound)
+  }
+
+  /**
+   * Returns the latest head that is known to have been served before this incarnation started: the recorded
+   * floor, or the head that the previous incarnation saved. Returns undefined while the replicas have no head.
+   */
+  #servedBeforeStart(own: GroupHead | undefined): GroupHead | undefined {
+    if (own === undefined) return undefined
+
+    const floor = this.#election?.record?.floor
+    return floor ? this.#withRestored(floor) : this.#deps.durableHead?.restored(own.feed)
+  }
+
+  /** Returns whether a gateway without a lease may move its served head from `from` to `to`. */
+  #mayAdvance(from: GroupHead | undefined, to: GroupHead): boolean {
+    if (from === undefined) return true
+
+    // Reject a head whose blocks are older. It can still have a later index, after a feed switch.
+    if (!hasReached(to, from)) return false
+    // Reject the same head, and one with an earlier index, because served heads are ordered by index.
+    if (!isLater(to, from)) return false
+    // Never take back finality.
+    if (to.finalized.number < from.finalized.number) return false
+
+    // Accept a lower head or safe block only if a rollback on the feed explains it.
+    return !fallsShortOf(withinFeed(from), to, this.#feeds.rollbacksAt(to))
   }
 
   /** Returns the head that this gateway would serve if it were standalone. */
@@ -807,29 +850,42 @@ export class GatewayGroup implements Head {
   /**
    * Returns the floor for a new term, or undefined if this gateway should not start one yet.
    *
-   * The result is the recorded `floor` or, without a record, this gateway's own head. A gateway that has not
-   * had a lease yet raises it to the head that its previous incarnation saved. Such a gateway also first
-   * allows one lease duration for the replicas of the recorded feed, or else of the oldest generation, to
-   * connect.
+   * @param recorded the floor in the head record, or undefined if there is no record
    */
-  #floorAfter(floor: GroupHead | undefined): GroupHead | undefined {
+  #floorAfter(recorded: GroupHead | undefined): GroupHead | undefined {
     const own = this.#own()
     const leased = this.#lease.head()
-    if (leased !== undefined) return floor ?? this.#nextAfter(leased, own)
 
-    const isBest =
-      own === undefined
-        ? this.#feeds.follow.isPossible() && this.#fitMs < Infinity
-        : own.feed === (floor ?? this.#feeds.summaries()[0])?.feed
+    // A gateway that has had a lease keeps the recorded floor. Without a record, it continues from that lease.
+    if (leased !== undefined) return recorded ?? this.#nextAfter(leased, own)
+
+    // The rest is for a gateway that has had no lease since it started. Its replicas may still be connecting,
+    // so allow them one lease duration before it settles for another feed than the preferred one.
     const hasWaited = this.#deps.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
-    const first = isBest || hasWaited ? (floor ?? this.#first()) : undefined
+    if (!this.#hasPreferredSource(own, recorded) && !hasWaited) return undefined
 
-    // G7: start no term below the head that the previous incarnation saved.
-    const restored = this.#deps.durableHead?.restored(first?.feed)
-    if (first === undefined || restored === undefined) return first
-    return floor ? this.#withRestored(floor) : this.#nextAfter(restored, first)
+    const floor = recorded ?? this.#first()
+    if (floor === undefined) return undefined
+
+    // G7: raise the floor to the head that the previous incarnation saved, if it saved one of this feed.
+    const restored = this.#deps.durableHead?.restored(floor.feed)
+    if (restored === undefined) return floor
+    return recorded ? this.#withRestored(recorded) : this.#nextAfter(restored, floor)
   }
 
+  /**
+   * Returns true if this gateway need not wait for more replicas before it starts a term. That is so if its
+   * own head is on the preferred feed: the recorded one or, without a record, the oldest generation. A gateway
+   * without such a head of its own must instead be fit, and have a node to follow.
+   */
+  #hasPreferredSource(own: GroupHead | undefined, recorded: GroupHead | undefined): boolean {
+    if (own === undefined) return this.#feeds.follow.isPossible() && this.#fitMs < Infinity
+
+    const preferredFeed = (recorded ?? this.#feeds.summaries()[0])?.feed
+    return own.feed === preferredFeed
+  }
+
+  /** Returns `own` if it may follow `served`, and otherwise `served`. */
   #nextAfter(served: GroupHead, own: GroupHead | undefined): GroupHead {
     return nextAfter(served, own, this.#feeds.rollbacksAt(own))
   }
@@ -864,17 +920,28 @@ function describe(gateways: readonly Peer[] = []): string {
   return gateways.map(({ id, address }) => `${nameOf(id)} at ${address}`).join(', ')
 }
 
+/** Marks a head as served without a lease. A head that is already marked is returned as it is. */
+function markAsOwn(head: MarkedHead): MarkedHead {
+  return head.isOwn ? head : { ...head, isOwn: true }
+}
+
 /**
- * Returns whether `head` is at or after `own`, a head that this gateway has served without a lease. Within
- * one feed, it compares feed positions. For two feeds or a node head it compares block numbers, because
- * indexes order such heads only if the coordinator has compared them.
+ * Returns whether `head` is at or after `target`, where one of them was chosen without the coordinator. Their
+ * indexes cannot decide that: a feed switch raises the index even if the new feed is behind a gateway that has
+ * advanced on its own. So it compares block numbers or feed positions, whichever the two heads share.
  */
-function hasReached(head: GroupHead, own: GroupHead): boolean {
-  if (isNodeHead(head) || isNodeHead(own)) return objectionByNumbers(own, head) === undefined
+function hasReached(head: GroupHead, target: GroupHead): boolean {
+  const hasReachedBlocks =
+    head.head.number >= target.head.number && head.finalized.number >= target.finalized.number
 
-  // Within one feed, compare the feed positions. After a switch from the feed to itself, high enough blocks suffice too.
-  if (head.feed === own.feed && (switchesOf(head) === switchesOf(own) || objectionByNumbers(own, head)))
-    return !isLater({ ...own, position: feedPositionOf(own) }, { ...head, position: feedPositionOf(head) })
+  // A node head has no feed position of its own, and the positions of two feeds are unrelated.
+  if (isNodeHead(head) || isNodeHead(target) || head.feed !== target.feed) return hasReachedBlocks
 
-  return objectionByNumbers(own, head) === undefined
+  // On one feed, the position decides, because a reorg can lower the block number.
+  const hasReachedPosition = !isLater(withinFeed(target), withinFeed(head))
+  if (switchesOf(head) === switchesOf(target)) return hasReachedPosition
+
+  // The heads are on one feed, but a feed switch lies between them. The group switches from a feed to itself
+  // when that feed has lost records and regained the blocks at earlier positions, so either test suffices.
+  return hasReachedBlocks || hasReachedPosition
 }

@@ -138,7 +138,7 @@ export class LeaderElection {
   /** The later of the last heartbeat and the last recovery of the control store. `--voter-timeout` counts from then. */
   #watchedSinceMs = Infinity
   /** When a heartbeat last showed that the coordinator has authority. */
-  #servedMs = -Infinity
+  #authoritySeenMs = -Infinity
   /** The earliest time to mark the record as doubted again, unless this gateway has more support than last time. */
   #doubt = { fromMs: -Infinity, support: 0 }
   /** This gateway starts no term before this time. */
@@ -179,7 +179,7 @@ export class LeaderElection {
     this.#candidate.liveCoordinator = coordinator.id
     this.#watchedSinceMs = nowMs
     route.receive(via, heartbeat)
-    if (missing.length === 0) this.#servedMs = nowMs
+    if (missing.length === 0) this.#authoritySeenMs = nowMs
 
     if (coordinator.id === this.self.id || this.isStoreReplaced || this.#hasLeft) return undefined
     if (nowMs < this.#abstainUntilMs && term === this.#candidate.known.term) return undefined
@@ -221,10 +221,12 @@ export class LeaderElection {
   async tick(): Promise<void> {
     const { route, floorAfter } = this.#deps
 
-    // Transfer the previous incarnation's term to this one, once the control store has responded or has timed out.
+    // Transfer the previous incarnation's term to this one. First wait until the control store has responded
+    // or has timed out, because it may show a later term, and until this gateway is fit to lead.
     const old = this.#inherited
+    const isFromPreviousIncarnation = old !== undefined && old.record.holder?.id !== this.self.id
     const hasTriedStore = this.record !== undefined || !this.isStoreReachable(route.times.silenceMs)
-    if (old && old.record.holder?.id !== this.self.id && hasTriedStore && floorAfter(old.record.floor)) {
+    if (isFromPreviousIncarnation && hasTriedStore && floorAfter(old.record.floor)) {
       this.#inherited = undefined
       await this.receiveTransfer({ ...old, record: { ...old.record, ...transferTo(this.self, old.record) } })
     }
@@ -250,7 +252,8 @@ export class LeaderElection {
     const { lead } = this
 
     if (lead === undefined) {
-      const hasRecentHeartbeat = route.isReached() && clock.nowMs() < this.#servedMs + heartbeatMs + tickMs
+      const hasRecentHeartbeat =
+        route.isReached() && clock.nowMs() < this.#authoritySeenMs + heartbeatMs + tickMs
       return hasRecentHeartbeat ? renewMs / 2 : undefined
     }
 
@@ -264,9 +267,16 @@ export class LeaderElection {
   }
 
   /**
-   * Runs one election step, if a read of the head record is due. The coordinator then writes its changes or
-   * resigns, and any other gateway checks whether it should replace the coordinator. Call it once per tick,
-   * and never concurrently.
+   * Runs one election step, if a read of the head record is due. Call it once per tick, and never
+   * concurrently. The first of these cases that applies decides what it does with the record, whose `holder`
+   * is the coordinator:
+   *
+   * 1. The record is outdated, and the group works: the coordinator rewrites it, and a follower ignores it.
+   * 2. This gateway has inherited a term that has not begun: it waits, or records that term.
+   * 3. This gateway is the recorded coordinator, and has no reason to resign: it renews its term.
+   * 4. The record names a coordinator of an outdated term: this gateway campaigns without following it.
+   * 5. The record names this gateway, which does not coordinate: it writes its resignation.
+   * 6. Otherwise it follows the recorded coordinator, and checks whether to replace it (`#campaign`).
    *
    * @throws Fault control/*
    */
@@ -287,17 +297,18 @@ export class LeaderElection {
     const isOutdated = (record?.term ?? 0) < this.#candidate.known.term
     if (isOutdated && lead && (lead.hasAuthority() || isHeirOf(record, lead.state.round.term)))
       return this.#renewTerm(lead, stored, this.record as HeadRecord)
-    if (isOutdated && lead === undefined && this.#isServed()) return
+    if (isOutdated && lead === undefined && this.#hasWorkingCoordinator()) return
 
     this.#observe(stored)
 
-    // Keep an inherited term while the record has no later election.
+    // Keep an inherited term while the record has no later election. `tick` or `receiveTransfer` begins it.
     const inherited = this.#inherited
     if (inherited && isHeirOf(record, inherited.record.term)) {
       if (!this.#needsElection(inherited)) return
 
-      // This gateway cannot begin the term, so it records the term first and resigns in a later step. Until then the
-      // role stays on disk, because all the stored voters may have withdrawn.
+      // This gateway cannot begin the term, because its leases are too long. So it records the term now, and
+      // resigns in a later step. Until then the term stays in its hard state, because all the voters in the
+      // stored record may have withdrawn, which would leave no gateway that may start a term.
       if (record?.term !== inherited.record.term) {
         await stored.writeRecord(inherited.record)
         return
@@ -314,9 +325,10 @@ export class LeaderElection {
       this.#campaignFromMs = clock.nowMs() + this.#settings.leaseDurationMs + this.#graceMs()
     }
 
+    // From here on, this gateway does not coordinate.
     this.#endTerm()
-    if (record?.holder !== undefined && record.term < this.#candidate.known.term)
-      return this.#campaign(stored)
+    const namesOutdatedCoordinator = record?.holder !== undefined && record.term < this.#candidate.known.term
+    if (namesOutdatedCoordinator) return this.#campaign(stored)
 
     // Remove this gateway from the record if it has stepped down, or never received the confirmation that it had won.
     if (record?.holder?.id === this.self.id) {
@@ -363,7 +375,10 @@ export class LeaderElection {
     await this.#resign(high)
   }
 
-  /** Transfers the term if a follower can take it. Returns false if there is no point in trying again. */
+  /**
+   * Transfers the term if a follower can take it. Returns true if `leave` should keep going: either the term
+   * was transferred, or another voter may still become able to take it.
+   */
   async #transfer(lead: CoordinatorTerm): Promise<boolean> {
     const { state, followers } = lead
     const own = lead.transferable()
@@ -394,8 +409,10 @@ export class LeaderElection {
   }
 
   /**
-   * Resigns in the control store, so that any gateway can start a term at once. Without the store, the term
-   * stays on disk.
+   * Resigns in the control store, so that any gateway can start a term at once. If the store does not
+   * respond, the term stays in the hard state, for the next incarnation.
+   *
+   * @param high the latest head that this gateway has leased, to which the floor is raised
    */
   async #resign(high: GroupHead | undefined): Promise<void> {
     const { id } = this.self
@@ -419,7 +436,8 @@ export class LeaderElection {
           floor: mergeHeads(record.floor, [high]),
         })
       } else {
-        // If this gateway's claim is still in transit, rewrite the record so that the claim fails. Otherwise it
+        // The record is not this gateway's, but its claim may still be in transit. A claim is a
+        // compare-and-set on one revision, so rewrite the record unchanged to make it fail. Otherwise it
         // could start a term that nobody resigns.
         isDone = revision !== claim?.revision || (await writeRecord(record))
       }
@@ -449,9 +467,9 @@ export class LeaderElection {
   }
 
   /** Returns true while a coordinator with authority is sending heartbeats. */
-  #isServed(): boolean {
+  #hasWorkingCoordinator(): boolean {
     const { clock, route } = this.#deps
-    return route.isReached() && clock.nowMs() < this.#servedMs + route.times.silenceMs
+    return route.isReached() && clock.nowMs() < this.#authoritySeenMs + route.times.silenceMs
   }
 
   /**
@@ -462,11 +480,12 @@ export class LeaderElection {
     const { clock, route } = this.#deps
     const { tickMs, heartbeatMs, takeoverMs } = route.times
 
-    if (this.lead?.isSteady() && this.lead.isFloorCurrent()) return 2 * heartbeatMs // in time to clear a doubt
+    // Even an idle coordinator must read often enough to clear a doubt before the doubter claims the next term.
+    if (this.lead?.isSteady() && this.lead.isFloorCurrent()) return 2 * heartbeatMs
     if (this.lead !== undefined) return this.lead.isWriting() ? tickMs : heartbeatMs
 
-    if (this.#isServed()) return this.#settings.leaseDurationMs
-    return clock.nowMs() < this.#servedMs + takeoverMs ? tickMs : heartbeatMs
+    if (this.#hasWorkingCoordinator()) return this.#settings.leaseDurationMs
+    return clock.nowMs() < this.#authoritySeenMs + takeoverMs ? tickMs : heartbeatMs
   }
 
   /**
@@ -589,11 +608,15 @@ export class LeaderElection {
       stored.record ??
       (this.record && { ...this.record, isDoubted: true, voters: [], members: [UNKNOWN_MEMBER] })
 
-    // Rewrite the record if the outcome of a claim is unknown. This gateway gives no promises until the revision changes.
+    // If the outcome of this gateway's last claim is unknown, rewrite the record unchanged. The new revision
+    // makes that compare-and-set fail if it is still in transit. Until then this gateway may give no
+    // promises, because it may have started a term.
     if (stored.record && this.#candidate.claim) {
       await stored.writeRecord(stored.record)
       return
     }
+
+    // Without a coordinator, there is nobody to wait for.
     if (old?.holder === undefined) return this.#claim(stored, old)
 
     // Wait until the coordinator has shown no authority for the length of a promise. A voter gives a new coordinator
@@ -601,27 +624,36 @@ export class LeaderElection {
     const { promiseMs, takeoverMs } = route.times
     const graceMs = this.#graceMs()
     const isVoter = includes(old.voters, this.self.id)
-    const { sinceMs } = this.#candidate.known
-    const firstDueMs = isVoter ? sinceMs + graceMs : sinceMs
-    const quietMs = nowMs - (this.#servedMs >= sinceMs ? this.#servedMs : firstDueMs)
+    const termSeenMs = this.#candidate.known.sinceMs
+    const authorityDueMs = isVoter ? termSeenMs + graceMs : termSeenMs
+    const hasHadAuthority = this.#authoritySeenMs >= termSeenMs
+    const quietMs = nowMs - (hasHadAuthority ? this.#authoritySeenMs : authorityDueMs)
     if (quietMs < promiseMs) return
 
-    // Claim the next term at once with the support of most voters, and after the grace period with half of them.
+    // A voter that gets no heartbeats claims the next term at once with the support of most voters, and after
+    // the grace period with half of them.
     if (isVoter) {
       const support = 1 + route.supporters().filter(({ id }) => includes(old.voters, id)).length
-      if (2 * support > old.voters.length && !route.isReached()) return this.#claim(stored, old)
+      const hasMajority = 2 * support > old.voters.length
+      const hasHalf = 2 * support === old.voters.length
+
+      if (hasMajority && !route.isReached()) return this.#claim(stored, old)
       if (quietMs < promiseMs + graceMs) return
-      if (2 * support === old.voters.length && !route.isReached()) return this.#claim(stored, old)
+      if (hasHalf && !route.isReached()) return this.#claim(stored, old)
     }
 
     // Otherwise mark the record, and claim the term only if the coordinator fails to clear the mark.
     if (!old.isDoubted) return this.#raiseDoubt(stored, old)
     const ignoredMs = nowMs - this.#seen.sinceMs
     if (ignoredMs < graceMs) return
-    if (authorityEndMs(this.#candidate, old, nowMs) < Infinity) return this.#claim(stored, old)
 
-    // A10: record a transfer that its recipient has not written. The stored voters may all have withdrawn, and the
-    // transfer names voters that can start a term.
+    // The end of the coordinator's authority is known only to a gateway whose promise it needs, as from a voter.
+    const canEndAuthority = authorityEndMs(this.#candidate, old, nowMs) < Infinity
+    if (canEndAuthority) return this.#claim(stored, old)
+
+    // This gateway is no voter in the stored record. If it knows of a transfer of the term that the recipient
+    // has not recorded, it records that transfer itself (A10). The stored voters may all have withdrawn,
+    // whereas the transfer names voters that can still start a term.
     const transfer = unrecordedTransfer(this.#candidate, old)
     if (transfer) {
       await stored.writeRecord({ ...old, ...transfer, votersStep: 0 })
