@@ -119,18 +119,22 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     if (current.set(head, holdersAt(head))) waits.wake()
   }
 
-  /** Returns the head that follows `served`, which may be `served` itself. */
-  const next = (served: DecidedHead, replicas: ReplicasView): DecidedHead => {
-    const own = hasLostHead(view.state, served) ? replicas.head : undefined
-    if (own === undefined || objectionByNumbers(served, own) || own.safe.number < served.safe.number)
-      return follow.next(served, replicas)
+  /**
+   * Returns the head that follows `previous`, which may be `previous` itself. `follow` chooses it, except when
+   * the head returns to a feed that had lost its newest records.
+   */
+  const next = (previous: DecidedHead, replicas: ReplicasView): DecidedHead => {
+    const feedHead = replicas.head
+    const hasTruncatedFeedCaughtUp =
+      hasLostHead(view.state, previous) && feedHead !== undefined && isAsHigh(feedHead, previous)
+    if (!hasTruncatedFeedCaughtUp) return follow.next(previous, replicas)
 
-    // The feed has lost the served head, and now has blocks as high again. Rejoin it, unless it has finalized
-    // another block at the same height.
-    const { number, hash } = served.finalized
-    if (own.finalized.number === number && own.finalized.hash !== hash) return served
+    // Rejoin the feed, unless it has finalized another block at the same height.
+    const { number, hash } = previous.finalized
+    if (feedHead.finalized.number === number && feedHead.finalized.hash !== hash) return previous
+
     switches++
-    return own
+    return feedHead
   }
 
   /** Returns the first head of this run, which must not be below the head that the previous run saved. */
@@ -143,7 +147,11 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     current.finality.expect(known)
 
     const head = follow.first(known, replicas, true)
-    return head && known && !isNodeHead(head) ? next(known, replicas) : head
+    if (head === undefined || known === undefined || isNodeHead(head)) return head
+
+    // `follow.first` has chosen the replicas' head without checking that it may follow the saved one, which
+    // the feed may have lost meanwhile. `next` checks that.
+    return next(known, replicas)
   }
 
   const refresh = (): void => {
@@ -155,14 +163,20 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     feed ??= nodes.feed
     follow.observe(nodes, chosen)
     const replicas = view.replicas(deps.load())
-    const before = chosen
-    chosen = before ? next(before, replicas) : first(replicas)
-    const newHead = chosen === before ? undefined : chosen && indexed(chosen)
+    const previous = chosen
+    chosen = previous ? next(previous, replicas) : first(replicas)
+    const newHead = chosen !== undefined && chosen !== previous ? indexed(chosen) : undefined
 
-    // Serve a new head once it is on disk, or at once without a disk. Even if the head stays, update its holders.
-    if (newHead && feed) deps.durableHead?.save({ ...newHead, feed }, () => serve(newHead))
-    const served = feed && deps.durableHead ? current.head : (newHead ?? current.head)
-    if (served !== undefined) serve(served)
+    if (feed && deps.durableHead) {
+      // Serve a new head only once it is on disk, so that a restart cannot go back behind it. Meanwhile, update
+      // the holders of the served one.
+      if (newHead) deps.durableHead.save({ ...newHead, feed }, () => serve(newHead))
+      if (current.head) serve(current.head)
+    } else {
+      // Serve a new head at once. If there is none, update the holders of the served one.
+      const head = newHead ?? current.head
+      if (head) serve(head)
+    }
 
     current.reportLoss(chosen !== undefined && hasLostHead(view.state, chosen))
     current.reportSource(follow, replicas)
@@ -197,6 +211,11 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     watch: waits.watch,
     close: view.close,
   }
+}
+
+/** Returns true if none of the head, safe and finalized blocks of `head` is lower than that of `other`. */
+function isAsHigh(head: DecidedHead, other: DecidedHead): boolean {
+  return objectionByNumbers(other, head) === undefined && head.safe.number >= other.safe.number
 }
 
 /**
@@ -242,7 +261,8 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     const holders = streams.map(([address]) => address)
     if (head === before && areEqual(holders, this.holders)) return false
 
-    // Check finality if none of the previous holders remains, because the new ones may follow another chain.
+    // If none of the previous holders remains, the new ones may follow another chain. Have `finality` verify
+    // that their chain contains the finalized block that was served.
     if (before && !holders.some((one) => this.holders.includes(one))) this.finality.expect(before)
 
     this.head = head
@@ -272,17 +292,19 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   reportSource(follow: FollowNode, { load, isDisputed }: ReplicasView): void {
     const { conditions, followNode } = this.#deps
     const { head, holders } = this
-    const isForbidden = followNode === 'never' || (followNode === 'auto' && load > follow.loadMax())
-    const isHeld = isForbidden && head !== undefined && !isDisputed && follow.isOverdue(head)
+    const fields = { block: head?.head.number }
+
+    this.#wasCurrent ||=
+      head !== undefined && holders.length > 0 && follow.isPossible() && !follow.hasLater(head)
 
     // Until the replicas have first caught up, following the node is expected: when a whole cluster starts,
     // the node is ahead of them.
     const isFollowing = isNodeHead(head) && holders.length === 0
-    const fields = { block: head?.head.number }
-    this.#wasCurrent ||=
-      head !== undefined && holders.length > 0 && follow.isPossible() && !follow.hasLater(head)
     if (isFollowing && !this.#wasCurrent) conditions.expect('gateway/following-node', fields)
     else conditions.set('gateway/following-node', isFollowing, fields)
+
+    const isForbidden = followNode === 'never' || (followNode === 'auto' && load > follow.loadMax())
+    const isHeld = isForbidden && head !== undefined && !isDisputed && follow.isOverdue(head)
 
     conditions.set(
       'gateway/head-held',

@@ -71,7 +71,8 @@ export function recordPromise(authority: Authority, from: Peer, { term, sentMs, 
   const peer = { id: from.id, address: from.address }
   authority.promises.set(from.id, { ...peer, untilMs })
 
-  // A7: a restarted voter takes its predecessor's place.
+  // A7: a voter that has restarted with its state on disk replaces its earlier incarnation among the voters,
+  // once its promise lasts at least as long as that incarnation's.
   const isReplaced = (id: string): boolean =>
     continues(from.id, id) && untilMs >= promisedUntilMs(authority, id)
   editVoters(authority, (voters) => distinct(voters.map((voter) => (isReplaced(voter.id) ? peer : voter))))
@@ -210,9 +211,13 @@ export function givePromise(
   return { kind: 'promise', term, sentMs, forMs }
 }
 
-/** A5: returns false if this gateway knows a later term, or may have started one. */
+/** A5: returns false if this gateway knows a later term than `term`, or may have started one. */
 function maySupport(candidate: Candidate, term: number): boolean {
-  return term >= candidate.known.term && Math.floor(term) > (candidate.claim?.term ?? 0)
+  if (term < candidate.known.term) return false
+
+  // A claim over term 7 may have started term 8, which is later than 7 and all its transfers (7 plus a fraction).
+  const electedTerm = Math.floor(term)
+  return electedTerm > (candidate.claim?.term ?? 0)
 }
 
 /**
@@ -232,7 +237,9 @@ export function acceptTransfer(
   { term, holder, voters }: Election,
   nowMs: number,
 ): boolean {
-  if (term === candidate.known.term || Number.isInteger(term) || !maySupport(candidate, term)) return false
+  // Elections start whole terms, and only transfers add a fraction.
+  const isNewTransfer = term !== candidate.known.term && !Number.isInteger(term)
+  if (!isNewTransfer || !maySupport(candidate, term)) return false
 
   learnTerm(candidate, term, nowMs)
   candidate.transferred = { term, holder, voters }
@@ -243,7 +250,11 @@ export function acceptTransfer(
   return true
 }
 
-/** Returns the transfer that this gateway may write over the observed record, in place of its recipient (A10). */
+/**
+ * Returns the transfer that this gateway has sent or received, if the observed head record still shows an
+ * earlier term of the same election and its coordinator has not resigned. The recipient normally writes a
+ * transfer to the record, but may never have received it, so this gateway may do so in its place (A10).
+ */
 export function unrecordedTransfer(
   { transferred }: Candidate,
   { term, holder }: Election,
@@ -270,7 +281,10 @@ export function observeElection(
   if (candidate.claim?.revision !== revision) candidate.claim = undefined
 
   if (includes(voters, candidate.self.id)) candidate.contemporaries = voters
-  if (term >= (candidate.transferred?.term ?? Infinity)) candidate.transferred = undefined
+
+  // Forget the saved transfer once the record shows its term or a later one.
+  if (candidate.transferred && term >= candidate.transferred.term) candidate.transferred = undefined
+
   learnTerm(candidate, term, nowMs)
 }
 
@@ -295,6 +309,7 @@ export function authorityEndMs(candidate: Candidate, { holder, voters }: Electio
   const { sinceMs } = candidate.known
   const endMs = Math.max(sinceMs, candidate.promisedUntilMs)
 
+  // A8: leave out the incarnations of this gateway that have withdrawn, because they may start no term.
   const remaining = voters.filter(({ id }) => !continues(candidate.withdrawn ?? '', id))
   if (includes(remaining, candidate.self.id)) return endMs
 
@@ -320,10 +335,16 @@ export function claimTerm(
   return endedMs
 }
 
-/** Returns true for an earlier incarnation of this gateway: no two running gateways share a name or an address. */
+/**
+ * Returns true if a peer is an earlier incarnation of this gateway. No two running gateways may share a name or
+ * an address, so a peer with either is one, unless this gateway has seen it running (a misconfigured duplicate).
+ */
 function isPredecessor({ self, contemporaries, liveCoordinator }: Candidate, { id, address }: Peer): boolean {
-  const isSame = nameOf(id) === nameOf(self.id) || address === self.address
-  return isSame && id !== self.id && id !== liveCoordinator && !includes(contemporaries, id)
+  if (id === self.id) return false
+
+  const sharesNameOrAddress = nameOf(id) === nameOf(self.id) || address === self.address
+  const wasSeenRunning = id === liveCoordinator || includes(contemporaries, id)
+  return sharesNameOrAddress && !wasSeenRunning
 }
 
 /** Returns a gateway's `--id`, without the suffix that distinguishes its incarnations. */

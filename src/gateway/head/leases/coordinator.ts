@@ -276,8 +276,7 @@ function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number):
       }
       return
     case 'switch':
-      if (input.from === 'any' || (phase.kind !== 'closing' && sameHead(lastKnown(view), input.from)))
-        view.writing ??= { ...view.ledger, floor: input.to }
+      if (isFeedSwitchCurrent(view, input.from)) view.writing ??= { ...view.ledger, floor: input.to }
       return
     case 'recorded':
       view.ledger = view.writing ?? view.ledger
@@ -291,26 +290,25 @@ function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number):
   }
 }
 
+/** Returns true if the head with which a new feed was compared is still served, and is not about to move. */
+function isFeedSwitchCurrent(view: Coordinator, comparedWith: GroupHead | 'any'): boolean {
+  if (comparedWith === 'any') return true
+
+  return view.phase.kind !== 'closing' && sameHead(lastKnown(view), comparedWith)
+}
+
 /** Records a gateway's message: its departure, its lease request or its report. */
 function receive(
   view: Coordinator,
   { from, message }: CoordinatorInput & { kind: 'message' },
   nowMs: number,
 ): void {
+  // Ignore a new gateway if the group is full, unless it is a voter, whose reply a head switch needs.
   if (!view.gateways.has(from) && view.gateways.size >= GATEWAYS_MAX && !view.voters.includes(from)) return
 
   const gateway = view.gateways.get(from) ?? createMemberState(-Infinity, nowMs)
   view.gateways.set(from, gateway)
-
-  if (message.kind === 'leave') {
-    // Unless it has reported in this term, keep waiting for an inherited lease. It may have left during an earlier
-    // term, which may then have given its next incarnation a lease in its place (C1).
-    gateway.untilMs = gateway.report ? -Infinity : Math.min(gateway.untilMs, view.inheritedUntilMs)
-    gateway.lastMessageMs = -Infinity
-    gateway.nonce = 0
-    gateway.mayHaveCeiling = false
-    return
-  }
+  if (message.kind === 'leave') return recordDeparture(view, gateway)
 
   gateway.lastMessageMs = nowMs
   gateway.isSuspect = false
@@ -319,27 +317,47 @@ function receive(
   const isOfRound = compareRounds(message.round, view.round) === 0
   if (isOfRound && message.kind === 'report') gateway.report = message
 
-  // C2: while the head is closing, a request from the current round returns the lease.
+  // C2: a gateway learns of a closing round only from `close`, which ends its lease. So a request from that
+  // round returns the lease.
   if (isOfRound && view.phase.kind === 'closing') {
     gateway.untilMs = -Infinity
     gateway.hasConfirmed = true
   }
 
   const isOnProbation = nowMs < gateway.shortUntilMs
-  if (isOnProbation) {
-    // C7: a message from the current open round shows that the gateway has no ceiling. It can have learnt of that
-    // round only from a lease, and that lease had zero length, because a probation begins together with a round.
-    if (isOfRound && view.phase.kind === 'open') gateway.mayHaveCeiling = false
+  if (!isOnProbation) return
 
-    // Start no head switch until a voter has shown that, or a slow voter would miss one `close` after another.
-    gateway.isSuspect = gateway.mayHaveCeiling && view.voters.includes(from) && isRecorded(view, from)
-  }
+  // C7: a gateway drops its ceiling when it receives a zero-length lease (G6). A message from the current open
+  // round shows that it has received one: it can have learnt of that round only from a lease, and its probation
+  // began no later than that round.
+  if (isOfRound && view.phase.kind === 'open') gateway.mayHaveCeiling = false
+
+  // A head switch waits for every voter that may have a ceiling. Start none until this slow voter has dropped
+  // its ceiling, or it would miss one `close` after another. It can do so only if it is recorded, because it
+  // gets no lease otherwise.
+  gateway.isSuspect = gateway.mayHaveCeiling && view.voters.includes(from) && isRecorded(view, from)
 }
 
-/** Takeover (T1 to T3): finds a head that is not older than any head served so far. */
+/** Records that a gateway has left, so that head switches need not wait for it. */
+function recordDeparture(view: Coordinator, gateway: MemberState): void {
+  // Keep waiting for a lease of an earlier term, unless the gateway has reported in this one. The `leave` may be
+  // a delayed message, after which the gateway restarted. An earlier coordinator may then have given the new
+  // incarnation a lease while the head record listed only the old id (C1).
+  const hasReported = gateway.report !== undefined
+  gateway.untilMs = hasReported ? -Infinity : Math.min(gateway.untilMs, view.inheritedUntilMs)
+
+  gateway.lastMessageMs = -Infinity
+  gateway.nonce = 0
+  gateway.mayHaveCeiling = false
+}
+
+/**
+ * Ends a takeover by opening a head that is not older than any head served so far. It tries three rules in
+ * order (T1 to T3), and does nothing if none applies yet.
+ */
 function takeOver(view: Coordinator, nowMs: number): void {
   if (view.phase.kind !== 'takeover') return
-  const { gateways, ledger, ready, end } = view
+  const { gateways, ledger, ready: proposed, end: upperBound } = view
   const known = lastKnown(view)
 
   // T1: a gateway has reported a valid lease, so its head is still the leased one.
@@ -353,22 +371,25 @@ function takeOver(view: Coordinator, nowMs: number): void {
   if (ledger.members.every((id) => gateways.get(id)?.report !== undefined)) {
     for (const gateway of gateways.values()) gateway.untilMs = -Infinity
 
-    // Keep a node head as it is. The proposal may predate its report, and so was not checked against it (rule N5 in
-    // ../machine/README.md).
-    view.phase = { kind: 'open', served: isNodeHead(known) ? known : nextAfter(known, ready, view.rollbacks) }
+    // Keep a reported node head as it is. A node head may be followed only by its own block or a higher one, and
+    // the proposal may have been chosen before the report arrived, without that check.
+    const served = isNodeHead(known) ? known : nextAfter(known, proposed, view.rollbacks)
+    view.phase = { kind: 'open', served }
     return
   }
 
-  // T3: all earlier leases have expired, and none of them was on a head after `end`.
-  if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known)) {
-    const served = nextAfter(known, end, view.endRollbacks)
+  // T3: some member has not reported. Wait until all leases of earlier terms have expired, and until a head of
+  // the served feed is proposed that none of those leases can have passed.
+  if (nowMs < view.inheritedUntilMs) return
+  if (upperBound === undefined || switchesOf(upperBound) !== switchesOf(known)) return
 
-    // If `end` or the last known head is a node head, wait until the result has reached the block of `end`. A
-    // node head is an upper bound only for the block number, because it may predate a report with a later
-    // position.
-    const involvesNodeHead = isNodeHead(end) || isNodeHead(known)
-    if (!involvesNodeHead || served.head.number >= end.head.number) view.phase = { kind: 'open', served }
-  }
+  // A node head bounds only the block number, and not the feed position. So if either head is a node head,
+  // `nextAfter` may keep `known` for its later position although its block is too low. Keep waiting in that case.
+  const served = nextAfter(known, upperBound, view.endRollbacks)
+  const involvesNodeHead = isNodeHead(upperBound) || isNodeHead(known)
+  if (involvesNodeHead && served.head.number < upperBound.head.number) return
+
+  view.phase = { kind: 'open', served }
 }
 
 /**
@@ -460,12 +481,14 @@ export function ledgerToTransfer(view: Coordinator): Ledger | undefined {
 /** C3: starts a head switch by sending `close` to all lease holders and voters. */
 function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
-  const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
-  if (phase.kind !== 'open' || isSwitching) return []
+  const isWritingFeedSwitch = switchesOf(writing.floor) > switchesOf(ledger.floor)
+  if (phase.kind !== 'open' || isWritingFeedSwitch) return []
 
   const target = nextAfter(raiseTo(phase.served, ledger.floor), view.ready, view.rollbacks)
   if (sameHead(target, phase.served)) return []
 
+  // Do not close the head if a gateway is unlikely to reply, because all others would be without a lease
+  // meanwhile.
   const awaited = awaitedAt(view, nowMs)
   if (awaited.some((id) => view.gateways.get(id)?.isSuspect ?? true)) return []
 
@@ -488,6 +511,9 @@ function finishHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   }
 
   if (!phase.isOverdue) return []
+
+  // Mark the gateways that have not replied as suspect, and put those that were also late recently on
+  // probation.
   for (const gateway of silent.flatMap((id) => view.gateways.get(id) ?? [])) {
     if (nowMs < gateway.lateMs + LATE_WINDOW_MS) gateway.shortUntilMs = nowMs + PROBATION_MS
     gateway.isSuspect = true
@@ -525,6 +551,7 @@ function nextLedger(view: Coordinator, nowMs: number, isFloorDue = false): Ledge
   if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
   if (phase.kind === 'takeover') return undefined
 
+  // Forget the gateways that hold no lease and have been silent for a lease duration.
   for (const [id, { untilMs, lastMessageMs }] of gateways)
     if (nowMs >= Math.max(untilMs, lastMessageMs + leaseDurationMs)) gateways.delete(id)
 
@@ -533,7 +560,8 @@ function nextLedger(view: Coordinator, nowMs: number, isFloorDue = false): Ledge
     gateways.size === ledger.members.length && ledger.members.every((id) => gateways.has(id))
 
   // Write the floor if it is due (C10), and always when the head moves between the feed and a node (C9). A
-  // successor must know when the end of the feed is no upper bound.
+  // successor normally takes the end of the feed as an upper bound for the old leases, so it must learn that
+  // a node head, which may be beyond that end, was served.
   const isFloorStale = isFloorDue ? floor !== ledger.floor : isNodeHead(floor) !== isNodeHead(ledger.floor)
   if (hasSameMembers && !isFloorStale) return undefined
 

@@ -174,6 +174,8 @@ function count(
     const decision = key === undefined ? undefined : tally.heads.get(key)
     if (decision !== undefined) judge(view, position, decision, effects)
 
+    // Report no outcome for a position before `from`, which is counted only to update the trust in slower
+    // groups, nor for one that no voter has claimed.
     if (position < from || tally.byVoter.size === 0) continue
     const { sinceMs } = tally
     if (decision !== undefined) effects.push({ kind: 'decided', position, sinceMs, head: decision.head })
@@ -221,7 +223,10 @@ function tallyClaims({ groups }: Claims, position: number, voters: ReadonlySet<s
   return tally
 }
 
-/** Returns the key of the head that belongs to the position, or undefined while it is undecided. */
+/**
+ * Returns the key of the head that belongs to the position, or undefined while it is undecided. The first of
+ * these that exists decides: a majority of the voters, the masters' confirmation, or exactly half of the voters.
+ */
 function decide(
   view: Claims,
   { byVoter, byMaster }: Tally,
@@ -229,24 +234,29 @@ function decide(
 ): string | undefined {
   const { position, voters, nowMs } = at
 
-  // A majority decides, unless it is a single replica and a master opposes it.
-  const vote = countVotes(voters, byVoter)
-  const [first, ...more] = byVoter.keys()
-  const isAlone = first !== undefined && more.length === 0
-  const isOpposed = byMaster.size > 0 || (isAlone && isContradicted(view, first))
-  if (vote.kind === 'decided' && !(isAlone && isOpposed)) return vote.claim
+  // The votes need a master's confirmation if a master has claimed this position too, or if they are the vote of
+  // a single replica that a master has contradicted at the last position that both have reported.
+  const [firstVoter] = byVoter.keys()
+  const isSingleVote = firstVoter !== undefined && byVoter.size === 1
+  const needsMaster = byMaster.size > 0 || (isSingleVote && isContradicted(view, firstVoter))
 
-  // Fewer votes decide if the masters confirm exactly one of the claimed heads.
+  // A majority of two or more replicas decides even against the masters.
+  const vote = countVotes(voters, byVoter)
+  if (vote.kind === 'decided' && (!isSingleVote || !needsMaster)) return vote.claim
+
+  // Any number of votes decides if the masters confirm exactly one of the claimed heads.
   const claimed = new Set(byVoter.values())
   const confirmed = [...claimed].filter((key) => byMaster.has(key))
-  if (confirmed.length > 0) return confirmed.length === 1 ? confirmed[0] : undefined
+  if (confirmed.length === 1) return confirmed[0]
+  if (needsMaster) return undefined
 
-  // Half of the votes decide if the other half has really fallen behind. Otherwise, without a master, one stuck
-  // replica out of two would stall the head.
-  const isHalf =
-    claimed.size === 1 && !isOpposed && 2 * byVoter.size === voters.size && isReached(view, position)
-  const others = [...voters].filter((name) => !byVoter.has(name))
-  return isHalf && others.every((name) => isBehind(view, name, nowMs)) ? [...claimed][0] : undefined
+  // Half of the voters decide if they agree, and the other half has really fallen behind. Otherwise, without a
+  // master, one stuck replica out of two would stall the head.
+  const isUnanimousHalf = claimed.size === 1 && 2 * byVoter.size === voters.size
+  if (!isUnanimousHalf || !isReached(view, position)) return undefined
+
+  const otherHalf = [...voters].filter((name) => !byVoter.has(name))
+  return otherHalf.every((name) => isBehind(view, name, nowMs)) ? [...claimed][0] : undefined
 }
 
 /** Returns true if the position is plausible: a master has reached it, or no master is connected. */

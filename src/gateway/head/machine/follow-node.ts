@@ -104,7 +104,10 @@ export class FollowNode {
 
   /** A node's block that is not served yet, and since when. */
   #unserved: { readonly block: BlockRef; readonly sinceMs: number } | undefined
-  /** N6: the block that the first head must reach. It is undefined if no node can be followed. */
+  /**
+   * N6: the nodes' newest block when `first` began to wait, which the replicas must reach to supply the first
+   * head. `block` is undefined until a node can be followed.
+   */
   #bound: { readonly block: BlockRef | undefined; readonly sinceMs: number } | undefined
   #startedMs: number | undefined
   /** N6: since when the first head has waited for a node that is ahead but unavailable. */
@@ -151,18 +154,22 @@ export class FollowNode {
   /** Times how long a node's block stays unserved. Once it is served, the timer restarts with the newest block. */
   #trackUnserved(served: DecidedHead | undefined, nowMs: number): void {
     const newest = this.#candidate(served)?.head
-
-    // Also restart the timer when the head returns to the replicas, so that they get the full time for the blocks
-    // that arrived meanwhile.
-    const hasReturned = this.#wasFollowing && !isNodeHead(served)
-    const unserved = hasReturned ? undefined : this.#unserved?.block
+    const hasReturnedToReplicas = this.#wasFollowing && !isNodeHead(served)
     this.#wasFollowing = isNodeHead(served)
 
     if (newest === undefined || newest.hash === served?.head.hash) {
       this.#unserved = undefined
-    } else if (unserved === undefined || (served && this.#hasPassed(served.head, unserved))) {
-      this.#unserved = { block: newest, sinceMs: nowMs }
+      return
     }
+
+    // Also restart the timer when the head returns to the replicas, so that they get the full time for the blocks
+    // that arrived meanwhile.
+    const timedBlock = this.#unserved?.block
+    const shouldRestart =
+      timedBlock === undefined ||
+      hasReturnedToReplicas ||
+      (served && this.#hasPassed(served.head, timedBlock))
+    if (shouldRestart) this.#unserved = { block: newest, sinceMs: nowMs }
   }
 
   /** Returns for how long a node has had a block that is not served, and that the head may follow. */
@@ -195,16 +202,23 @@ export class FollowNode {
     return LOAD_SHARE * Math.min(...this.#available.map(({ callsMax }) => callsMax))
   }
 
-  /** Returns the head to serve after `served`, which may be `served` itself. */
+  /**
+   * Returns the head to serve after `served`. That is the replicas' head if it may follow `served`, or else a
+   * node head if it is time to follow a node, or else `served` itself.
+   */
   next(served: DecidedHead, replicas: ReplicasView): DecidedHead {
-    const own = replicas.head
-    if (own !== undefined && !sameHead(own, served) && this.#mayReturn(served, own, replicas)) return own
-    if (!isNodeHead(served) && this.#unserved === undefined) return served
+    const replicasHead = replicas.head
+    const isAnotherHead = replicasHead !== undefined && !sameHead(replicasHead, served)
+    if (isAnotherHead && this.#mayMoveToReplicas(served, replicasHead, replicas)) return replicasHead
 
-    const candidate = this.isPossible() && !replicas.isDisputed ? this.#candidate(served) : undefined
+    const areReplicasCurrent = !isNodeHead(served) && this.#unserved === undefined
+    if (areReplicasCurrent || !this.isPossible() || replicas.isDisputed) return served
+
+    const candidate = this.#candidate(served)
     if (candidate === undefined || !this.#isDue(served, candidate, replicas)) return served
 
-    // Keep the served head if only its step would change.
+    // Each new node head gets a higher `step`, the counter that orders node heads. Keep the served head if
+    // nothing else would change.
     const next = nodeHeadAfter(served, candidate)
     return sameHead({ ...next, step: served.step }, served) ? served : next
   }
@@ -250,26 +264,44 @@ export class FollowNode {
     replicas: ReplicasView,
     isAtEnd: boolean,
   ): DecidedHead | undefined {
-    const { nowMs, isComplete } = this.#view
-    const own = replicas.head
+    const { nowMs, isComplete: haveAllMastersReported } = this.#view
+    const replicasHead = replicas.head
     const startedMs = this.#startedMs ?? nowMs
-    if (!isComplete && nowMs < startedMs + SETTLE_MS) return undefined
+    if (!haveAllMastersReported && nowMs < startedMs + SETTLE_MS) return undefined
 
-    // Prefer the replicas' head, if it has reached the end of the feed and the block that the nodes had at
-    // the start.
+    // Fix the block that the replicas must reach, so that they need not chase the nodes' moving head.
     const candidate = this.#candidate(known)
     if (this.#bound?.block === undefined) this.#bound = { block: candidate?.head, sinceMs: nowMs }
-    const { block, sinceMs } = this.#bound
-    const isEnough = own && (block && candidate ? this.#hasPassed(own.head, block) : !isNodeHead(known))
-    if (isAtEnd && isEnough && !lowersSafe(known, own)) return own
+    const bound = this.#bound
 
-    // Otherwise follow the node, but first give the replicas time to catch up.
+    // Prefer the replicas' head. The bound counts only while some node can still be followed.
+    const blockToReach = candidate === undefined ? undefined : bound.block
+    if (isAtEnd && replicasHead && this.#mayStartAt(replicasHead, known, blockToReach)) return replicasHead
+
+    // Otherwise follow a node, but first give the replicas time to connect or, if they have a head, to catch up.
     if (candidate === undefined || !this.isPossible() || replicas.isDisputed) return undefined
-    if (nowMs < (own === undefined ? startedMs : sinceMs) + SETTLE_MS) return undefined
-    return this.#firstNodeHead(
-      candidate,
-      [known, own].filter((head) => head !== undefined),
-    )
+    const waitingSinceMs = replicasHead === undefined ? startedMs : bound.sinceMs
+    if (nowMs < waitingSinceMs + SETTLE_MS) return undefined
+
+    const earlier = [known, replicasHead].filter((head) => head !== undefined)
+    return this.#firstNodeHead(candidate, earlier)
+  }
+
+  /**
+   * Returns true if the replicas' head cannot be older than a node head that was served before this start.
+   *
+   * @param known a head that was served before
+   * @param blockToReach the nodes' block at the start, or undefined if no node can be followed
+   */
+  #mayStartAt(
+    replicasHead: DecidedHead,
+    known: DecidedHead | undefined,
+    blockToReach: BlockRef | undefined,
+  ): boolean {
+    // Without a node, nothing shows how far the head had followed one, so refuse if it is known to have done so.
+    if (blockToReach === undefined) return !isNodeHead(known)
+
+    return this.#hasPassed(replicasHead.head, blockToReach) && !lowersSafe(known, replicasHead)
   }
 
   /**
@@ -278,74 +310,111 @@ export class FollowNode {
    */
   #firstNodeHead(candidate: Candidate, earlier: readonly DecidedHead[]): DecidedHead | undefined {
     const { read } = this.#view
-    if (candidate.head.number < Math.max(read.number, ...earlier.map(({ head }) => head.number)))
-      return undefined
+    const highestNumber = Math.max(read.number, ...earlier.map(({ head }) => head.number))
+    if (candidate.head.number < highestNumber) return undefined
 
+    // Combine the earlier heads into one predecessor, which has the latest position and the blocks of the head
+    // that has finalized the most.
     const position = Math.max(read.position, ...earlier.map((head) => head.position))
-    const [before = candidate] = earlier.toSorted((a, b) => b.finalized.number - a.finalized.number)
-    return nodeHeadAfter({ ...before, position, step: earlier[0]?.step }, candidate)
+    const mostFinalized = earlier.toSorted((a, b) => b.finalized.number - a.finalized.number)[0] ?? candidate
+    const predecessor = { ...mostFinalized, position, step: earlier[0]?.step }
+    return nodeHeadAfter(predecessor, candidate)
   }
 
   /**
-   * N5: returns true if the replicas' head `own` may follow the served one.
+   * N5: returns true if the replicas' head may follow the served one.
    *
    * Its position and its finalized block must not be lower. After a head from the feed, a reorg must explain
-   * any lower block. After a node head, `own` must be that block or a higher one, a replica must be able to
-   * serve it, and the nodes must not have left its branch.
+   * any lower block. After a node head, it must be that block or a higher one, its safe block must be high
+   * enough, a replica must be able to serve it, and the nodes must not have left its branch.
    */
-  #mayReturn(served: DecidedHead, own: DecidedHead, { hold, rollbacks }: ReplicasView): boolean {
-    if (own.position < served.position || own.finalized.number < served.finalized.number) return false
-    if (!isNodeHead(served)) return !fallsShortOf(served, own, rollbacks)
-
-    // The safe block may move back only if no node reports it any longer, as on the feed. That does not apply if no
-    // node has reported it since this gateway started, because a node that has restarted too has merely forgotten it.
-    const reported = this.#safeMax < served.safe.number ? [] : this.#available.map((node) => node.safe.number)
-    const safe = Math.min(served.safe.number, reported.length > 0 ? Math.max(...reported) : Infinity)
+  #mayMoveToReplicas(served: DecidedHead, replicasHead: DecidedHead, replicas: ReplicasView): boolean {
+    if (replicasHead.position < served.position) return false
+    if (replicasHead.finalized.number < served.finalized.number) return false
+    if (!isNodeHead(served)) return !fallsShortOf(served, replicasHead, replicas.rollbacks)
 
     return (
-      mayFollowNodeHead(served, own) && own.safe.number >= safe && hold(own) && !this.#isOrphaned(own.head)
+      mayFollowNodeHead(served, replicasHead) &&
+      replicasHead.safe.number >= this.#lowestSafeAfter(served) &&
+      replicas.hold(replicasHead) &&
+      !this.#isOrphaned(replicasHead.head)
     )
   }
 
   /**
-   * Returns true if the head should move to the candidate, a node's newest block, now. It normally leaves the
-   * replicas once a node's block has been unserved for `#stallMs` (N2). If it has already left them,
-   * `#isNextNodeHeadDue` decides.
+   * Returns the lowest number to which the safe block of a served node head may move. It may move back only as
+   * far as all available nodes have moved their own safe blocks back.
+   */
+  #lowestSafeAfter(served: DecidedHead): number {
+    const servedSafe = served.safe.number
+    if (this.#available.length === 0) return servedSafe
+
+    // Ignore the nodes if none has reported so high a safe block since this gateway started. They may have
+    // restarted too, and merely forgotten it.
+    if (this.#safeMax < servedSafe) return servedSafe
+
+    const nodesSafe = Math.max(...this.#available.map((node) => node.safe.number))
+    return Math.min(servedSafe, nodesSafe)
+  }
+
+  /**
+   * Returns true if the head should move to the candidate, a node's newest block, now. There are three cases:
+   * replicas can serve the served head, it is a node head that they lack, or it is a head from the feed that
+   * they can no longer serve.
    */
   #isDue(served: DecidedHead, candidate: Candidate, replicas: ReplicasView): boolean {
-    const isOnReplicas = replicas.hold(served)
-    if (!isOnReplicas && isNodeHead(served)) return this.#isNextNodeHeadDue(served, candidate, replicas)
+    const isAnotherBlock = candidate.head.hash !== served.head.hash
+    const isLower = candidate.head.number < served.head.number
 
-    // N2: while replicas have the served head, stay with them if the load is too high for a node. Also stay if the
-    // node's block is lower, because replicas delay such a head on purpose.
-    const { head } = candidate
-    const isLower = head.number < served.head.number
-    if (isOnReplicas && isLower) return false
-    if (isOnReplicas && this.#policy === 'auto' && replicas.load > this.loadMax()) return false
+    // N2: leave working replicas only after a stall. Stay with them if the load is too high for a node, or if
+    // the node's block is lower, because replicas delay a reorg to a shorter branch on purpose.
+    if (replicas.hold(served)) {
+      if (isLower) return false
+      if (this.#policy === 'auto' && replicas.load > this.loadMax()) return false
+      return isAnotherBlock && this.lagMs() >= this.#stallMs()
+    }
 
-    // Move sooner if neither a replica nor a node can serve reads at the served head.
-    const isUnreadable = !isOnReplicas && (isLower || this.#isOrphaned(served.head))
-    return head.hash !== served.head.hash && this.lagMs() >= (isUnreadable ? SETTLE_MS : this.#stallMs())
+    if (isNodeHead(served)) return this.#isNextNodeHeadDue(served, candidate, replicas)
+
+    // No replica has the served head. Move sooner if the nodes cannot serve reads at it either.
+    const doNodesLackIt = isLower || this.#isOrphaned(served.head)
+    const waitMs = doNodesLackIt ? SETTLE_MS : this.#stallMs()
+    return isAnotherBlock && this.lagMs() >= waitMs
   }
 
   /** Returns true if a node head that no replica has should move on to the candidate (N3 and N4). */
-  #isNextNodeHeadDue(served: DecidedHead, { head, nodes }: Candidate, replicas: ReplicasView): boolean {
-    const ageOf = (block: BlockRef): number => this.#view.nowMs - this.#seenAt(block)
+  #isNextNodeHeadDue(served: DecidedHead, candidate: Candidate, replicas: ReplicasView): boolean {
+    const { head, nodes } = candidate
 
     // N3: delay a lower block, and give the masters a moment to prove or veto the next one.
     if (head.number < served.head.number) return this.lagMs() >= SETTLE_MS
+    const isNextBlock = head.number === served.head.number + 1
     const isBeingProven = nodes.every(({ provenNumber }) => provenNumber === head.number - 1)
-    if (isBeingProven && head.number === served.head.number + 1 && ageOf(head) < PROOF_WAIT_MS) return false
+    if (isNextBlock && isBeingProven && this.#ageMs(head) < PROOF_WAIT_MS) return false
 
-    // N4: pause for replicas that are only slightly behind, because they might never reach a moving head.
-    const own = this.#isOrphaned(served.head) ? undefined : replicas.head
-    const firstMissing = own && nodes[0]?.blocks.find(({ number }) => number === own.head.number + 1)
-    const areReplicasNear =
-      firstMissing && replicas.hold(own) && Math.max(ageOf(firstMissing), this.lagMs()) < this.#stallMs() / 2
-    return !areReplicasNear
+    // N4: pause for replicas that are only slightly behind. The head returns to them only once they have the
+    // served block, which might never happen while it keeps moving. Do not pause on a block lost in a reorg.
+    return this.#isOrphaned(served.head) || !this.#areReplicasNear(candidate, replicas)
   }
 
-  /** N1: returns the newest block that a node has, and that no master has vetoed. */
+  /**
+   * Returns true if the first block that the replicas lack, and the oldest block that is not served, have both
+   * been waiting for less than half of `#stallMs`.
+   */
+  #areReplicasNear({ nodes: [node] }: Candidate, replicas: ReplicasView): boolean {
+    const replicasHead = replicas.head
+    if (replicasHead === undefined) return false
+
+    const firstMissing = node?.blocks.find(({ number }) => number === replicasHead.head.number + 1)
+    if (firstMissing === undefined || !replicas.hold(replicasHead)) return false
+
+    return Math.max(this.#ageMs(firstMissing), this.lagMs()) < this.#stallMs() / 2
+  }
+
+  /**
+   * N1: returns the best head among the nodes that may be followed and are not vetoed, or undefined if there
+   * is no such node. Its safe and finalized blocks are the highest that a node with that head block reports.
+   */
   #candidate(served: DecidedHead | undefined): Candidate | undefined {
     const nodes = this.#available.filter(
       (node) => !this.#isVetoed(node, served) && (!served || this.#mayLead(node, served)),
@@ -366,17 +435,24 @@ export class FollowNode {
     return candidates.sort((a, b) => rankOf(b) - rankOf(a))[0]
   }
 
-  /** Returns true if a veto applies to this node's chain. */
+  /**
+   * Returns true if a veto applies to this node's chain. A veto is the report of a node whose master has found
+   * the block after its `provenNumber` invalid.
+   */
   #isVetoed(node: Node, served: DecidedHead | undefined): boolean {
-    const provenAndServed = Math.min(node.provenNumber, (served?.head ?? this.#view.read).number)
+    // Before the first head is served, the newest block that a master has read from the feed takes its place.
+    const servedNumber = (served?.head ?? this.#view.read).number
+    const provenAndServed = Math.min(node.provenNumber, servedNumber)
 
     return [...this.#vetoes.values()].some((veto) => {
+      const invalidNumber = veto.provenNumber + 1
+
       // Once a proven block is served at the invalid block's height, the veto concerns only its own node.
-      const isOverruled = veto.clientId !== node.clientId && provenAndServed > veto.provenNumber
+      const isOverruled = veto.clientId !== node.clientId && provenAndServed >= invalidNumber
       if (isOverruled) return false
 
       // The veto applies unless this node's chain is known to branch off at or below the invalid block.
-      return forkOf(node, veto) > veto.provenNumber + 1
+      return forkOf(node, veto) > invalidNumber
     })
   }
 
@@ -386,13 +462,13 @@ export class FollowNode {
    * and left it in a reorg.
    */
   #mayLead(node: Node, { head, finalized }: DecidedHead): boolean {
-    const [own] = node.blocks
-    const isFinalElsewhere =
+    const [nodeHead] = node.blocks
+    const hasFinalizedAnother =
       node.finalized.number === finalized.number && !sameBlock(node.finalized, finalized)
-    if (finalized.number > 0 && (isFinalElsewhere || hasBlock(node, finalized) === false)) return false
+    if (finalized.number > 0 && (hasFinalizedAnother || hasBlock(node, finalized) === false)) return false
 
-    if (own.number >= head.number) return true
-    return this.#hasLeft(node, head) && own.number >= finalized.number
+    if (nodeHead.number >= head.number) return true
+    return this.#hasLeft(node, head) && nodeHead.number >= finalized.number
   }
 
   /**
@@ -400,13 +476,12 @@ export class FollowNode {
    * never had the block, which may only be stuck on an old branch.
    */
   #hasLeft(node: Node, block: BlockRef): boolean {
-    const chain = this.#servedChains.get(node.clientId)
+    const earlierChain = this.#servedChains.get(node.clientId)
+    if (earlierChain === undefined || hasBlock(earlierChain, block) !== true) return false
+
+    // A shorter chain without a fork counts only for a development node, and only while a node head is served.
     const hasReverted = this.#wasFollowing && node.mayRevert && node.blocks[0].number < block.number
-    return (
-      chain !== undefined &&
-      hasBlock(chain, block) === true &&
-      (hasReverted || forkOf(node, chain) <= block.number)
-    )
+    return hasReverted || forkOf(node, earlierChain) <= block.number
   }
 
   /** Returns true if `head` is `block`, or is at least as high and has not been replaced. */
@@ -414,18 +489,25 @@ export class FollowNode {
     return sameBlock(head, block) || (head.number >= block.number && !this.#isOrphaned(head))
   }
 
-  /** Returns true if no node has a block, and one has left its branch. */
+  /**
+   * Returns true if a reorg has removed a block: no available node reports it, and one either reports another
+   * block at its height or has left it.
+   */
   #isOrphaned(block: BlockRef): boolean {
-    const hasIt = this.#available.map(
-      (node) => hasBlock(node, block) ?? (this.#hasLeft(node, block) ? false : undefined),
-    )
-    return hasIt.includes(false) && !hasIt.includes(true)
+    if (this.#available.some((node) => hasBlock(node, block) === true)) return false
+
+    return this.#available.some((node) => hasBlock(node, block) === false || this.#hasLeft(node, block))
   }
 
   /** N2: returns how long a node's block may remain unserved, given the chain's block time. */
   #stallMs(): number {
     const blockTimeMs = Math.max(0, ...this.#available.map((node) => node.blockTimeMs))
     return Math.min(Math.max(STALL.blockTimes * blockTimeMs, STALL.minMs), STALL.maxMs)
+  }
+
+  /** Returns the time since a node first reported a block. */
+  #ageMs(block: BlockRef): number {
+    return this.#view.nowMs - this.#seenAt(block)
   }
 
   #seenAt({ hash }: BlockRef): number {
@@ -443,11 +525,14 @@ function lifts({ clientId, blocks, provenNumber, isDisproved }: Node, vetoing: N
 }
 
 /** Returns true if the replicas have a lower safe block than a node head that was served. */
-function lowersSafe(known: DecidedHead | undefined, own: DecidedHead): boolean {
-  return known !== undefined && isNodeHead(known) && own.safe.number < known.safe.number
+function lowersSafe(known: DecidedHead | undefined, replicasHead: DecidedHead): boolean {
+  return known !== undefined && isNodeHead(known) && replicasHead.safe.number < known.safe.number
 }
 
-/** Builds a node head. A node that has restarted reports older safe and finalized blocks, which are ignored. */
+/**
+ * Builds the node head that follows `served`. It keeps the served safe and finalized blocks if the nodes
+ * report lower ones, as they do after a restart. The safe block moves back only if a reorg has removed it.
+ */
 function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candidate): DecidedHead {
   const finalized = higher(served.finalized, reported.finalized)
   const isSafeGone =
@@ -468,11 +553,12 @@ function nodeHeadAfter(served: DecidedHead, { head, nodes, ...reported }: Candid
  * if they differ as far back as both are known.
  */
 function forkOf(one: Chain, other: Chain): number {
+  // The blocks are newest first. An entry is undefined if `other` does not cover that height.
   const isShared = one.blocks.map((block) => hasBlock(other, block))
-  const lowest = one.blocks[isShared.lastIndexOf(false)]
-  if (lowest === undefined) return Infinity
+  const lowestDiffering = one.blocks[isShared.lastIndexOf(false)]
+  if (lowestDiffering === undefined) return Infinity
 
-  return isShared.includes(true) ? lowest.number : -Infinity
+  return isShared.includes(true) ? lowestDiffering.number : -Infinity
 }
 
 /**

@@ -155,18 +155,20 @@ export function hasReachedEnd({ headSwitch: { from, served } }: ServedHead): boo
 }
 
 /**
- * Returns true if the feed has lost the record that decided `served`. That head must have been served before
- * the feed's end was read, or must come from this view.
+ * Returns true if the feed has lost the record that decided `past`. That head must have been served before
+ * the feed's end was read, or must come from this view. The result is false until this view has reached that end.
  */
-export function hasLostHead(view: ServedHead, served: DecidedHead): boolean {
-  const own = servedHead(view)
-  if (own === undefined || !hasReachedEnd(view)) return false
-  const isEarlier = own.position < served.position
+export function hasLostHead(view: ServedHead, past: DecidedHead): boolean {
+  const feedHead = servedHead(view)
+  if (feedHead === undefined || !hasReachedEnd(view)) return false
+  const isFeedHeadEarlier = feedHead.position < past.position
 
-  // For a node head, also require that the feed no longer contains its position. An earlier head alone proves
-  // nothing, because the record at that position may have decided no head.
-  if (isNodeHead(served)) return isEarlier && (view.startEnd as number) <= served.position
-  return isEarlier || fallsShortOf(served, own, rollbacksOf(view))
+  // A node head may carry the position of any record, even of one that decided no head. An earlier head alone
+  // then proves nothing, so also require that the feed ends before that position.
+  if (isNodeHead(past)) return isFeedHeadEarlier && (view.startEnd as number) <= past.position
+
+  // A truncated feed reuses positions, so the loss may also show only as a lower block that no reorg explains.
+  return isFeedHeadEarlier || fallsShortOf(past, feedHead, rollbacksOf(view))
 }
 
 /** Returns the rollbacks that can explain why the served head is lower than an earlier one. */
@@ -194,11 +196,13 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
   const { nowMs } = input
 
   switch (input.kind) {
-    case 'status':
+    case 'status': {
       // Stop here for a mere heartbeat, because ticks handle whatever changes with time alone. Continue if
-      // the stream's next status is due before the armed timer.
-      if (!recordStatus(view, input) && livenessTickMs(view.liveness, nowMs) >= view.armedMs) return effects
+      // the stream's next status is due before the armed timer, which must then be set earlier.
+      const isHeartbeat = !recordStatus(view, input)
+      if (isHeartbeat && livenessTickMs(view.liveness, nowMs) >= view.armedMs) return effects
       break
+    }
     case 'lost':
       removeStream(view, input.id)
       break
@@ -300,22 +304,27 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
   applyFeedEnd(view, onFeed, nowMs)
 
   const replicas = groupsOf(onFeed).size
-  for (const one of heads.toReversed()) {
-    if (one.kind === 'undecided') continue
+  for (const outcome of heads.toReversed()) {
+    if (outcome.kind === 'undecided') continue
+    const { head, sinceMs } = outcome
 
-    const having = groupsOf(holdersOf(view, one.head)).size
-    const isEnough = 2 * having >= replicas || nowMs >= one.sinceMs + quorumTimeoutMs(view.blockTime)
-    if (having === 0 || !isEnough) continue
-    if (nowMs < one.sinceMs + CLAIM_TIMEOUT_MS && losesPart(view, one.head)) continue
+    const holding = groupsOf(holdersOf(view, head)).size
+    if (holding === 0) continue
 
-    const served = stepHeadSwitch(view.headSwitch, { kind: 'propose', head: one.head })
-    if (served.length === 0) continue
+    // Wait a moment for half of the replicas, and longer for one whose data no other replica has.
+    const isOnHalf = 2 * holding >= replicas
+    if (!isOnHalf && nowMs < sinceMs + quorumTimeoutMs(view.blockTime)) continue
+    if (nowMs < sinceMs + CLAIM_TIMEOUT_MS && losesPart(view, head)) continue
 
-    effects.push(...served)
-    view.rollbacks =
-      holdersOf(view, one.head).find(([, stream]) => !stream.isAheadOfFeed)?.[1].rollbacks ?? view.rollbacks
+    // The proposal has no effects if the head is served already, or may not follow the served one.
+    const serveEffects = stepHeadSwitch(view.headSwitch, { kind: 'propose', head })
+    if (serveEffects.length === 0) continue
+    effects.push(...serveEffects)
+
+    const holderOnFeed = holdersOf(view, head).find(([, stream]) => !stream.isAheadOfFeed)?.[1]
+    view.rollbacks = holderOnFeed?.rollbacks ?? view.rollbacks
     view.movedMs = nowMs
-    observeBlock(view.blockTime, one.head.head.number, nowMs)
+    observeBlock(view.blockTime, head.head.number, nowMs)
     return
   }
 }
