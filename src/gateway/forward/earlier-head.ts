@@ -88,12 +88,15 @@ export class EarlierHead {
    */
   async read(call: Call, head: HeadContext, limits: CallLimits): Promise<EarlierRead | undefined> {
     const check = this.#check(head)
-    const newest = check && newestBlockOf(call, head)
-    if (check === undefined || newest === undefined || newest > check.own.head.number) return undefined
+    if (check === undefined) return undefined
 
-    const { own } = check
+    const { own: replicaHead } = check
+    const newestRead = newestBlockOf(call, head)
+    if (newestRead === undefined || newestRead > replicaHead.head.number) return undefined
+
+    // Leave the call to a node if it reads state that the masters disagree about.
     const needs = requirementsOf(call.method)
-    if (this.#deps.router.isSuspect(own, needs)) return undefined
+    if (this.#deps.router.isSuspect(replicaHead, needs)) return undefined
 
     const replicas = this.#deps.router.replicasFor(needs)
     const read = {
@@ -102,15 +105,17 @@ export class EarlierHead {
       need: needOf(call, { head }),
     }
 
-    // Wait for the common block only if a replica is available.
-    let sources = replicas.list(own, partToCheck(call))
+    // Wait for the common block only if a replica is available. A source has a `holder` if it is a replica that
+    // has `replicaHead` and can get the call.
+    let sources = replicas.list(replicaHead, partToCheck(call))
     const common = sources.some(({ holder }) => holder) ? await check.common : undefined
-    if (common === undefined || newest > common.number) return undefined
+    if (common === undefined || newestRead > common.number) return undefined
 
     // Bind the call to the common block. `safe` and `finalized` keep the meaning that they have at `head`.
     const upTo = (block: BlockRef): BlockRef => (block.number > common.number ? common : block)
-    const at = { ...own, head: common, safe: upTo(head.safe), finalized: upTo(head.finalized) }
+    const at = { ...replicaHead, head: common, safe: upTo(head.safe), finalized: upTo(head.finalized) }
 
+    // Try one replica after another, until a response is also valid at `head`, or none is worth trying.
     for (;;) {
       const holder = replicas.choose(sources)?.holder
       if (holder === undefined) return undefined
@@ -124,8 +129,8 @@ export class EarlierHead {
       const attempt = { from: holder.link, item, hasResponded: value !== undefined }
       sources = sources.filter(({ id }) => isWorthTrying(id, attempt, read))
 
-      const later = item && atLaterHead(call, item, { at, head })
-      if (later !== undefined) return { item: later, free: value?.response.free }
+      const validItem = item && atLaterHead(call, item, { at, head })
+      if (validItem !== undefined) return { item: validItem, free: value?.response.free }
 
       value?.response.free?.()
       if (sources.length === 0) return { hasSearched: item !== undefined && item.kind !== 'retry' }
@@ -153,6 +158,7 @@ export class EarlierHead {
     const limits = { untilMs: clock.nowMs() + CHECK_TIMEOUT_MS, caller: new AbortController() }
     const hashIn = (json = 'null'): unknown => JSON.parse(json)?.hash
 
+    // Both chains have `common`, and they do not share the block at `above`. The search narrows that range.
     let common = own.finalized
     let above = own.head.number + 1
     for (let number = own.head.number; number > common.number; number = (common.number + above) >>> 1) {
@@ -265,10 +271,13 @@ function pageAtLaterHead(
   { item, json }: Required<Pick<EarlierRead, 'item'>> & { readonly json: string },
   { at, head }: Record<'at' | 'head', HeadContext>,
 ): EarlierRead['item'] {
-  const { number: end = Infinity } = needOf(call, { head }).blocks[1] ?? {}
-  if (!json.endsWith(LAST_PAGE) || Math.min(end, head.head.number) <= at.head.number) return item
+  const { number: toBlock = Infinity } = needOf(call, { head }).blocks[1] ?? {}
+  const isLastPage = json.endsWith(LAST_PAGE)
+  const hasCoveredRange = Math.min(toBlock, head.head.number) <= at.head.number
+  if (!isLastPage || hasCoveredRange) return item
 
   const cursor = cursorOf(call)
-  if (cursor?.block.hash === at.head.hash && cursor.logIndex === AFTER_ALL_LOGS) return undefined
+  const beganAtEnd = cursor?.block.hash === at.head.hash && cursor.logIndex === AFTER_ALL_LOGS
+  if (beganAtEnd) return undefined
   return { kind: 'responded', json: `${json.slice(0, -LAST_PAGE.length)}"more":true}}` }
 }

@@ -214,6 +214,7 @@ export class Forwarder {
         const cause = this.#extraCauseOf(request, call, attempts)
         const own = await this.#askNode(link, { ...sent, cause }, limits)
 
+        // While all nodes are searched, a null is only tentative, because another node may have the hash.
         const isTentative = call.search && own.kind === 'answer' && own.value?.json === 'null'
         const reply = isTentative ? { ...own, kind: 'tentative' as const } : own
         return node.lacksHead ? checkLaggingReply(reply, request, node) : reply
@@ -280,7 +281,10 @@ export class Forwarder {
 
     const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
     const hedgeAfterMsOf = (link: Link): number | undefined => {
+      // Hedge an ordinary call only if it is light, and does not read old blocks.
       if (search === undefined) return isLight && history === undefined ? slowAfterMs([link]) : undefined
+
+      // A search goes to all nodes at once, but the best node for old blocks may get a head start.
       const hasHeadStart = search === 'anyAge' && history !== undefined && link === nodes[0]?.link
       return hasHeadStart ? slowAfterMs([link]) : 0
     }
@@ -327,19 +331,21 @@ export class Forwarder {
     if (reports.length === 0) return nodes
 
     const need = needOf(call, { numberOf: () => call.blockNumber })
+    // For each report, note its node and what that node lacks. If it has not found a hash, it lacks the means
+    // to look that hash up, rather than the data that the call then reads.
     const lacking = reports.map(({ id, isDenial }) => ({
-      client: this.#deps.masters.sources().find((node) => node.id === id)?.client,
+      reporter: this.#deps.masters.sources().find((node) => node.id === id)?.client,
       read: isDenial && need.named ? lookupOf(need) : need,
-      isDenial,
+      hasPruned: !isDenial,
     }))
 
     return nodes.flatMap((node) => {
-      const hasLess = lacking.some(
-        ({ client, read, isDenial }) => !isDenial && keepsMore(client, node.client, read),
+      const keepsLessThanPruned = lacking.some(
+        ({ reporter, read, hasPruned }) => hasPruned && keepsMore(reporter, node.client, read),
       )
-      const hasMore = lacking.every(({ client, read }) => keepsMore(node.client, client, read))
-      if (hasLess) return []
-      if (!hasMore) return node
+      const keepsMoreThanAll = lacking.every(({ reporter, read }) => keepsMore(node.client, reporter, read))
+      if (keepsLessThanPruned) return []
+      if (!keepsMoreThanAll) return node
       return { ...node, hasMore: need.range ? 'surely' : 'perhaps' }
     })
   }
@@ -363,23 +369,15 @@ export class Forwarder {
     if (kind === 'lost') return this.#afterLoss(call, limits)
     if (response?.isShared) explain?.("from the master's history cache")
 
-    const { number = Infinity } = clientOf(link) ?? {}
-    // Build the reply for a node that is not on the chain of the call's head. Usually a reorg is the cause,
-    // and `left` makes the request wait for the next head. No reorg goes below the finalized block, however.
-    // A node there is syncing, which takes longer than a request may wait, so it counts as having refused the
-    // call.
-    const left = (error: RpcError): Reply<ForwardResponse> => ({
-      kind: head === undefined || number < head.finalized.number ? 'refused' : 'left',
-      left: headId(head),
-      value: gatewayError(error),
-    })
-    if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
+    if (response === undefined)
+      return kind === 'left' ? offChainReply(link, head, retryError('client_on_other_chain')) : { kind }
     if (hasRewound(link, response, floor)) return { kind: 'deferred' }
 
-    // Turn null into "unknown block" if the block is known to exist. reth and Besu return null for a block
-    // that they lack.
+    // Turn null into "unknown block" if the block is known to exist (`held`). reth and Besu return null for a
+    // block that they lack.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
-    if (call.leftIf?.includes(value.errorKind)) return left(retryError('client_left_block'))
+    const hasLeftBlock = call.leftIf?.includes(value.errorKind)
+    if (hasLeftBlock) return offChainReply(link, head, retryError('client_left_block'))
     return { kind: outcomeOf(call, value), value }
   }
 
@@ -400,6 +398,18 @@ export class Forwarder {
       value: this.#deps.clock.nowMs() < untilMs ? HEAVY_CALL_LOST : gatewayError(TIMED_OUT),
     }
   }
+}
+
+/**
+ * Builds the reply for a node that is not on the chain of a call's `head`. Usually a reorg is the cause, and
+ * the outcome `left` makes the request wait for the next head. No reorg goes below the finalized block,
+ * however. A node below it is syncing, which takes longer than a request may wait, so it counts as having
+ * refused the call.
+ */
+function offChainReply(link: Link, head: ForwardRequest['head'], error: RpcError): Reply<ForwardResponse> {
+  const { number = Infinity } = clientOf(link) ?? {}
+  const mayBeReorg = head !== undefined && number >= head.finalized.number
+  return { kind: mayBeReorg ? 'left' : 'refused', left: headId(head), value: gatewayError(error) }
 }
 
 /**
@@ -445,11 +455,16 @@ function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['ki
   if (isMissingData(errorKind)) return lacks
   if (hasTrait(method, 'lookup')) return isAbsent(response) ? 'tentative' : 'answer'
 
-  // Treat "not found" for a hash as tentative, because the node may have pruned that block, or may no longer index
-  // its transactions.
-  const isUnconfirmed = !call.held && (call.chainFrom ?? 0) > 0 && isNotFound(method, response)
-  const named = isUnconfirmed ? needOf(call).named : undefined
-  return named && (named.by === 'transaction' || !response.isHistory) ? 'tentative' : 'answer'
+  // "Not found" is final if the block is known to exist (`held`), or if no blocks are older than those that a
+  // replica has searched, which begin at `chainFrom`.
+  const mayBeOlder = !call.held && (call.chainFrom ?? 0) > 0 && isNotFound(method, response)
+  if (!mayBeOlder) return 'answer'
+
+  // For a hash it is otherwise tentative, because the node may no longer index that transaction, or may have
+  // pruned that block. The exception is a block hash whose response is known to be about finalized blocks.
+  const { named } = needOf(call)
+  if (named === undefined) return 'answer'
+  return named.by === 'transaction' || !response.isHistory ? 'tentative' : 'answer'
 }
 
 /**
@@ -462,6 +477,8 @@ function checkLaggingReply(
   node: NodeSource,
 ): Reply<ForwardResponse> {
   const { kind, value, left } = reply
+  // `left` is valid only from a node that counts as ready without the served head, because it has had a reorg.
+  // Any other node may just not have reached that head. A reply without a response claims nothing.
   const isValid =
     kind === 'left' ? node.state === 'ready' : !value || couldKnow(node.client, call, { kind, value })
   if (isValid) return reply
@@ -482,22 +499,28 @@ function couldKnow(
   { kind, value: response }: Outcome & { readonly value: ForwardResponse },
 ): boolean {
   const { errorKind } = response
-  if (errorKind === 'unsupported' || errorKind === 'unbounded' || response.isOwn) return true
-  if (response.clientHead !== undefined) return false
+  const isRefusal = errorKind === 'unsupported' || errorKind === 'unbounded'
+  const isFromGateway = response.isOwn
+  if (isRefusal || isFromGateway) return true
 
-  // Do not trust a pending transaction, because it may be in a block that the node lacks.
+  const dependsOnNodeHead = response.clientHead !== undefined
+  if (dependsOnNodeHead) return false
+
+  // Trust an answer, except a pending transaction, because that may be in a block that the node lacks.
   const isInPool = hasTrait(call.method, 'lookup') && response.json.includes('"blockNumber":null')
   if (kind === 'answer' && !isInPool) return true
 
-  // Trust "not found" for a hash only if the node has every block before `chainFrom`. A replica has searched
-  // the later ones.
+  // Of the remaining responses, only "not found" for a hash can count, and not if the hash is known to be in a
+  // served block (`blockNumber`).
   const { head, blockNumber, chainFrom = Infinity } = call
   const read = needOf(call)
   const isDenial = isInPool || kind === 'tentative' || errorKind === 'unknownBlock'
   if (!isDenial || read.named === undefined || blockNumber !== undefined) return false
 
-  const reached = Math.min(client?.number ?? 0, head?.finalized.number ?? 0)
-  return reached + 1 >= chainFrom && oldestAt(client, lookupOf(read)) === 0
+  // A replica has searched the blocks from `chainFrom` on, so the node must have searched all earlier ones,
+  // back to genesis. Only its finalized blocks count, because it may be on another branch above them.
+  const lastFinalized = Math.min(client?.number ?? 0, head?.finalized.number ?? 0)
+  return lastFinalized + 1 >= chainFrom && oldestAt(client, lookupOf(read)) === 0
 }
 
 /**
@@ -525,8 +548,14 @@ export function bestReport(
     })
 
   // Prefer "pruned state" to "not found", because that node has found the hash which another one does not know.
-  const found = responses('lacks').find(({ errorKind }) => errorKind === 'prunedState')
-  // Prefer an error about pruned data to a partial result, which would hide the gap.
-  const pruned = responses('lacks').find(({ errorKind }) => isMissingData(errorKind))
-  return found ?? responses('tentative')[0] ?? pruned ?? responses('partial')[0] ?? responses('lacks')[0]
+  const prunedState = responses('lacks').find(({ errorKind }) => errorKind === 'prunedState')
+  // Prefer an error about missing data to a partial result, which would hide the gap.
+  const missingData = responses('lacks').find(({ errorKind }) => isMissingData(errorKind))
+  return (
+    prunedState ??
+    responses('tentative')[0] ??
+    missingData ??
+    responses('partial')[0] ??
+    responses('lacks')[0]
+  )
 }

@@ -180,12 +180,16 @@ export class MasterSelector {
     if (state === 'down') return { state, had: undefined }
     if (this.hasHead(link as Link)) return { state, had: served }
 
-    // If no node has the served head, that head will follow a node that is higher, or that has replaced it at the
-    // same height. Such a node stays ready.
+    // The node lacks the served head. It is behind if another node has that head.
     const had = anyHasHead ? undefined : last?.had
-    const lead = ((clientOf(link) ?? last?.client)?.number ?? 0) - this.served
-    const isFollowed = !anyHasHead && (lead > 0 || (lead === 0 && had?.hash === served?.hash))
-    return { state: state === 'ready' && !isFollowed ? 'behind' : state, had }
+    if (state === 'silent') return { state, had }
+    if (anyHasHead) return { state: 'behind', had }
+
+    // No node has the served head, so that head is about to follow a node that is higher, or that has replaced
+    // it in a reorg at the same height. Such a node stays ready.
+    const blocksAhead = ((clientOf(link) ?? last?.client)?.number ?? 0) - this.served
+    const hasReplacedHead = blocksAhead === 0 && had?.hash === served?.hash
+    return { state: blocksAhead > 0 || hasReplacedHead ? 'ready' : 'behind', had }
   }
 
   /** The served head. */
@@ -293,14 +297,22 @@ export class MasterSelector {
     if (link?.member.isDevNode || (head && hasHead(client, head)))
       return { ...source, state: 'ready', sinceMs: node.sinceMs }
 
-    // Measure the lag from when the first head that the node still lacks was served.
-    const reached = head ? this.#recent.findLastIndex(({ block }) => hasHead(client, block)) : -1
-    const laggingMs = reached < 0 ? -Infinity : (this.#recent[reached + 1]?.atMs ?? -Infinity)
-    const sinceMs = Math.max(node.sinceMs, unreadySinceMs, laggingMs)
+    const sinceMs = Math.max(node.sinceMs, unreadySinceMs, head ? this.#firstLackedMs(client) : -Infinity)
 
-    // Keep a node ready if it has left the served head for a shorter branch, because that head has to follow it.
+    // A node that had the served head and now lacks it has moved to a shorter branch, unless it is below the
+    // finalized block, which no reorg reaches. Keep it ready, because the served head has to follow it.
     const isReorg = node.had?.hash === this.#served?.hash && client.number >= this.#finalized
     return { ...source, state: isReorg ? 'ready' : 'lagging', sinceMs, lacksHead: true }
+  }
+
+  /**
+   * Returns when the first of the recent heads that a node still lacks was served, which is when its lag began.
+   * Returns -Infinity if it has none of them, or has the newest.
+   */
+  #firstLackedMs(client: ClientStatus): number {
+    const lastReached = this.#recent.findLastIndex(({ block }) => hasHead(client, block))
+    if (lastReached < 0) return -Infinity
+    return this.#recent[lastReached + 1]?.atMs ?? -Infinity
   }
 
   /** Lists all nodes for a read of the pool or of `pending`, which must not be older than the served head. */
@@ -354,10 +366,13 @@ export class MasterSelector {
 
   /** Returns `ready` for an available node, whatever its head is, and otherwise `silent` or `down`. */
   #availability(link: Link | undefined): Node['state'] {
-    const client =
-      link?.lastStatus()?.status.phase === 'ready' && !hasForked(link) ? clientOf(link) : undefined
-    if (link === undefined || (client?.state !== 'connected' && client?.state !== 'silent')) return 'down'
-    return client.state === 'silent' || !isResponsive(link, this.#deps.clock) ? 'silent' : 'ready'
+    if (link === undefined || link.lastStatus()?.status.phase !== 'ready' || hasForked(link)) return 'down'
+
+    // The master is ready and on the cluster's chain, so go by what it reports about its node.
+    const nodeState = clientOf(link)?.state
+    if (nodeState === 'silent') return 'silent'
+    if (nodeState !== 'connected') return 'down'
+    return isResponsive(link, this.#deps.clock) ? 'ready' : 'silent'
   }
 
   /** Returns until when reads of `pending` wait for their usual node to reach the head. */
@@ -380,9 +395,10 @@ function afterChange(
   last: Node | undefined,
   nowMs: number,
 ): Node {
-  // Count the first connection as a return only if the master reports `upSinceMs` (see `Node.returnedMs`).
+  // A node that has never been ready (no `failedMs`) is connecting for the first time. That counts as a return
+  // from an outage only if its master reports `upSinceMs` (see `Node.returnedMs`).
   const failedMs = last?.failedMs
-  const countsReturn = (failedMs ?? current.upSinceMs) !== undefined
+  const countsReturn = failedMs !== undefined || current.upSinceMs !== undefined
   const hasReturned = last?.state === 'down' && current.state !== 'down' && countsReturn
   const returnedMs = hasReturned ? nowMs : (last?.returnedMs ?? -Infinity)
 
@@ -405,6 +421,8 @@ function upSinceOf(
   if (clientAgeMs === undefined || link.lastStatus() === undefined) return undefined
   if (state === 'down') return Infinity
 
+  // Keep the value of the last status on this link, or else derive it from the handshake. After an outage that
+  // value is Infinity, so the result is the present time.
   const knownMs = last?.link === link ? last.upSinceMs : undefined
   return Math.min(knownMs ?? nowMs - clientAgeMs, nowMs)
 }
@@ -419,8 +437,9 @@ function afterPause(node: Node, pausedMs: number): Node {
 }
 
 /**
- * Updates `failedMs` of the failing nodes. It does nothing unless another node is ready to take over their
- * callers.
+ * Sets `failedMs` of each failing node to the present time, provided that another node is ready to take over
+ * its callers. A node that has never been ready has no failures, so its `failedMs` stays undefined until it
+ * is, and then starts at -Infinity.
  */
 function noteFailures(nodes: readonly Node[], nowMs: number): void {
   if (!nodes.some(({ state }) => state === 'ready')) return

@@ -31,7 +31,11 @@ export function needAt(call: Unpinned, head: HeadContext, known: KnownBlocks): N
 }
 
 /**
- * Pins a call, and returns the request to send to a node or an upstream.
+ * Pins a call, and returns the request to send to a node or an upstream. The first case that applies decides:
+ *
+ * 1. The method accepts a block hash, and the hash of its served block is known: the call names that hash.
+ * 2. The call itself names a hash that is in a served block: that block must be canonical at the server.
+ * 3. Otherwise the call keeps its numbers, and a block that descends from them must be canonical (`at`).
  *
  * @param searched the head, and the first block that a replica has searched
  * @param known what is known of the blocks that the call selects
@@ -40,35 +44,33 @@ export function pin(call: Unpinned, searched: SearchedRange, known: KnownBlocks)
   const { head } = searched
   const need = needAt(call, head, known)
   const request = { ...searched, method: call.method, params: withoutTags(call.params, need) }
-  const [only] = need.blocks
+  const [first] = need.blocks
   const { number = 0, hash } = known[0] ?? {}
-  const isRecent = number > head.finalized.number
+  const isUnfinalized = number > head.finalized.number
 
-  // If the method accepts a hash for its block, and that block is served, name it by its hash or else its number.
-  if (
-    only?.param.takesHash &&
-    only.number !== undefined &&
-    only.number <= head.head.number &&
-    only.value !== 'earliest'
-  ) {
-    const selector = hash === undefined ? quantityText(only.number) : { blockHash: hash }
-    if (only.named === undefined) request.params = withParam(call.params, only.param.index, selector)
+  // Case 1. If the block's hash is not known, name the block by its number, and go on to case 3.
+  const isServed = first?.number !== undefined && first.number <= head.head.number
+  if (isServed && first.param.takesHash && first.value !== 'earliest') {
+    const selector = hash === undefined ? quantityText(first.number) : { blockHash: hash }
+    if (first.named === undefined) request.params = withParam(call.params, first.param.index, selector)
+    // `held` marks the block as known to exist.
     if (hash !== undefined)
       return { ...request, held: true, blockNumber: number, leftIf: leftIf({ number, hash }, head) }
   }
 
-  // If the call names a hash in a served block that is not finalized, have the server check that this block
-  // is canonical. After a reorg, the server may lack that block, or have the transaction in another one.
+  // Case 2. After a reorg, the server may lack that block, or have the transaction in another one. A finalized
+  // block needs no check.
   if (need.named !== undefined && hash !== undefined)
-    return { ...request, blockNumber: number, ...(isRecent && { at: toCheck({ number, hash }) }) }
+    return { ...request, blockNumber: number, ...(isUnfinalized && { at: toCheck({ number, hash }) }) }
 
+  // Case 3.
   const pinned: { -readonly [Key in keyof ForwardRequest]: ForwardRequest[Key] } = request
   const namesNumber = need.blocks.some((one) => one.number !== undefined && one.value !== 'earliest')
   if (namesNumber) pinned.at = toCheck(anchorOf(need, known, head))
-  // The hash is not known to be on the served chain. Send its block's number only if that is above the
-  // finalized block. A master caches responses about finalized numbers, but this block may be on a side
-  // chain.
-  if (need.named && isRecent && number <= head.head.number) pinned.blockNumber = number
+
+  // If the call names a hash here, its block may be on a side chain. Send that block's number only if it is above
+  // the finalized block, because a master caches the responses about finalized numbers.
+  if (need.named && isUnfinalized && number <= head.head.number) pinned.blockNumber = number
   pinned.reportHeadFrom = reportHeadFrom(call.method, need, searched)
   return pinned
 }

@@ -32,7 +32,7 @@ import {
   TOO_LARGE,
 } from './master-request.ts'
 import type { MasterSelector } from './master-selector.ts'
-import { pin, toCheck } from './pin.ts'
+import { type KnownBlocks, pin, toCheck } from './pin.ts'
 import { timeoutMsOf, traceOptionsOf } from '#ethereum/rpc/node-load/trace-options.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
@@ -190,15 +190,20 @@ export class StandIn {
       const reply = await send(request)
       const { kind, value, left } = reply
 
-      const hasHead =
-        value?.kind === 'result' && !value.isHistory && (request.at?.hash === head.head.hash || request.held)
-      const leftMs = this.leftForMs(head)
-      if (hasHead && leftMs !== undefined) this.#left = undefined
-      if (left !== undefined && leftMs === undefined)
-        this.#left = { hash: head.head.hash, sinceMs: this.#clock.nowMs() }
+      // A result shows that the node has the head if the request was checked against it (`at`), or names a
+      // served block by its hash (`held`). A result about finalized blocks shows nothing.
+      const isRecentResult = value?.kind === 'result' && !value.isHistory
+      const hasHead = isRecentResult && (request.at?.hash === head.head.hash || request.held)
+      const hasLeftHead = left !== undefined
 
-      const isOver = kind === 'left' && (leftMs ?? 0) >= gatewayLimits.outageWaitMaxMs.value
-      return isOver ? { kind: 'refused', value } : reply
+      // Stop the timer once a node has the head again, and start it when a node is first found to have left it.
+      const elapsedMs = this.leftForMs(head)
+      const isTiming = elapsedMs !== undefined
+      if (isTiming && hasHead) this.#left = undefined
+      if (!isTiming && hasLeftHead) this.#left = { hash: head.head.hash, sinceMs: this.#clock.nowMs() }
+
+      const isWaitOver = kind === 'left' && (elapsedMs ?? 0) >= gatewayLimits.outageWaitMaxMs.value
+      return isWaitOver ? { kind: 'refused', value } : reply
     }
   }
 
@@ -214,7 +219,13 @@ export class StandIn {
     return reply && reply.value?.kind !== 'error' ? reply : this.serve(call, head, send)
   }
 
-  /** Serves a valid call at one node or upstream, as a replica at `head` would. */
+  /**
+   * Serves a valid call at one node or upstream, as a replica at `head` would.
+   *
+   * - The lookup of a transaction, and a call about the server itself, are sent as they are.
+   * - For any other call, the numbers of its blocks are looked up first. If one is after `head`, the call is
+   *   denied, unless only a node can serve it. Otherwise it is pinned and sent.
+   */
   async serve(call: Call, head: HeadContext, send: Send): Promise<StandInReply> {
     const { method, params } = call
     const at = toCheck(head.head)
@@ -232,22 +243,20 @@ export class StandIn {
     }
 
     // Find the number of each block that the call names, and deny the call if one is after the head.
+    // `debug_traceBlock` carries a whole block, so it reads that block's parent.
     const parent = method === 'debug_traceBlock' ? parentSelectors((params as [string])[0]) : undefined
     const { blocks } = needOf({ method, params: parent ?? params }, { head }, parent && PARENT)
     const numbers = await this.#numbersOf(blocks, head, send)
-    if (!Array.isArray(numbers)) return numbers
-    const later = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
-    if (later !== undefined && !isClientOnly(call))
-      return deny(call, { block: later, number: numbers[0], head }, send)
+    if (!Array.isArray(numbers)) return numbers // a lookup has failed, and this is its outcome
 
-    const known = numbers.map((number, i) => {
-      if (number === undefined) return undefined
-      // Name the head by its hash. With a number, the master would have to check before and after the call
-      // that this block is canonical at the node.
-      return number === head.head.number && !blocks[i]?.named ? head.head : { number }
-    })
+    const afterHead = blocks.find((_, i) => (numbers[i] ?? 0) > head.head.number)
+    if (afterHead !== undefined && !isClientOnly(call))
+      return deny(call, { block: afterHead, number: numbers[0], head }, send)
+
+    // Pin the call and send it. `debug_traceBlock` has no block parameter to rewrite, so it only carries `at`.
+    const known = knownBlocksOf(blocks, numbers, head)
     const pinned: ForwardRequest =
-      parent && !later ? { method, params, head, at } : pin(call, { head, chainFrom: 0 }, known)
+      parent && !afterHead ? { method, params, head, at } : pin(call, { head, chainFrom: 0 }, known)
     const reply = await send(isMoving ? pinned : { ...pinned, leftIf: pinned.held && ['unknownBlock'] })
 
     const oldest = Math.min(head.head.number, ...numbers.filter((number) => number !== undefined))
@@ -276,6 +285,8 @@ export class StandIn {
     const needsState = errorKind === 'prunedState' || errorKind === 'unbounded' || isOverLimit
     const isOlder = !isAnyAge && oldest < this.#oldestStored(needsState ? 'state' : 'blocks')
 
+    // Let the planner try another source if this one has returned null for a block that must exist, or has
+    // found a trace too large.
     let { kind } = reply
     if (isNull) kind = 'tentative'
     else if (isOverLimit) kind = 'lacks'
@@ -308,6 +319,22 @@ export class StandIn {
 
     return blocks.map(({ number, named }) => (named ? numbers.get(`${named.by} ${named.hash}`) : number))
   }
+}
+
+/**
+ * Describes the blocks of a call for `pin`, given their numbers. The head gets its hash, unless the call already
+ * names a hash. With only a number, the master would have to check before and after the call that this block
+ * is canonical at the node.
+ */
+function knownBlocksOf(
+  blocks: Need['blocks'],
+  numbers: readonly (number | undefined)[],
+  { head }: HeadContext,
+): KnownBlocks {
+  return numbers.map((number, i) => {
+    if (number === undefined) return undefined
+    return number === head.number && !blocks[i]?.named ? head : { number }
+  })
 }
 
 /** Returns true if a block is named by its hash, and the chain of `head` has another one with its number. */

@@ -179,6 +179,9 @@ export class Upstream {
 
     // Check the block again, because the upstream may have had a reorg during the call.
     if (at && (await this.#checkCanonical(at, limits, order))) return 'lacks the served head'
+
+    // If the response may depend on the upstream's own head, add that head, so that the gateway can delay the
+    // response until it serves that block (hold.ts).
     if (from === undefined) return response
     return (await this.endpoint.withHead({ method, params, from }, response, limits)) ?? 'no response'
   }
@@ -289,12 +292,16 @@ export class Upstream {
     const { clock } = this.#deps
     const number = Number(at.number)
     const block = await this.#call('eth_getBlockByNumber', [at.number, false], limits)
-    if (block?.json !== 'null') {
+    const lacksBlock = block?.json === 'null'
+    if (!lacksBlock) {
+      // The upstream's lag is over once it no longer lacks the last block that it lacked, or a later one.
       if (number >= (this.#lag?.number ?? 0)) this.#lag = undefined
+
       const isCanonical = block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
       return isCanonical ? undefined : 'lacks the served head'
     }
 
+    // The upstream is behind. Give up on it if it has been so for too long, or by too many blocks.
     const sinceMs = this.#lag?.sinceMs ?? clock.nowMs()
     this.#lag = { number, sinceMs }
     const staysBehind = order !== 'last' && clock.nowMs() >= sinceMs + WAIT_MS

@@ -144,8 +144,11 @@ class Section {
   }
 
   /**
-   * Checks the denials at head `at`, which are the responses that report a block or a hash as not found. If a node has
-   * a later block, it waits for that block and repeats the reads (forward/node-head.ts).
+   * Checks the *denials* at head `at`, which are the responses that report a block or a hash as not found. If a
+   * node has a later block, it waits for that block and repeats the reads (forward/node-head.ts).
+   *
+   * For example, block 101 is denied at head 100, but a node has it. The read is then repeated once block 101 is
+   * served, and fails if that does not happen in time.
    */
   async #holdDenials(at: HeadContext): Promise<void> {
     const { nodeHead, hold, sources, limits } = this.#context
@@ -153,30 +156,32 @@ class Section {
     if (nodeHead === undefined || denials.length === 0) return
 
     const denied = denials.map(({ what }) => what)
-    const block = await nodeHead.headFor(denied)
-    if (block === undefined || !isAheadOf(at.head, block)) return
+    const nodeBlock = await nodeHead.headFor(denied)
+    if (nodeBlock === undefined || !isAheadOf(at.head, nodeBlock)) return
 
-    let newest = block.number
-    limits.caller.explain?.(`a node already has block ${newest}`)
+    let newestAtNode = nodeBlock.number
+    limits.caller.explain?.(`a node already has block ${newestAtNode}`)
     const served = () => sources.head.served() ?? at
     /** Lists the denials of block numbers that a node has, but that are above a head. */
     const tooEarlyAt = ({ head }: HeadContext) =>
-      denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newest)
+      denials.filter(({ what }) => what !== 'hash' && what > head.number && what <= newestAtNode)
 
-    // If a hash was denied, wait only briefly, because the node's block may not have it either. A denied
-    // block number is known to exist, so wait for it until the hold's deadline.
-    if (denied.includes('hash')) await orAborted(nodeHead.waitUnlessStalled(block, limits), hold.stopping)
+    // If a hash was denied, wait only briefly, because the node's block may not have it either.
+    if (denied.includes('hash')) await orAborted(nodeHead.waitUnlessStalled(nodeBlock, limits), hold.stopping)
+
+    // A denied block number is known to exist, so wait for it until the hold's deadline.
     while (tooEarlyAt(served()).length > 0 && !hold.isOver()) {
       await hold.untilMoved(served())
       // Read the nodes' head again, because a reorg to a shorter branch may have removed the awaited block.
       if (tooEarlyAt(served()).length > 0)
-        newest = Math.min(newest, (await nodeHead.headFor(denied))?.number ?? newest)
+        newestAtNode = Math.min(newestAtNode, (await nodeHead.headFor(denied))?.number ?? newestAtNode)
     }
 
     // Repeat the reads if the head has moved, and fail those that would still deny a block which a node has.
-    const reached = served()
-    const routingError = isAheadOf(at.head, reached.head) ? await this.#readAgain() : undefined
-    for (const { call } of tooEarlyAt(routingError ? at : reached))
+    const headAfterWait = served()
+    const routingError = isAheadOf(at.head, headAfterWait.head) ? await this.#readAgain() : undefined
+    const headOfResponses = routingError ? at : headAfterWait
+    for (const { call } of tooEarlyAt(headOfResponses))
       this.#responses.set(call, failure(call, routingError ?? hold.error()))
   }
 
@@ -261,6 +266,7 @@ class Section {
     const { clientHead, ...response } = this.#responses.get(call) as Settled
     if (nodeHead === undefined || clientHead === undefined || nonceRequestOf(call) === undefined) return false
 
+    // The wait ends with false if the head is stalled. After any other result, the response is held as usual.
     const isServed = await orAborted(nodeHead.waitUnlessStalled(clientHead, limits), hold.stopping)
     if (isServed !== false) return false
 
@@ -281,10 +287,11 @@ class Section {
     }
     const ahead = this.#calls.filter(isAhead)
 
-    // A call that has changed a filter cannot be repeated, so it normally keeps the section at its head. The
-    // exception is a block that the rejection of a transaction has revealed. Staying would then give the
-    // caller `nonce too low` but no receipt, whereas moving only makes the filter's next poll continue from
-    // an earlier block.
+    // A transaction allows the move, because `#readAgain` checks that the new head does not include it. A call
+    // that has changed a filter cannot be repeated, so it normally keeps the section at its head. The exception
+    // is a block that the rejection of a transaction has revealed. Staying would then give the caller
+    // `nonce too low` but no receipt, whereas moving only makes the filter's next poll continue from an earlier
+    // block.
     const mayLeaveFilters = ahead.some(({ method }) => isSend(method))
     const allowsMove = (effect: Call): boolean =>
       effect.where === 'filter' ? mayLeaveFilters : isSubmission(effect.method)
@@ -343,13 +350,15 @@ class Section {
 
       // Keep a node's response if a later call of the body has had an effect, because the node's pool or head
       // would now show that effect. Replace it only if a replica can serve the read at the new head.
-      const block = this.#clientHeadOf(call)
+      const nodeBlock = this.#clientHeadOf(call)
       const isFromPool = readsPool(call) && !foundInBlock(call, this.#responses.get(call) as Settled)
-      const isTooLate = i < lastEffect && (block !== undefined || isFromPool)
-      if (isTooLate && !isResponse(items[this.#toReplicas.indexOf(call)])) return false
+      const wouldSeeLaterEffect = i < lastEffect && (nodeBlock !== undefined || isFromPool)
+      if (wouldSeeLaterEffect && !isResponse(items[this.#toReplicas.indexOf(call)])) return false
 
       // Repeat a response that carries a node's head only if that differs from the new head.
-      if (block !== undefined) return block.hash !== at?.head.hash
+      if (nodeBlock !== undefined) return nodeBlock.hash !== at?.head.hash
+
+      // Repeat any other read unless it goes straight to a master, and so does not depend on the section's head.
       return call.where !== 'master'
     })
   }

@@ -328,57 +328,70 @@ function candidatesOf<S extends Source>(request: Request, view: View<S>): Candid
     }
 
     const weighed = weighAgainstReport(candidate, nodeReport, { request, view })
-    if (typeof weighed !== 'number') candidates.push({ ...candidate, ...weighed })
-    else if (view.nowMs < weighed)
-      candidates.push({ ...candidate, isNeeded: false, expectedUntilMs: weighed })
+    if (weighed !== undefined) candidates.push(weighed)
   }
   return candidates
 }
 
 /**
- * Decides whether a node or an upstream is still needed, now that a node has reported the data as absent. In
- * short, it is if it keeps more history, or if the report is definite and this source is ready or may have
- * run the call. A slow or lagging source gets a little more time, and an unavailable one none.
+ * Decides whether a node or an upstream still matters, now that a node has reported the data as absent.
  *
- * @returns a time if the candidate is no longer needed, and is only waited for until then. Otherwise it returns the
- *   fields of the candidate that change, which may be none.
+ * @returns the candidate unchanged if it must still be asked, a copy with a shorter wait if it gets only a
+ * little more time, and undefined if the request no longer waits for it
  */
-function weighAgainstReport(
-  { source, last }: Candidate,
+function weighAgainstReport<S extends Source>(
+  candidate: Candidate<S>,
   report: Attempt,
   { request, view }: { readonly request: Request; readonly view: View },
-): number | Partial<Omit<Candidate, 'source'>> {
+): Candidate<S> | undefined {
+  const { source, last } = candidate
   const { state, sinceMs } = source
-  const kind = last?.outcome.kind
-  const mayRespondSoon = kind === undefined ? isUp(source) : kind === 'inFlight'
+  const lastOutcome = last?.outcome.kind
+  // A source may respond soon if it is up and has not been asked yet, or if it has the request in flight.
+  const mayRespondSoon = lastOutcome === undefined ? isUp(source) : lastOutcome === 'inFlight'
   const lacksHead = ['lagging', 'behind'].includes(state)
 
   // A source with more history is still needed, unless it only perhaps has the data and must first catch up.
   if (source.hasMore) {
-    if (state === 'silent') return { expectedUntilMs: sinceMs + OUTAGE_MS }
-    if (source.hasMore === 'perhaps' && lacksHead && !mayRespondSoon) return sinceMs + HEAD_WAIT_MS
-    return {}
+    if (state === 'silent') return { ...candidate, expectedUntilMs: sinceMs + OUTAGE_MS }
+
+    const mustCatchUp = lacksHead && !mayRespondSoon
+    if (source.hasMore === 'perhaps' && mustCatchUp)
+      return optionalUntil(sinceMs + HEAD_WAIT_MS, candidate, view)
+    return candidate
   }
 
-  // After a tentative answer, wait only for the other nodes, and only for `searchMs`.
+  // After a tentative answer, such as null for a transaction, wait only for the other nodes, and only for
+  // `searchMs`.
   const [tentative] = attemptsWith(request, 'tentative')
   if (tentative) {
-    const isSearched = source.tier === 'node' && mayRespondSoon
-    return isSearched ? tentative.endedMs + (request.searchMs ?? 0) : -Infinity
+    if (source.tier !== 'node' || !mayRespondSoon) return undefined
+    return optionalUntil(tentative.endedMs + (request.searchMs ?? 0), candidate, view)
   }
 
   // A source is still needed if it is ready, may have run the call, or has a call that no other source may get.
-  if (kind === 'lost' || state === 'ready') return {}
-  if (kind === 'inFlight' && blocksOthers(source, request, view)) return {}
+  if (lastOutcome === 'lost' || state === 'ready') return candidate
+  if (lastOutcome === 'inFlight' && blocksOthers(source, request, view)) return candidate
 
-  // A lagging or slow source gets half a second.
-  if (mayRespondSoon) return Math.max(sinceMs, report.endedMs) + HEAD_WAIT_MS
-  if (lacksHead) return sinceMs + HEAD_WAIT_MS
+  // A slow or lagging source gets half a second.
+  if (mayRespondSoon) return optionalUntil(Math.max(sinceMs, report.endedMs) + HEAD_WAIT_MS, candidate, view)
+  if (lacksHead) return optionalUntil(sinceMs + HEAD_WAIT_MS, candidate, view)
 
-  // Do not wait for an unavailable source, because the report is what the caller would get without Drover. A partial
-  // report may be wrong, however, so the source then stays needed, which makes the request fail.
-  const isPartial = attemptsWith(request, 'partial').length > 0
-  return isPartial ? { last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : -Infinity
+  // The source is unavailable. Drop it, because the report is what the caller would get without Drover.
+  if (attemptsWith(request, 'partial').length === 0) return undefined
+
+  // A partial report counts only if all nodes agree, however. So the source stays needed without being waited
+  // for, which makes the request fail (rule 9).
+  return { ...candidate, last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity }
+}
+
+/** Returns a candidate as optional, and waited for until `untilMs`. Returns undefined once that has passed. */
+function optionalUntil<S extends Source>(
+  untilMs: number,
+  candidate: Candidate<S>,
+  { nowMs }: View,
+): Candidate<S> | undefined {
+  return nowMs < untilMs ? { ...candidate, isNeeded: false, expectedUntilMs: untilMs } : undefined
 }
 
 /**
@@ -405,14 +418,19 @@ function assess<S extends Source>(source: S, { attempts }: Request): Candidate<S
   const waitMs = source.isOptional && !isUp(source) ? FAILOVER_MS : WAIT_MS_BY_STATE[source.state]
   const expectedUntilMs = waitMs === Infinity ? Infinity : source.sinceMs + waitMs
 
+  // `eligible` may get the request at once. `givenUp` never gets it again, and is not waited for.
   const eligible = { source, last, isNeeded: source.isOptional !== true, retryMs: -Infinity, expectedUntilMs }
   const givenUp = { ...eligible, retryMs: Infinity, expectedUntilMs: -Infinity }
   if (last === undefined) return eligible
 
   const { kind } = last.outcome
   const times = own.filter(({ outcome }) => outcome.kind === kind).length
+
+  // Wait for an attempt in flight without a limit, but do not send it twice.
   if (kind === 'inFlight') return { ...givenUp, expectedUntilMs: Infinity }
   if (source.isOptional && kind !== 'deferred') return givenUp
+
+  // Wait for a node that lacked the served head, but do not ask it again before it has that head.
   if (kind === 'uninformed' && source.state !== 'ready') return { ...eligible, retryMs: Infinity }
 
   // Retry a lost call only if its source went down, because otherwise the source would probably lose it again. Wait
@@ -475,14 +493,19 @@ function failoverMsOf({ source, last, expectedUntilMs }: Candidate): number {
 
 type Wait = readonly [reason: WaitReason, untilMs: number]
 
-/** Returns why, and until when, the request waits for a candidate. */
+/** Returns why, and until when, the request waits for a candidate. `WaitReason` explains the reasons. */
 function waitOf({ source, last, retryMs, expectedUntilMs }: Candidate, dueMs: number): Wait {
   const kind = last?.outcome.kind
-  if (kind === 'uninformed' && source.state !== 'ready') return ['recovery', expectedUntilMs]
-  if (retryMs === Infinity || source.state === 'busy') return ['turn', expectedUntilMs]
+  const mustReachHead = kind === 'uninformed' && source.state !== 'ready'
+  if (mustReachHead) return ['recovery', expectedUntilMs]
+
+  // A source that will not be asked again is waited for only while its response or its next status is expected.
+  const isNotAskedAgain = retryMs === Infinity
+  if (isNotAskedAgain || source.state === 'busy') return ['turn', expectedUntilMs]
   if (!isUp(source)) return ['recovery', expectedUntilMs]
 
-  // Do not wait for a candidate that is never due. The candidate that holds it back has a wait of its own.
+  // The source is up, so wait until it is due. If it is never due, do not wait for it: the candidate that holds
+  // it back has a wait of its own.
   const reason = kind === 'left' || kind === 'uninformed' ? 'head' : 'turn'
   return [reason, dueMs === Infinity ? -Infinity : dueMs]
 }

@@ -127,12 +127,14 @@ export class Router {
     const kind = mayBeCold ? kindOf(body) : undefined
     const options = this.#avoidOnDemandIfCold(spreadIfBackfill(given, body, head), kind)
 
-    // Use the planner unless a replica can get the body right away.
+    // Use the planner unless a replica can get the body right away. The `holder` is a replica that has the head.
     const { needs = BLOCK_READS, caller, untilMs } = options
     const isDirect = head !== undefined && options.avoided === undefined && !this.isSuspect(head, needs, body)
     const holder = isDirect ? balancer.pick(needs) : undefined
-    if (head === undefined || holder === undefined || this.#nearerUntilMs(holder.link, head, needs.part))
-      return this.#plan(body, options, { arrivedMs })
+    if (head === undefined || holder === undefined) return this.#plan(body, options, { arrivedMs })
+
+    const shouldWaitForNearer = this.#nearerUntilMs(holder.link, head, needs.part)
+    if (shouldWaitForNearer) return this.#plan(body, options, { arrivedMs })
 
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')
     const outcome = await attempt.outcome
@@ -286,7 +288,11 @@ export class Router {
     return [...connected, ...replicas.absent(part), ...others]
   }
 
-  /** Returns the view of a request that cannot be bound to a head. */
+  /**
+   * Returns the view of a request that cannot be bound to a head, with what it waits for. That decides how
+   * long the planner waits: until the deadline for a `knownBlock`, which is about to be served, and only
+   * briefly for an `unknownBlock`.
+   */
   #withoutHead(minBlock: number, arrivedMs: number): Pick<View<never>, 'sources' | 'awaited'> {
     const { head, links, clock } = this.#deps
     const served = head.served()
@@ -318,10 +324,11 @@ export class Router {
     const nowMs = clock.nowMs()
     if (this.#sentFar.position !== at.position) this.#sentFar = { position: at.position, sinceMs: nowMs }
 
+    // Do not wait if the extra round trip has passed, or if a nearer replica already has the head.
     const isNearer = ({ roundTrip }: Link): boolean => isFarther(chosen.roundTrip, roundTrip)
     const { sinceMs } = this.#sentFar
-    if (nowMs >= sinceMs + farMs || balancer.holding(part).some(({ link }) => isNearer(link)))
-      return undefined
+    if (nowMs >= sinceMs + farMs) return undefined
+    if (balancer.holding(part).some(({ link }) => isNearer(link))) return undefined
 
     // Wait only for a nearer replica that could serve the request, and is at most one block behind.
     const nearer = links

@@ -43,9 +43,12 @@ export function mayHaveMore(
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
 
-  // Any replica may have a branch that a reorg has removed. Old state, however, needs a longer state history.
-  if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block')
-    return reason !== 'old_state' || other.historyFrom < own.historyFrom
+  // This kind of call may read a branch that a reorg has removed, which any replica may have. If it has failed for
+  // old state, however, it needs a longer state history, and for an old block the usual rules below apply.
+  if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block') {
+    if (reason === 'old_state') return other.historyFrom < own.historyFrom
+    return true
+  }
 
   // No replica has more for a read of `pending`, or for a call that reads no stored block.
   if (need.isPending || (need.blocks.length === 0 && part === 'headers')) return false
@@ -72,14 +75,18 @@ function reachesFurther(
   own: Coverage,
   { part, block, chainSkew }: { part: NeededPart; block: number | undefined; chainSkew: number },
 ): boolean {
+  /** Compares the oldest blocks of the block histories (`chainFrom`) or the state histories (`historyFrom`). */
   const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean => {
     if (block === undefined) return other[from] + skew < own[from]
     return other[from] < own[from] && other[from] <= block && block <= own[from]
   }
-  if (part !== 'state' && reaches('chainFrom', chainSkew)) return true
+  const hasOlderBlocks = part !== 'state' && reaches('chainFrom', chainSkew)
+  if (hasOlderBlocks) return true
+  if (!covers(part, 'state')) return false
 
+  // The call reads state, so `other` needs older state, or the full state at that block if `own` has only some keys.
   const hasMoreKeys = other.isWhole && !own.isWhole && other.historyFrom <= (block ?? Infinity)
-  return covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys)
+  return reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys
 }
 
 /**

@@ -115,15 +115,19 @@ export class Check {
       }
     }
 
+    // Without a difference, the check passes only if some replica agrees, and so does every suspect.
     const someAgree = agreeing.length > 0
     const [first] = differing
     if (first === undefined)
       return someAgree && suspects.every((name) => agreeing.includes(name)) ? 'same' : undefined
 
+    // A difference proves nothing if the two sides may have run the call with different inputs.
     const askDiffering = (other: Call) => this.askReplica(first.replica, other, head)
     if (!(await hasSameInputs(call, head.head.hash, [askDiffering, (other) => this.askNode(other)])))
       return 'moved'
 
+    // Blame the differing replicas only if another replica agrees with the node, or if all are already
+    // suspects.
     const names = differing.map(({ replica }) => replica.member.name).sort()
     const isLimitedToThem = someAgree || names.every((name) => suspects.includes(name))
     return { ...first.difference, call, replicas: isLimitedToThem ? names : [] }

@@ -108,7 +108,10 @@ export function createTransactionSender(deps: {
     return { kind: 'result', json: JSON.stringify(hash), receipt, wasIncluded: true }
   }
 
-  /** Turns a `nonce too low` into an acceptance if this very transaction has used the nonce. */
+  /**
+   * Turns a `nonce too low` into an acceptance if this very transaction has used the nonce. If the rejection is
+   * the gateway's own (`isOwn`), it first calls `deliver`, and returns undefined if no node responds to that.
+   */
   const acceptIfIncluded = async (
     params: unknown,
     rejection: Sent,
@@ -187,14 +190,17 @@ export function createTransactionSender(deps: {
      * The hash of the last head that lacked the receipt. Each head is read only once, because a node may be
      * serving the replicas' reads.
      */
-    let lacking: string | undefined
+    let searchedHash: string | undefined
 
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
-      if (lacking === undefined || lacking !== router.boundNow({ ...limits, minBlock: 0 })?.head.hash) {
+      // Look for the receipt at the served head, unless that head has already been searched.
+      const isNewHead =
+        searchedHash === undefined || searchedHash !== router.boundNow({ ...limits, minBlock: 0 })?.head.hash
+      if (isNewHead) {
         routed = await deps.reader.read(body, { ...limits, minBlock: 0 })
         const found = await resultOf(routed?.response)
         if (found !== undefined && found !== 'null') return found
-        lacking = found === undefined ? undefined : routed?.head.head.hash
+        searchedHash = found === undefined ? undefined : routed?.head.head.hash
       }
 
       // Use a node's receipt if it is preconfirmed, or from a block that is older than those of the replica.
@@ -206,8 +212,9 @@ export function createTransactionSender(deps: {
         if (!isAbsent(atServedHead(call.method, receipt, searched))) return receipt.json
       }
 
-      // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
-      // number.
+      // With preconfirmations, poll again shortly. Otherwise wait for the next block, but at most half a
+      // second, because after a reorg the next block may have the same number. The deadline 0 makes
+      // `router.head` wait just that long.
       const next = routed !== undefined ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
       if (preconfirmations) await clock.sleep(poll.nextMs())
       else await router.head(next, limits.caller, 0)
