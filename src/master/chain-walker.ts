@@ -129,7 +129,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   /** The time at which each rejected block may be retried. */
   readonly #rejected = new Map<BlockHash, { readonly dueMs: number; readonly backoff: Backoff }>()
   /** The local head. */
-  #own: BlockRef
+  #localHead: BlockRef
   /**
    * The blocks passed to `onFrame` since the last head event, and their rows. Abandoned branches count too.
    */
@@ -142,17 +142,17 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
 
   constructor(start: BlockRef, deps: ChainWalkerDeps<Fetched>) {
     this.#deps = deps
-    this.#finder = new BranchFinder(() => this.#own, deps)
-    this.#own = start
+    this.#finder = new BranchFinder(() => this.#localHead, deps)
+    this.#localHead = start
   }
 
   head(): BlockRef {
-    return this.#own
+    return this.#localHead
   }
 
   /** Resets the local head after the executor was reopened at this block. */
   restart(at: BlockRef): void {
-    this.#own = at
+    this.#localHead = at
     this.#sinceHead = { blocks: 0, rows: 0 }
   }
 
@@ -184,7 +184,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
    */
   async #isPruned(target: BlockRef, refusal?: Fault): Promise<boolean> {
     const { client, clock, canSkip } = this.#deps
-    const { number, hash } = this.#own
+    const { number, hash } = this.#localHead
     if (!canSkip || target.number <= number + 1) return false
 
     const lacks = async (wanted: number): Promise<boolean> => {
@@ -208,10 +208,15 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     return isMissing && clock.nowMs() - sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS
   }
 
-  /** Finds and executes one branch after another, until `target` is on the local chain or a branch fails. */
+  /**
+   * Finds and executes one branch after another, until `target` is on the local chain or a branch fails. Each
+   * round first takes blocks from the feed if the target is more than `FROM_FEED_BLOCKS` ahead. It then finds
+   * a branch, by numbers if the target is still far ahead and otherwise by parent hashes, and executes it.
+   */
   async #advance(target: BlockRef, signal: AbortSignal): Promise<AdvanceResult> {
-    // Fall back to the feed only once, because the feed may be on another branch, which the next iteration
-    // would undo.
+    // `tryFeed` takes blocks from the feed when a branch cannot be executed. It succeeds only once, because
+    // the feed may be on another branch than the node. The next round would then undo those blocks and fail
+    // again, without end.
     let hasUsedFeed = false
     const tryFeed = async (): Promise<boolean> => {
       if (hasUsedFeed) return false
@@ -219,14 +224,15 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       return hasUsedFeed
     }
 
+    // Wait for another head if the node has rewound below every block that the executor remembers.
     if (await this.#finder.isBelowRetained(target)) return 'left'
 
     let hasPublishedHead = false
     while (!(await this.#finder.isLocal(target))) {
-      if (target.number > this.#own.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target)
+      if (target.number > this.#localHead.number + FROM_FEED_BLOCKS) await this.#applyFromFeed(target)
       if (await this.#finder.isLocal(target)) break
 
-      const isFar = target.number > this.#own.number + FAR_BEHIND_BLOCKS
+      const isFar = target.number > this.#localHead.number + FAR_BEHIND_BLOCKS
       const branch = isFar ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
       if (typeof branch === 'string') return branch
 
@@ -236,7 +242,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       if (outcome !== 'reached') return outcome
 
       hasPublishedHead = true
-      if (isFar) this.#deps.log.info('catching up', { head: this.#own.number, target: target.number })
+      if (isFar) this.#deps.log.info('catching up', { head: this.#localHead.number, target: target.number })
     }
     this.#finder.onHeadReached()
 
@@ -272,8 +278,8 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       if (lacksState && (await tryFeed())) return 'appliedFromFeed'
       if (code !== 'master/client-error' || signal.aborted) throw error
 
-      if (this.#failing?.above !== this.#own.hash)
-        this.#failing = { above: this.#own.hash, sinceMs: this.#deps.clock.nowMs() }
+      if (this.#failing?.above !== this.#localHead.hash)
+        this.#failing = { above: this.#localHead.hash, sinceMs: this.#deps.clock.nowMs() }
       const isPersistent = this.#deps.clock.nowMs() - this.#failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS
       if (isPersistent && (await tryFeed())) return 'appliedFromFeed'
       throw error
@@ -281,17 +287,18 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /**
-   * Executes a branch. If it fails partway, its valid blocks still get a head event so that replicas apply
-   * them.
+   * Executes a branch. If it stops partway, the blocks that were executed still get a head event so that
+   * replicas apply them. The exception is `left`: the node has abandoned that branch, so replicas need not
+   * apply it.
    */
   async #executeValidPrefix(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
     const publishLocalHead = async (): Promise<void> => {
       if (this.#sinceHead.blocks === 0) return
       this.#sinceHead = { blocks: 0, rows: 0 }
-      await this.#deps.onHead(this.#own)
+      await this.#deps.onHead(this.#localHead)
     }
 
-    const before = this.#own.number
+    const startNumber = this.#localHead.number
     try {
       const outcome = await this.#executeUnlessRejected(branch, signal)
       if (outcome !== 'left') await publishLocalHead()
@@ -299,54 +306,61 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     } catch (error) {
       // Publish the local head only if it has risen. The error may be transient, so a partly applied reorg
       // must not lower the feed's head.
-      if (error instanceof Fault && !signal.aborted && this.#own.number > before) await publishLocalHead()
+      const hasRisen = this.#localHead.number > startNumber
+      if (error instanceof Fault && !signal.aborted && hasRisen) await publishLocalHead()
       throw error
     }
   }
 
   /** Executes a branch, unless it has a rejected block whose retry is not due yet. */
   async #executeUnlessRejected(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
-    const suspect = branch.hashes.find((hash) => this.#rejected.has(hash))
-    if (suspect === undefined) return this.#execute(branch, signal)
-    if (this.#deps.clock.nowMs() < (this.#rejected.get(suspect)?.dueMs ?? 0)) return 'rejected'
+    const rejectedHash = branch.hashes.find((hash) => this.#rejected.has(hash))
+    if (rejectedHash === undefined) return this.#execute(branch, signal)
+    if (this.#deps.clock.nowMs() < (this.#rejected.get(rejectedHash)?.dueMs ?? 0)) return 'rejected'
 
+    // Retry the branch. If the rejected block is proven this time, `#execute` removes it from `#rejected`.
     const outcome = await this.#execute(branch, signal)
-    if (outcome !== 'gap' || !this.#rejected.has(suspect)) return outcome
+    const hasBecomeGap = outcome === 'gap' && this.#rejected.has(rejectedHash)
+    if (!hasBecomeGap) return outcome
 
     // The node has meanwhile pruned the state that the rejected block needs. Report a gap only if a change
     // source proves the branch's newest block. Otherwise the feed would skip ahead again and again, and hide
     // that no block can be proven.
-    if (!(await this.#deps.hasSource?.(branch.hashes.at(-1) as BlockHash))) return this.#reject(suspect)
-    this.#rejected.delete(suspect)
+    const canProveNewest = await this.#deps.hasSource?.(branch.hashes.at(-1) as BlockHash)
+    if (!canProveNewest) return this.#reject(rejectedHash)
+
+    this.#rejected.delete(rejectedHash)
     return 'gap'
   }
 
   /** Undoes the local blocks above the branch's ancestor, then proves its blocks and passes their frames on. */
   async #execute(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
-    const before = this.#own.number
+    const startNumber = this.#localHead.number
     await this.#undoTo(branch.ancestor)
 
     const last = branch.hashes.at(-1)
     for await (const fetched of fetchAhead(this.#deps.fetch, branch.hashes)) {
       signal.throwIfAborted()
       if (fetched === 'gap') return 'gap'
-      if (fetched?.header.parentHash !== this.#own.hash) return 'left'
+      if (fetched?.header.parentHash !== this.#localHead.hash) return 'left'
 
       const outcome = await this.#deps.execute(fetched)
       if (outcome === 'gap') return 'gap'
       if (outcome === 'rejected') return this.#reject(fetched.header.hash)
 
-      this.#own = outcome.block
-      this.#rejected.delete(this.#own.hash)
-      await this.#deps.onFrame(outcome, this.#countFrame(outcome, last, before))
+      this.#localHead = outcome.block
+      this.#rejected.delete(this.#localHead.hash)
+      await this.#deps.onFrame(outcome, this.#countFrame(outcome, last, startNumber))
     }
     return 'reached'
   }
 
   /**
-   * Counts an executed block towards the next head event, and returns whether it is published as a head. The
-   * last block of a branch always is, and so is every `HEAD_EVENT_EVERY_BLOCKS`th block since the last head
+   * Counts an executed block towards the next head event, and returns whether it is published as a head:
+   * - The last block of a branch always is, and so is the `HEAD_EVENT_EVERY_BLOCKS`th since the last head
    * event.
+   * - A block that the node once announced as its head, or that reaches `HEAD_EVENT_EVERY_ROWS`, is too,
+   * unless it is below `startNumber`. That would lower the feed's head in the middle of a reorg.
    *
    * @param last the last block of its branch
    * @param startNumber the number of the local head before the branch
@@ -360,11 +374,11 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     since.blocks++
     since.rows += rows
 
-    // Publish an announced block, or one that exceeds the row limit, as a head before the branch ends. Do not
-    // do so if it would lower the head in the middle of a reorg.
     const wasAnnounced = this.#deps.announced?.consume(block.hash) === true
-    const isEarlyHead = (wasAnnounced || since.rows >= HEAD_EVENT_EVERY_ROWS) && block.number >= startNumber
-    const isHead = since.blocks === HEAD_EVENT_EVERY_BLOCKS || block.hash === last || isEarlyHead
+    const mustBeHead = since.blocks === HEAD_EVENT_EVERY_BLOCKS || block.hash === last
+    const shouldBeHead = wasAnnounced || since.rows >= HEAD_EVENT_EVERY_ROWS
+    const wouldLowerHead = block.number < startNumber
+    const isHead = mustBeHead || (shouldBeHead && !wouldLowerHead)
     if (!isHead) return 'passed'
 
     this.#sinceHead = { blocks: 0, rows: 0 }
@@ -374,19 +388,19 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   /** Undoes the local blocks above `ancestor`, if there are any, and reports the reorg. */
   async #undoTo(ancestor: BlockRef): Promise<void> {
     const { log, metrics, executor } = this.#deps
-    if (sameBlock(ancestor, this.#own)) return
+    if (sameBlock(ancestor, this.#localHead)) return
 
     log.info('chain reorg on node', {
-      from: describeBlock(this.#own),
+      from: describeBlock(this.#localHead),
       ancestor: describeBlock(ancestor),
     })
     metrics.reorgs.add(1)
 
     const [own] = await Promise.all([
       executor.request('undoTo', { number: ancestor.number }),
-      this.#deps.onReorg?.(this.#own.hash),
+      this.#deps.onReorg?.(this.#localHead.hash),
     ])
-    this.#own = own
+    this.#localHead = own
   }
 
   /** Remembers a block as rejected, and schedules its retry. */
@@ -404,9 +418,9 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
    * that it is `serving`.
    */
   async #applyFromFeed(target: BlockRef): Promise<boolean> {
-    const before = this.#own
-    this.#own = (await this.#deps.fromFeed?.(this.#own, target.number - 1)) ?? this.#own
-    return this.#own.number > before.number
+    const before = this.#localHead
+    this.#localHead = (await this.#deps.fromFeed?.(this.#localHead, target.number - 1)) ?? this.#localHead
+    return this.#localHead.number > before.number
   }
 }
 

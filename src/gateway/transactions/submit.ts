@@ -178,6 +178,12 @@ class Submission {
     this.#deps = deps
   }
 
+  /**
+   * Lets the nodes decide in turn, and passes an accepted transaction on to the other nodes. Resolves to:
+   * - the decision, if a node has made a final one;
+   * - undefined, if there is none but a node may have accepted the transaction without responding;
+   * - otherwise the most informative rejection, or undefined if no node has responded.
+   */
   async run(): Promise<Submitted | undefined> {
     const { loop, order, overdue, sync } = this.#deps
     const { batch } = this.#sender
@@ -197,8 +203,10 @@ class Submission {
     if (decision !== undefined && (decision.kind === 'result' || isKnown(decision)))
       await this.#deliverToOthers()
 
-    // Make the batch's next transaction wait for the requests in flight, and rank the nodes that were too slow lower.
+    // Make the batch's next transaction wait for the requests in flight, so that each node gets them in order.
     for (const [link, request] of this.#inFlight) order.precede(batch, link, request)
+
+    // Rank a node lower for the rest of the batch if it has still not responded although a later node was asked.
     for (const { source, outcome } of attempts.slice(0, -1))
       if (outcome.kind === 'inFlight') overdue.set(batch, (overdue.get(batch) ?? new Set()).add(source.id))
 
@@ -223,7 +231,11 @@ class Submission {
     return transaction?.isRebroadcast || isIncluded ? undefined : transaction?.senderNonce?.from
   }
 
-  /** Lists the nodes as sources for the planner, in the order in which they decide. */
+  /**
+   * Lists the nodes as sources for the planner, in the order in which they decide. The planner calls this
+   * again as the attempts progress. An attempt with the outcome `lacks` is a rejection that is not final (see
+   * `#ask`).
+   */
   #deciders(): Server<ForwardResponse>[] {
     const { clock } = this.#deps
     const ranked = this.#rankNodes()
@@ -241,8 +253,8 @@ class Submission {
 
       // The node gets the transaction once the nodes ranked before it, and those that already have it, have
       // had their time to decide.
-      const before = ranked.filter((other, at) => at <= i || isInFlight(other.id))
-      const notBeforeMs = Math.max(...before.map((other) => this.#decidesByMs(other)))
+      const awaited = ranked.filter((other, at) => at <= i || isInFlight(other.id))
+      const notBeforeMs = Math.max(...awaited.map((other) => this.#decidesByMs(other)))
       const send: Server<ForwardResponse>['send'] =
         link && (({ caller }) => this.#decide(link, node, caller.signal))
       deciders.push({ ...node, notBeforeMs, hedgeAfterMs: 0, send })
@@ -275,7 +287,13 @@ class Submission {
     return nodes.toSorted((a, b) => penaltyOf(a) - penaltyOf(b))
   }
 
-  /** Returns until when the nodes that are ranked after this one must wait for its decision. */
+  /**
+   * Returns until when the nodes that are ranked after this one must wait for its decision:
+   * - If it has not been asked, until it is expected to have caught up. That is no wait for a node that is
+   * ready.
+   * - If its attempt has ended, not at all.
+   * - If its attempt is in flight, for `DECISION_MS`.
+   */
   #decidesByMs({ id, link, catchesUpByMs = -Infinity }: NodeSource): number {
     const last = this.#attempts.findLast(({ source }) => source.id === id)
     if (last === undefined) return catchesUpByMs
@@ -346,19 +364,34 @@ class Submission {
    * node decides.
    */
   async #ask(link: Link): Promise<Reply<ForwardResponse>> {
-    const isRepeated = this.#lost.has(link.member.name)
-    const { kind, value: given } = await this.#deliver(link)
-    if (given === undefined) return { kind }
+    const isRetry = this.#lost.has(link.member.name)
+    const { kind, value: response } = await this.#deliver(link)
+    if (response === undefined) return { kind }
 
-    // Count `already known` as an acceptance if this submission may have caused it: by an earlier attempt at this node,
-    // or through gossip from another node that has not responded.
-    const isOwnDuplicate = isRepeated || (this.#mayBeSent() && !given.isDuplicate)
-    const own = isRepeated ? { ...given, isDuplicate: undefined } : given
-    const value = isOwnDuplicate || this.#sender.isIdempotent ? knownIsAccepted(own, this.#params) : own
+    const value = this.#acceptOwnDuplicate(response, isRetry)
 
-    const isConflict = value.errorKind === 'poolConflict' && !this.#mayBeSent()
-    const isFinal = value.kind === 'result' || isKnown(value) || isNonceUsed(value) || isConflict
+    // Treat a conflict with another transaction in the pool as final only if no other node may have accepted
+    // this one.
+    const isFinalConflict = value.errorKind === 'poolConflict' && !this.#mayBeSent()
+    const isFinal = value.kind === 'result' || isKnown(value) || isNonceUsed(value) || isFinalConflict
     return { kind: isFinal ? 'answer' : 'lacks', value }
+  }
+
+  /**
+   * Turns an `already known` rejection into an acceptance if this submission may have caused it, or if the
+   * submission is idempotent. A master sets `isDuplicate` on a rejection if an earlier request has delivered
+   * the transaction to its node.
+   *
+   * @param isRetry true if this submission has sent the transaction to that node before, and lost the response
+   */
+  #acceptOwnDuplicate(response: ForwardResponse, isRetry: boolean): ForwardResponse {
+    // On a retry, the earlier request was this submission's own, so the caller has not sent a duplicate.
+    if (isRetry) return knownIsAccepted({ ...response, isDuplicate: undefined }, this.#params)
+
+    // If no request has delivered the transaction to this node, it may have come by gossip from a node that
+    // this submission has asked, and that has not responded.
+    const mayBeOwnGossip = this.#mayBeSent() && !response.isDuplicate
+    return mayBeOwnGossip || this.#sender.isIdempotent ? knownIsAccepted(response, this.#params) : response
   }
 
   /**
@@ -381,8 +414,12 @@ class Submission {
     if (decided.aborted) return { kind: 'deferred' }
     if (checked.rejection !== undefined) return { kind: 'answer', value: checked.rejection }
 
-    // Trust a node that is not behind, because the served head is about to follow it.
+    // Let the node decide if it is not behind. It then lacks the served head because it has moved to another
+    // block, which the gateway is about to serve.
     if (!isBehind) return this.#ask(link)
+
+    // A node that is behind might accept what is invalid at the served head, so send it only a transaction
+    // that has passed the check. Bytes that are no transaction need no check.
     if (isTransaction && !checked.isAllowed) return { kind: 'uninformed' }
 
     const { kind, value } = await this.#ask(link)
@@ -523,10 +560,13 @@ export function createPrivateSubmit(
     for (const [i, relay] of relays.entries()) order.precede(batch, relay, requests[i] as Promise<unknown>)
     await recorded
 
-    // If a relay's response was lost, count `already known` as an acceptance, because that relay may have passed the
-    // transaction on.
-    const found = best(all) ?? RELAYS_UNREACHABLE
-    const response = all.every(Boolean) ? found : knownIsAccepted(found, params)
+    // If a relay's response was lost, count another relay's `already known` as an acceptance, because the
+    // first relay may have passed the transaction on to it.
+    const bestResponse = best(all) ?? RELAYS_UNREACHABLE
+    const haveAllResponded = all.every(Boolean)
+    const response = haveAllResponded ? bestResponse : knownIsAccepted(bestResponse, params)
+
+    // Return the response as it is, unless it is a relay's rejection and the sender has asked for a head with it.
     const relay = relays[all.indexOf(response)]
     if (response.kind === 'result' || relay === undefined || from === undefined) return response
 

@@ -123,23 +123,27 @@ async function checkPeers(
 
   // Dial each wanted peer that is not connected.
   for (const [master, enode] of wanted) {
-    const before = addedPeers.get(master)
+    const previous = addedPeers.get(master)
     const isConnected = peers.has(keyOf(enode) as string)
+    const isSameEnode = previous?.enode === enode
 
     // If the peer has moved, remove its old enode. Wait with that while the peer is connected under the same
     // key, because geth removes peers by key, and would also close the connection that the moved node has
     // opened.
-    if (before !== undefined && before.enode !== enode) {
-      if (isConnected && keyOf(before.enode) === keyOf(enode)) continue
-      await remove(before.enode)
+    if (previous !== undefined && !isSameEnode) {
+      if (isConnected && keyOf(previous.enode) === keyOf(enode)) continue
+      await remove(previous.enode)
     }
-    if (before?.enode !== enode) log.info('adding peer to node', { master, enode })
+    if (!isSameEnode) log.info('adding peer to node', { master, enode })
 
-    const missedBefore = before?.enode === enode ? before.missed : 0
+    // Count the consecutive checks that have found this enode unconnected.
+    const missedBefore = isSameEnode ? previous.missed : 0
     const missed = isConnected ? 0 : missedBefore + 1
     addedPeers.set(master, { enode, missed })
 
-    if (missed >= (dialsFirst(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
+    // One of the two nodes dials at the first such check, and the other only if that has not helped.
+    const missedBeforeDial = dialsFirst(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL
+    if (missed >= missedBeforeDial) {
       dialed.add(enode)
       const outcome = await client.request('admin_addPeer', [enode])
       if ('error' in outcome) {

@@ -200,7 +200,7 @@ interface UnpinnedOutcome {
   readonly response: () => RpcResponse
   readonly result: unknown
   /** The node's head before the call, if it is known. */
-  readonly before: BlockRef | undefined
+  readonly headBefore: BlockRef | undefined
 }
 
 /** Creates the link's handler of forwarded calls. */
@@ -263,7 +263,15 @@ class Forwarder {
     )
   }
 
-  /** Validates a request, and serves it from the master's own state, from the history cache, or from the node. */
+  /**
+   * Validates a request, and serves it. In the order of the checks:
+   * - A malformed or forbidden request gets an error.
+   * - `portable.*`, `PROVE_ABSENCE` and `RECORD_TRANSACTION` are served by the master, whatever the node's
+   * state.
+   * - While the node is unavailable, any other request is returned for a retry at another master.
+   * - `CLIENT_HEAD` gets the node's head, and a call that the node's profile rules out is rejected.
+   * - Every other call is served from the history cache or by the node.
+   */
   async handle(body: Uint8Array, context: RequestContext): Promise<RpcResponse> {
     const { portable, history } = this.#deps
     const { callerKey } = context
@@ -282,8 +290,8 @@ class Forwarder {
     if (hasForbiddenParams(method, params)) return failure({ code: -32602, message: 'too many arguments' })
 
     // Serve the methods that need only the master's record of sent transactions (sent-transactions.ts), even
-    // while the node is unavailable. One proves that a transaction is in no old block, and the other only
-    // records it.
+    // while the node is unavailable. `PROVE_ABSENCE` proves that a transaction is in no old block, and
+    // `RECORD_TRANSACTION` adds a transaction to that record without sending it.
     const checkSent = given.transaction && this.#sent.record(given.transaction, callerKey)
     if (method === PROVE_ABSENCE)
       return booleanResponse(
@@ -442,13 +450,15 @@ class Forwarder {
     const { history } = this.#deps
     const { method, params, at, reportHeadFrom: from } = call
     const wantsHead = typeof from === 'number'
-    const mayBeFinal = read !== undefined && history?.mayBeFinal(read) === true
-    const before = wantsHead ? (call.repeatedAt ?? this.#deps.polledHead?.()) : undefined
-    const wasLocated = read?.location !== undefined
+    const headBefore = wantsHead ? (call.repeatedAt ?? this.#deps.polledHead?.()) : undefined
 
-    // Check the node's chain before the call, unless the call may be about finalized blocks.
+    // Check the node's chain before the call, unless the call may be about finalized blocks. If it names a
+    // hash whose block is still unknown, skipping the check is a guess, which is verified below.
+    const mayBeFinal = read !== undefined && history?.mayBeFinal(read) === true
+    const isFinalityGuessed = mayBeFinal && read.location === undefined
     if (!mayBeFinal && !(await this.#isOnChain(at))) return retryLater('left')
 
+    // Make the call. Leave it to another master if the node reports that it is overloaded or unavailable.
     const outcome = await (this.#isUnofferedProof(method)
       ? this.#executeUnofferedProof(call, signal)
       : this.#execute(call, signal))
@@ -456,6 +466,8 @@ class Forwarder {
     const errorKind = error && classifyError(error)
     if (error !== undefined && (errorKind === 'overloaded' || errorKind === 'unavailable'))
       return retryLater('refused', error.message)
+
+    // If the call sends a transaction, record that the node now has it.
     if (error === undefined || errorKind === 'alreadyKnown') call.delivery?.onAccepted()
 
     // If the call names a hash, find the number of that block, so that the cache can tell whether it is
@@ -479,13 +491,17 @@ class Forwarder {
       toLinkResponse({ ...encoded, history: settled?.mark, isDuplicate })
     if (settled?.isFinal) return response()
 
-    // If the call's hash has turned out not to be in a finalized block, repeat the call with both checks.
-    if (mayBeFinal && !wasLocated && at !== undefined) return this.#respond(call, signal, undefined)
+    // If the guess that the call is about a finalized block was wrong, `at` should have been checked first.
+    // Repeat the call without the cache, and so with both checks.
+    if (isFinalityGuessed && at !== undefined) return this.#respond(call, signal, undefined)
 
-    // Check the node's chain after the call, and add its head if the response may depend on a recent block.
+    // Check the node's chain after the call.
     if (!(await this.#isOnChain(at))) return retryLater('left')
-    if (!wantsHead || !(await mayRevealBlock({ method, params, from }, outcome, request))) return response()
-    return this.#withHead(call, { response, result: outcome.result, before }, signal)
+
+    // Add the node's head if the response may depend on the block `from` or a later one.
+    const needsHead = wantsHead && (await mayRevealBlock({ method, params, from }, outcome, request))
+    if (!needsHead) return response()
+    return this.#withHead(call, { response, result: outcome.result, headBefore }, signal)
   }
 
   /**
@@ -498,32 +514,34 @@ class Forwarder {
    */
   async #withHead(
     call: Call,
-    { response, result, before }: UnpinnedOutcome,
+    { response, result, headBefore }: UnpinnedOutcome,
     signal: AbortSignal,
   ): Promise<RpcResponse> {
-    const block = await this.#readHead()
+    const headAfter = await this.#readHead()
     const method = methodOf(call.method)
-    if (block === undefined)
+    if (headAfter === undefined)
       return retryLater(call.weight > 0 && method ? 'refused' : 'lost', 'it reports no head')
 
-    // Return the response as it is, unless the head has moved during the call, the call may have read that
-    // head, and it is safe to repeat.
-    const hasMoved = before !== undefined && before.hash !== block.hash
-    if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block }
+    // Accept the response if the head has not moved during the call, if the call is not safe to repeat, or if
+    // the blocks that it reads do not depend on the head (`isOpen`).
+    const hasMoved = headBefore !== undefined && headBefore.hash !== headAfter.hash
+    if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block: headAfter }
+
+    // Give up if the head has moved during the repetition too.
     if (call.repeatedAt !== undefined) return retryLater('deferred', 'it is in a reorg')
 
-    // Also return it if the chain has only grown, so that the old head is still canonical. The block that the
-    // result names must be canonical too. Otherwise the node has added that block and replaced it again, and
-    // it may never appear on the feed.
+    // Accept the response if the chain has only grown, so that the old head is still canonical. The block that
+    // the result names must be canonical too. Otherwise the node has added that block and replaced it again,
+    // and it may never appear on the feed.
     const isCanonical = async ({ number, hash }: BlockRef) =>
-      hash === block.hash || this.#isOnChain({ number: quantityText(number), hash })
-    const named = blockNamedBy(call.method, result, block.number) ?? block
-    if (block.number > before.number && (await isCanonical(before)) && (await isCanonical(named)))
-      return { ...response(), block }
+      hash === headAfter.hash || this.#isOnChain({ number: quantityText(number), hash })
+    const resultBlock = blockNamedBy(call.method, result, headAfter.number) ?? headAfter
+    const hasOnlyGrown = headAfter.number > headBefore.number && (await isCanonical(headBefore))
+    if (hasOnlyGrown && (await isCanonical(resultBlock))) return { ...response(), block: headAfter }
 
-    // Repeat a light call here, and leave the retry of a heavy one to the gateway.
+    // There was a reorg. Repeat a light call here, and leave the retry of a heavy one to the gateway.
     if (call.weight > 0) return retryLater('deferred', 'it has had a reorg')
-    return this.#respond({ ...call, repeatedAt: block }, signal, undefined)
+    return this.#respond({ ...call, repeatedAt: headAfter }, signal, undefined)
   }
 
   /**
@@ -754,7 +772,13 @@ function failure(error: RpcError): RpcResponse {
   return toLinkResponse({ kind: 'error', json: JSON.stringify(error), errorKind: classifyError(error) })
 }
 
-/** Builds a response that makes the gateway retry on another master. */
+/**
+ * Builds a response that makes the gateway retry on another master. The causes are:
+ * - `left`: the node is not on the chain of the call's block.
+ * - `deferred`, `stalled`: the node is unavailable or silent, and the call can safely be sent again.
+ * - `refused`: the master or the node is overloaded.
+ * - `lost`: the node may have run the call, but its response is missing.
+ */
 function retryLater(cause: RetryItem['cause'], detail?: string): RpcResponse {
   const error = retryError(cause === 'left' ? 'client_on_other_chain' : 'client_unavailable', detail)
   return { batch: false, items: [{ kind: 'retry', cause, json: errorText('1', error) }] }

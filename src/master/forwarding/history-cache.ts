@@ -176,6 +176,8 @@ export class HistoryCache {
     const { named, method } = read
     if (named === undefined || read.location !== undefined) return
 
+    // Skip the lookup if the response shows that the node has not found the hash, or is an error that does
+    // not depend on any block.
     const hasNoBlock = error
       ? isMissingData(classifyError(error)) || isIndependentOfHead(error)
       : isAbsent(method, result)
@@ -227,18 +229,20 @@ export class HistoryCache {
       mayBeIncomplete(read, response ? result : [result], { client, from, isCanonical })
 
     // Do not treat the response as final if it suggests that the node has lost blocks which it should have.
-    const isFinal = this.#isFinal(read) && (!suggestsRewind(method, outcome) || !has('blocks'))
+    const isFinal = this.#isFinal(read) && !(suggestsRewind(method, outcome) && has('blocks'))
     if (!isFinal) return { isFinal, mark: isIncomplete ? 'incomplete' : undefined }
 
-    const { metrics } = this.#deps
-    metrics.historyReads.add(1, { result: 'miss' })
-    if (response === undefined) return { isFinal, mark: isIncomplete ? 'incomplete' : 'fetched' }
+    this.#deps.metrics.historyReads.add(1, { result: 'miss' })
+    const mark = isIncomplete ? 'incomplete' : 'fetched'
+    if (response === undefined) return { isFinal, mark }
 
     // Share the response with identical calls in flight.
     const shared = { ...response, history: isIncomplete ? ('incomplete' as const) : ('cached' as const) }
     read.entry = { ...location, response: shared, resources: [] }
 
-    // Cache it too, if it is permanent and the node has the data behind it.
+    // Cache it too, if it is permanent and the node has the data behind it. `resourcesBehind` lists the kinds
+    // of data, such as receipts, that a result comes from, and returns undefined if the result is not
+    // permanent.
     const resources = error === undefined ? resourcesBehind(read, result) : undefined
     if (resources?.every(has)) {
       this.#learnHashes(read, result)
@@ -247,10 +251,14 @@ export class HistoryCache {
     }
 
     this.#reportSize()
-    return { isFinal, mark: isIncomplete ? 'incomplete' : 'fetched' }
+    return { isFinal, mark }
   }
 
-  /** Records the hashes in a result, so that a later call that names one of them needs no lookup. */
+  /**
+   * Records the block numbers of the hashes in a result, so that a later call that names one of them needs no
+   * lookup. Does so only if the call's blocks are known to be canonical, which is when its location never
+   * expires.
+   */
   #learnHashes({ method, location }: Read, result: unknown): void {
     if (location?.expiresAtMs !== Infinity) return
 

@@ -144,7 +144,9 @@ export function crossGaps(
     const { base, after = base } = readBack.base()
     const healingTo = readBack.healingTo()
     const isRebased = base.hash !== openedAt
-    if (!isRebased && healingTo === openedHealingTo && walk.head().number > healingTo) return
+    const hasNewHealingFrames = healingTo !== openedHealingTo
+    const mustReopen = isRebased || hasNewHealingFrames || walk.head().number <= healingTo
+    if (!mustReopen) return
 
     deps.onSkip(isRebased ? after.number : walk.head().number)
     if (isRebased) healing.end()
@@ -159,10 +161,14 @@ export function crossGaps(
   const cross = async (target: BlockRef, signal: AbortSignal): Promise<'gap'> => {
     const head = readBack.heads()?.head as BlockRef
 
-    // Heal if the peers have stalled, or if healing has begun and this master took its last step. Healing may begin only
-    // while no other master is serving, which is also the condition for a rebase.
+    // This master is responsible for healing if the peers have stalled, or if it took the last step of a
+    // healing that has begun. It then is the master that last moved the feed's head.
     const hasHealingBegun = walk.head().number <= readBack.healingTo()
-    const isResponsible = !mayPeerFill(peerFillWaitMs / 2) || (hasHealingBegun && readBack.hasMovedHead())
+    const havePeersStalled = !mayPeerFill(peerFillWaitMs / 2)
+    const isResponsible = havePeersStalled || (hasHealingBegun && readBack.hasMovedHead())
+
+    // Healing may continue at any time, but may begin only while no other master is serving. `mayRebase`
+    // checks that, because it is also the condition for a rebase.
     const mayHeal = isResponsible && (hasHealingBegun || readBack.mayRebase())
     if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
 
@@ -195,8 +201,10 @@ export function crossGaps(
         throw error
       })
 
-      const head = readBack.heads()?.head
-      assert(head !== undefined, 'a joined feed has a head')
+      const feedHead = readBack.heads()?.head
+      assert(feedHead !== undefined, 'a joined feed has a head')
+
+      // Without a gap there is nothing to cross. Once the target is reached, forget the last gap.
       if (outcome !== 'gap') {
         if (outcome === 'reached') {
           lastProgress = undefined
@@ -208,14 +216,14 @@ export function crossGaps(
       }
 
       // Do not cross the gap yet if this master's last blocks are still on their way to the feed.
-      const own = walk.head()
-      if (own.number > head.number) return outcome
+      const localHead = walk.head()
+      if (localHead.number > feedHead.number) return outcome
 
       // If the feed is ahead of this master, wait for the node's next head, at which the walker takes the
       // peers' blocks from the feed. If it then runs into a gap below the same feed head again, the node has
       // left the peers' branch, and the gap must be crossed.
-      if (own.number < head.number && gapBelow !== head.hash) {
-        gapBelow = head.hash
+      if (localHead.number < feedHead.number && gapBelow !== feedHead.hash) {
+        gapBelow = feedHead.hash
         return outcome
       }
 
@@ -306,6 +314,9 @@ class Healing {
   async #step(lag: number, signal: AbortSignal): Promise<boolean> {
     const { chain, readBack, createHealer, clock } = this.#deps
     const { peerFillWaitMs, stateWaitMs } = this.#timeouts
+
+    // Do not heal a feed that starts at genesis, which has no `retention`, or one that was created while the
+    // node was still syncing, and so must skip ahead.
     if (chain.retention === undefined || (await chain.wasCreatedTooEarly())) return false
 
     // Give up if the gap keeps growing, because the state then changes faster than it is healed.

@@ -135,6 +135,12 @@ export class Healer {
 
   /**
    * Publishes the next blocks of the gap, and resolves once they are on the feed.
+   * A step does one of three things, depending on the member's trie that it starts from:
+   * - If the store is ahead of the feed, it republishes the lost blocks from that store, where possible.
+   * - If the store is not ahead and the feed's head is on the node's chain, it publishes a part of the
+   *   difference to the pivot. This is the usual case.
+   * - Otherwise it publishes only blocks with empty deltas, so that a later step can publish a difference.
+   *
    *
    * @throws Fault master/no-trie, master/store-not-ready, master/no-replica, peer/*, and the errors of `diffStates`
    *   and of ExecutionClient.call
@@ -145,25 +151,23 @@ export class Healer {
 
     // Find a member's trie to start from. Read the store's progress first, because rejoining may change its trie.
     const rejoin = chain.store?.rejoinProgress()
-    const at = await this.#findState(feedHead)
-    const hasFeedState = this.#hasFeedState(at, feedHead, rejoin)
+    const trie = await this.#findState(feedHead)
+    const hasFeedState = this.#hasFeedState(trie, feedHead, rejoin)
     const position = await this.#locate(feedHead)
     const { parent, nodeHead } = position
 
     // If the store is ahead of the feed, the feed has lost blocks. Restore them from the store where possible.
-    const isAhead = at.head > feedHead.number
-    const mayRepublish = isAhead && hasFeedState && sameBlock(parent, at.block)
-    if (mayRepublish && (await this.#republish(at, signal)) > feedHead.number) return
+    const isStoreAhead = trie.head > feedHead.number
+    const mayRepublish = isStoreAhead && hasFeedState && sameBlock(parent, trie.block)
+    if (mayRepublish && (await this.#republish(trie, signal)) > feedHead.number) return
 
-    // Compare the trie with the node's. The difference can be published only if the feed's head is on the
-    // node's chain, and the store is not ahead of the feed. Otherwise fetch a single leaf, to check that the
-    // node serves its trie. If the next block is the node's head, fetch the whole difference, because no
-    // later block could carry the rest.
-    const canPublishDiff = sameBlock(parent, feedHead) && !isAhead
+    // Compare the trie with the node's. If the difference cannot be published, fetch a single leaf, only to
+    // check that the node serves its trie.
+    const isFeedOnNodeChain = sameBlock(parent, feedHead)
+    const canPublishDiff = isFeedOnNodeChain && !isStoreAhead
     const pivot = await this.#fetchHeader(await this.#choosePivot(position))
-    const leaves = parent.number + 1 === nodeHead ? Infinity : this.#leaves
-    const leavesMax = canPublishDiff ? leaves : 1
-    const { accounts, isComplete } = await this.#diff(at, { pivot, leavesMax }, signal)
+    const leavesMax = canPublishDiff ? this.#leavesForNextBlock(position) : 1
+    const { accounts, isComplete } = await this.#diff(trie, { pivot, leavesMax }, signal)
 
     // Publish the difference as the delta of the next block.
     onSkip(parent.number)
@@ -171,17 +175,26 @@ export class Healer {
     if (canPublishDiff)
       last = (await this.#publishChild(parent, accounts, isComplete ? pivot : undefined)).block
 
-    // Publish blocks with empty deltas. After a complete difference, they lead up to the pivot's parent. If
-    // no difference could be published, they either move the stores to the node's branch after a reorg, or
-    // make the feed as high as a store that is ahead, which then rejoins it.
-    const emptyTo =
-      canPublishDiff && isComplete
-        ? Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
-        : Math.min(nodeHead, Math.max(at.head, feedHead.number + 1))
+    // Publish blocks with empty deltas. Once the state is the pivot's, they lead up to the pivot's parent.
+    // Otherwise they lead past the feed's old head, which moves the stores to the node's branch after a reorg,
+    // and as high as a store that is ahead, which then rejoins the feed. A step that has published a part of
+    // the difference is that high already, and adds none.
+    const hasPivotState = canPublishDiff && isComplete
+    const emptyTo = hasPivotState
+      ? Math.min(pivot.number - 1, parent.number + STEP_BLOCKS_MAX)
+      : Math.min(nodeHead, Math.max(trie.head, feedHead.number + 1))
     while (last.number < emptyTo && !signal.aborted) last = (await this.#publishChild(last, [])).block
 
     await publisher.flushed()
     log.info('healing a gap in the feed', { block: last.number, pivot: pivot.number })
+  }
+
+  /**
+   * Returns how many accounts and slots the next block's delta may have. There is no limit if that block is
+   * the node's head, because no later block could carry the rest of the difference.
+   */
+  #leavesForNextBlock({ parent, nodeHead }: Position): number {
+    return parent.number + 1 === nodeHead ? Infinity : this.#leaves
   }
 
   /**
@@ -224,15 +237,21 @@ export class Healer {
    * feed's head, or while any other store has not rejoined the feed
    */
   #hasFeedState({ block, isInGap, head }: FoundState, feedHead: BlockRef, rejoin?: RejoinProgress): boolean {
+    // Outside a gap, the state after a block is that block's own, whichever frames have led to it.
     if (!isInGap && block.number > this.#deps.readBack.healingTo()) return true
 
     // A replica does not report `isInGap`. Rely on its trie unless it is ahead of the feed.
     const isAhead = head > feedHead.number
     if (isInGap === undefined) return !isAhead
 
-    const isReady = isAhead ? rejoin?.feedHead === feedHead.number : rejoin === undefined
-    if (!isReady) throw new Fault('master/store-not-ready', 'the store has not rejoined the feed')
-    return rejoin === undefined || rejoin.common === block.number
+    // A local store that follows the feed has applied the feed's own frames.
+    if (!isAhead && rejoin === undefined) return true
+
+    // A local store that is ahead must have compared its frames with the feed's up to the feed's head.
+    // `common` is then the newest block after which both have the same state.
+    if (isAhead && rejoin?.feedHead === feedHead.number) return rejoin.common === block.number
+
+    throw new Fault('master/store-not-ready', 'the store has not rejoined the feed')
   }
 
   /**
@@ -279,6 +298,9 @@ export class Healer {
       if (readBack.ownHead()?.hash === block.hash) {
         const first = readBack.firstFrame(block.hash)
         if (first === undefined) return false
+
+        // After a `healing` frame, the state depends on its delta. After any other frame it is the block's
+        // own state, which this master's frame reaches only if it is `healed`.
         return first.level === 'healing' ? first.deltaHash === deltaHash : level === 'healed'
       }
       await clock.sleep(READ_BACK.intervalMs, signal)

@@ -177,14 +177,14 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
   ])
   const noCode = witness.kind === 'refused' && proofs.kind === 'offered' ? await probeCode(client) : undefined
 
-  // The node is not ready while it syncs, or while it lacks state that it will have later. Without witnesses, that
-  // includes the state of the head's parent, if the node claims to keep it.
+  // The node is not ready while it syncs, or while it lacks state that it will have later. Without witnesses, a
+  // master executes a block on its parent's state. A node that claims older states, but serves only the
+  // head's so far, is therefore not ready either.
   const oldestState = oldestAt(state, head.number)
   const oldestProof = oldestAt(proofs, head.number)
-  const lacksParentState =
-    witness.kind !== 'offered' &&
-    Math.min(oldestState, oldestProof) >= head.number &&
-    oldestAt(claims.state ?? state, head.number) < head.number
+  const servesNoOlderState = Math.min(oldestState, oldestProof) >= head.number
+  const claimsOlderState = oldestAt(claims.state ?? state, head.number) < head.number
+  const lacksParentState = witness.kind !== 'offered' && servesNoOlderState && claimsOlderState
   const isStateComing = lacksParentState || (state.kind === 'refused' && (await lacksHeadState(client, head)))
   const notReadyReason =
     syncing ?? (isStateComing ? 'it does not have the state of its newest blocks yet' : undefined)
@@ -230,20 +230,22 @@ async function probeStoredReceipts(
   head: number,
   found: Pick<ClientProfile, 'blocks' | 'receipts'> & { readonly logs: Retention | undefined },
 ): Promise<Retention | Refusal> {
+  // Take the shorter of the ranges of receipts and logs. Nothing is left to sample if it reaches as far back
+  // as the blocks.
   const { blocks, receipts, logs = receipts } = found
   const claimed = oldestAt(logs, head) > oldestAt(receipts, head) ? logs : receipts
-  const first = Math.max(1, oldestAt(blocks, head))
-  const end = oldestAt(claimed, head)
-  if (claimed.kind === 'refused' || end <= first) return claimed
+  const oldestBlock = Math.max(1, oldestAt(blocks, head))
+  const oldestClaimed = oldestAt(claimed, head)
+  if (claimed.kind === 'refused' || oldestClaimed <= oldestBlock) return claimed
 
   // Prepare the result for receipts that turn out to be pruned. It always has a window, because reth with a
   // receipts log filter prunes as its head moves, although it claims no window.
-  const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - end) }
+  const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - oldestClaimed) }
 
   // Sample only blocks below the oldest one that the node claims. Its window is no guide, because a node that
   // has just begun to prune still has receipts below that window.
-  const prunedTo = logs.kind === 'offered' && logs.oldest > first ? logs.oldest : claimed.oldest
-  const samples = [...samplesOf(first, prunedTo)]
+  const prunedTo = logs.kind === 'offered' && logs.oldest > oldestBlock ? logs.oldest : claimed.oldest
+  const samples = [...samplesOf(oldestBlock, prunedTo)]
 
   // An empty block shows nothing, so also try the blocks after the samples until enough have had transactions.
   const following = Array.from({ length: FOLLOWING_SAMPLES_MAX }, (_, i) =>
@@ -258,6 +260,8 @@ async function probeStoredReceipts(
     if (isComplete === false) return pruned
     if (isComplete) complete++
   }
+
+  // If too few blocks had transactions to tell, report only the claimed range, as a lower bound.
   return complete >= COMPLETE_SAMPLES_MIN ? blocks : { ...pruned, isLowerBound: true }
 }
 
@@ -364,21 +368,29 @@ async function measureRetention(
     return block !== undefined && (await probe(block)).kind === 'offered'
   }
 
+  // Choose the block to test. Skip block 0, because a node that prunes may still keep it, and stay a little
+  // above the end of a claim, which the node may prune at any moment.
   const oldestClaimed = oldestAt(claim ?? EVERYTHING, head.number)
-  // Test the deepest block that should be served. Skip block 0, because a node that prunes may still keep it.
-  const claimed = Math.max(1, oldestClaimed)
-  const margin = claimed === 1 ? 0 : Math.min(EDGE_BLOCKS, Math.ceil((head.number - claimed) / 8))
-  const deepest = Math.max(claimed + margin, head.number - depthMax)
-  if (deepest < head.number && (await isServed(deepest))) {
+  const oldestTestable = Math.max(1, oldestClaimed)
+  const margin =
+    oldestTestable === 1 ? 0 : Math.min(EDGE_BLOCKS, Math.ceil((head.number - oldestTestable) / 8))
+  const testBlock = Math.max(oldestTestable + margin, head.number - depthMax)
+  const isTestBelowHead = testBlock < head.number
+
+  // If that block is served, accept the claim. Without a claim, the range begins at that block, or at block 0.
+  if (isTestBelowHead && (await isServed(testBlock))) {
     if (claim !== undefined) return claim
-    return { kind: 'offered', oldest: deepest === 1 && (await isServed(0)) ? 0 : deepest }
+    return { kind: 'offered', oldest: testBlock === 1 && (await isServed(0)) ? 0 : testBlock }
   }
 
+  // Test the head. If it is served, that confirms a claim which covers nothing but the head.
   const newest = await atHead(client, head, probe)
   if (newest.kind === 'refused') return refusal(newest.reason)
   if (claim !== undefined && oldestClaimed >= head.number) return claim
 
-  const oldest = await findOldest(head.number, deepest < head.number ? deepest : oldestClaimed - 1, isServed)
+  // Search between the head and a block that has failed the test or is not claimed.
+  const unserved = isTestBelowHead ? testBlock : oldestClaimed - 1
+  const oldest = await findOldest(head.number, unserved, isServed)
   return { kind: 'offered', oldest, window: claim?.window }
 }
 

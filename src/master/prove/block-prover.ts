@@ -242,18 +242,22 @@ export class BlockProver {
     const block = { header, inputs, staleRules }
     if (this.#isDev || (kind === 'trusted' && !last?.withoutRules)) return block
 
-    // The block will probably be proven without rules, so prefetch its contents. Also prefetch the input of execution if
-    // an attempt is due, and the block's changes unless that attempt is likely to succeed.
+    // The block will probably be proven without rules, so prefetch its contents. Also prefetch the input of
+    // execution, unless there are no rules or execution is backing off.
     const prefetchedContents = markHandled(this.#fetchContents(header))
     const isExecutionDue = kind !== 'none' && this.#backoffFor(kind).isDue(header.number)
     if (isExecutionDue) void markHandled(inputOf(first, block))
-    const wasExecuted = last?.withoutRules && isExecution(last)
-    if (!isExecutionDue || !wasExecuted) void markHandled(this.#fetchChanges(block, prefetchedContents))
+
+    // Prefetch the block's changes too, unless execution is likely to succeed, because it has proven the last
+    // block even without trusted rules.
+    const isExecutionLikely = isExecutionDue && last?.withoutRules && isExecution(last)
+    if (!isExecutionLikely) void markHandled(this.#fetchChanges(block, prefetchedContents))
     return { ...block, prefetchedContents }
   }
 
   /**
-   * Proves a child of the executor's head, and makes it the head.
+   * Proves a child of the executor's head, and makes it the head. It carries out the steps that `decide`
+   * chooses from the failures so far: it proves the block's contents, tries a prover, or gives up.
    *
    * @throws a transient error if the block must wait
    */
@@ -409,7 +413,11 @@ export class BlockProver {
   }
 
   /**
-   * Carries out a step that ends the attempts to prove a block, and reports to operators if the head stops.
+   * Carries out a step that ends the attempts to prove a block, and reports to operators if the head stops:
+   * - `gap` returns `gap`.
+   * - `wait` throws the step's error, so that the block is retried. With `isStop`, it first reports a stop.
+   * - `stop` reports a stop and returns `rejected`. With `maySkip`, it returns `gap` instead if the node has
+   * pruned the state that the block needs.
    *
    * @throws the step's error if the block must wait, and Fault master/client-error if the node has dropped the block or
    *   may have pruned its state
@@ -437,8 +445,8 @@ export class BlockProver {
       throw step.error
     }
 
-    // Report a block that has failed under trusted rules at once. For any other block, first check whether
-    // the node has pruned its state, because that is a gap and not a stop.
+    // Report a block that has failed under trusted rules (`isDisproved`) at once. For any other block, first
+    // check whether the node has pruned its state, because that is a gap and not a stop.
     if (step.isDisproved) this.#reportStop(header, failures, { ...report, isDisproved: true })
     const refusal = new Fault(
       'master/client-error',
@@ -470,9 +478,11 @@ export class BlockProver {
     const nowMs = this.#deps.clock.nowMs()
     if (!isOutage(error)) this.#refusedSinceMs ??= nowMs
 
-    const isProven = this.#chain.store?.isExpected() === true
-    if (error.code === 'master/store-not-ready' && attempts.some(({ kind }) => kind === 'pruned'))
-      this.#gapSinceMs.set(isProven, this.#gapSinceMs.get(isProven) ?? nowMs)
+    const isStoreVerified = this.#chain.store?.isExpected() === true
+    const isGapAwaitingStore =
+      error.code === 'master/store-not-ready' && attempts.some(({ kind }) => kind === 'pruned')
+    if (isGapAwaitingStore && !this.#gapSinceMs.has(isStoreVerified))
+      this.#gapSinceMs.set(isStoreVerified, nowMs)
   }
 
   /**
@@ -507,6 +517,7 @@ export class BlockProver {
     const isSuspect = suspect?.header.hash === header.hash && hasSameConfig(suspect, rules)
     const execution = isSuspect ? (suspect.execution ?? latest) : latest
 
+    // A header that breaks the rules counts against them, whatever execution has found.
     if (rules.isHeaderFailed) this.#chain.rules().report(header, 'failed')
     if (execution === undefined || rules.kind === 'none') return
 
@@ -515,8 +526,11 @@ export class BlockProver {
     if (isMatch) this.#backoffFor(rules.kind).succeeded()
     else this.#backoffFor(rules.kind).failed(header.number)
 
-    if (!rules.isHeaderFailed && (isMatch || isConclusive(execution)))
-      this.#chain.rules().report(header, isMatch ? 'matched' : 'failed')
+    // Report on execution, unless the block has been reported above. A failure counts only if it is
+    // conclusive, which means that execution lacked no input.
+    if (rules.isHeaderFailed) return
+    if (isMatch) this.#chain.rules().report(header, 'matched')
+    else if (isConclusive(execution)) this.#chain.rules().report(header, 'failed')
   }
 
   /**

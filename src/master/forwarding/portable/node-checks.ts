@@ -106,13 +106,17 @@ export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Pro
   const kind = classifyError(outcome.error)
   const { data = '0x', message } = toGethError('eth_call', outcome.error)
 
-  // Do not count a revert as a difference if the node or a proxy has omitted its data. Recognise one with an
-  // unknown message by its data.
-  const lacksData = data === '0x' && outcome.error.data !== '0x' && check.isRevert && check.output !== '0x'
-  if (kind === 'reverted') return lacksData ? UNCLEAR : hexResponse('revert', data)
+  // Handle a revert. It proves nothing if data was expected, but the node or a proxy has omitted it. An error
+  // with an unknown message counts as a revert if it carries exactly the expected data.
+  const isDataOmitted = data === '0x' && outcome.error.data !== '0x'
+  const expectsData = check.isRevert && check.output !== '0x'
+  if (kind === 'reverted') return isDataOmitted && expectsData ? UNCLEAR : hexResponse('revert', data)
   if (check.isRevert && outcome.error.data === check.output) return hexResponse('revert', check.output)
 
+  // An error about the node's own state, or about a block that it lacks, may not recur.
   if (isAboutTheServer(kind) || isMissingData(kind)) return TRANSIENT
+
+  // Any other error proves nothing if it may be the expected revert in unknown words, or a timeout.
   if (check.isRevert || clock.nowMs() > startMs + SLOW_MS) return UNCLEAR
 
   // Send the control call, which only returns as many bytes as the check should.
@@ -121,6 +125,7 @@ export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Pro
   })
   if ('error' in (await ask(control))) return UNCLEAR
 
+  // Repeat the check, to see whether the error recurs.
   const again = await ask(check)
   const hasRecurred = 'error' in again && classifyError(again.error) === kind
   return hasRecurred ? { kind: 'error', text: message } : TRANSIENT

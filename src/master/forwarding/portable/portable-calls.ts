@@ -173,8 +173,8 @@ export class PortableCalls {
     const [head, ...ancestors] = clientChain.blocks
     void this.#profileAt(head)
 
-    // Probe a skipped block before the node prunes its state. Use only spare budget, so that the next head
-    // never waits.
+    // Probe a skipped block before the node prunes its state. Ignore the blocks from before probing began.
+    // Use only spare budget, so that the next head never waits.
     const first = this.#firstNumber ?? head.number
     const skipped = ancestors.find(({ number, hash }) => number > first && !this.#probes.has(hash))
     if (skipped !== undefined && this.#budget.hasSpare('probes')) void this.#profileAt(skipped, 'probes')
@@ -192,13 +192,19 @@ export class PortableCalls {
       return { cursor: { epoch, sequence: 0 }, isOff: !isEnabled(), profiles: [] }
 
     this.#askedMs = clock.nowMs()
+
+    // Forget all outcomes if portable calls were turned off, and take over the profiles that the replica has
+    // kept.
     if (!isEnabled() && this.#head !== undefined) this.#restart(undefined)
     this.#updateCondition()
     this.#restore(restored)
 
+    // Start to probe the node's head, and wait for the profile of the block that the replica asks for, if
+    // any.
     this.probeHead()
     const wanted = block && (await this.#reportOn(block))
 
+    // Report what has changed since the replica's cursor. A cursor from another epoch gets everything.
     const since = after?.epoch === epoch ? after.sequence : -1
     const newer = this.#profiles.slice(this.#profiles.findLastIndex(({ sequence }) => sequence <= since) + 1)
     return {
@@ -490,9 +496,12 @@ export class PortableCalls {
     })
     if (!isEnabled()) return undefined
 
-    // Take the fingerprint only from the newest block, because probes may end out of order.
-    const newest = Math.min(this.#head?.block.number ?? 0, status()?.clientChain?.blocks[0].number ?? 0)
-    if (isAtHead && block.number >= newest) {
+    // Take the current fingerprint only from the newest block, because probes may end out of order. A block
+    // below the last probed head counts as the newest if the node's own head has moved back that far.
+    const probedHeadNumber = this.#head?.block.number ?? 0
+    const nodeHeadNumber = status()?.clientChain?.blocks[0].number ?? 0
+    const isNewest = block.number >= Math.min(probedHeadNumber, nodeHeadNumber)
+    if (isAtHead && isNewest) {
       if (profile.fingerprint !== this.#head?.fingerprint) this.#restart(profile)
       this.#head = profile
       this.#firstNumber ??= block.number
@@ -504,6 +513,10 @@ export class PortableCalls {
     return profile
   }
 
+  /**
+   * Takes units from the budget, and returns the function that ends the work and corrects its cost. Returns
+   * undefined if the node is busy or the budget is used up.
+   */
   #spend(...request: Parameters<Budget['spend']>): ReturnType<Budget['spend']> {
     return this.#deps.isBusy() ? undefined : this.#budget.spend(...request)
   }
