@@ -48,11 +48,11 @@ const HASH_LENGTH = 66
 const SKIP_REASONS = {
   reorg: 'a reorg replaced the block',
   /** The node was ahead, and the gateway has caught up since. */
-  ahead: 'the gateway was behind the node',
+  caughtUp: 'the gateway was behind the node',
   /** The node was ahead, and the gateway has not caught up in time. */
-  behind: 'the gateway was behind the node',
+  stillBehind: 'the gateway was behind the node',
   /** The call has no block parameter, and its result depends on the moment at which it was served. */
-  moment: 'it differs, but the two sides had different heads or suggested tips',
+  differentInputs: 'it differs, but the two sides had different heads or suggested tips',
 }
 type Cause = keyof typeof SKIP_REASONS
 
@@ -117,7 +117,12 @@ export class Comparison {
     return this.#common.block
   }
 
-  /** Compares one request. @throws the errors of `commonBlock` */
+  /**
+   * Sends one request to both sides, and reports a `Verdict` for each of its calls. If a movement of the
+   * chain may explain the mismatches, it first sends the request again, up to `ATTEMPTS_MAX` times in all.
+   *
+   * @throws the errors of `commonBlock`
+   */
   async compare(given: Request, pair: Pair): Promise<void> {
     const calls = given.calls.filter((call) => {
       const reason = whyNotSent(call, this.#mode)
@@ -152,16 +157,13 @@ export class Comparison {
       })
       const mismatches = outcomes.filter(({ verdict }) => verdict.kind === 'different')
 
-      // Send the request again if a movement of the chain explains its mismatches. A transaction is sent only once.
+      // Send the request again if a movement of the chain explains its mismatches. A retry is useless while the
+      // gateway is still behind, and a transaction is sent only once.
       const cause = mismatches.length === 0 ? undefined : await this.#explain(mismatches, block, pair)
       const canRetry = attempt < ATTEMPTS_MAX && !hasSubmission
-      if (canRetry && cause !== undefined && cause !== 'behind') continue
+      if (canRetry && cause !== undefined && cause !== 'stillBehind') continue
 
-      // Report the mismatches as skipped if a movement of the chain explains them. The exception is a request
-      // that still differs in its last attempt, although the gateway caught up with the node before each
-      // retry.
-      const hasPersisted = cause === 'ahead' && !hasSubmission
-      const reason = cause === undefined || hasPersisted ? undefined : SKIP_REASONS[cause]
+      const reason = skipReasonOf(cause, hasSubmission)
       for (const { call, verdict, from } of outcomes) {
         const isExplained = reason !== undefined && verdict.kind === 'different'
         this.#observer.verdict(call, isExplained ? { kind: 'skipped', reason } : verdict, { request, from })
@@ -170,7 +172,14 @@ export class Comparison {
     }
   }
 
-  /** Finds a movement of the chain that may explain all mismatches of a request. Returns undefined if there is none. */
+  /**
+   * Finds a movement of the chain that may explain all mismatches of a request. It checks, in this order:
+   * 1. `reorg`: the common block was replaced, or every call names a block that was reorged out.
+   * 2. `differentInputs`: the remaining calls depend on a head or a suggested tip that differed between the sides.
+   * 3. `caughtUp` or `stillBehind`: every call may concern a block that only the node had.
+   *
+   * Returns undefined if none of these applies.
+   */
   async #explain(
     mismatches: readonly Mismatch[],
     block: CommonBlock,
@@ -195,7 +204,7 @@ export class Comparison {
     for (const { call } of mismatches) if (!(await hasSameInputs(call, block.hash, sides))) explained++
     if (explained === mismatches.length) {
       this.#common = undefined
-      return 'moment'
+      return 'differentInputs'
     }
 
     // If the node's newer blocks may have caused every mismatch, wait until the gateway has them too.
@@ -205,11 +214,25 @@ export class Comparison {
 
     const untilMs = performance.now() + CATCH_UP_MS_MAX
     while (performance.now() < untilMs) {
-      if ((await headOf(pair.gateway, '--gateway')) >= clientHead) return 'ahead'
+      if ((await headOf(pair.gateway, '--gateway')) >= clientHead) return 'caughtUp'
       await sleep(POLL_INTERVAL_MS)
     }
-    return 'behind'
+    return 'stillBehind'
   }
+}
+
+/**
+ * Returns the reason for which the mismatches of a request's last attempt are reported as skipped, or
+ * undefined if they are reported as differences.
+ */
+function skipReasonOf(cause: Cause | undefined, hasSubmission: boolean): string | undefined {
+  if (cause === undefined) return undefined
+
+  // After `caughtUp`, a request without a transaction is retried until its attempts run out. If it still
+  // differs then, the gateway's lag was not the cause.
+  if (cause === 'caughtUp' && !hasSubmission) return undefined
+
+  return SKIP_REASONS[cause]
 }
 
 /** Returns the function that compares two replies in this mode. */
@@ -238,11 +261,14 @@ interface Mismatch {
  * result for it. The node and the gateway delete such blocks at different times.
  */
 async function lacksSideBlock({ call, replies }: Mismatch, { client, gateway }: Pair): Promise<boolean> {
+  // Find the block hash among the parameters. It is given either bare or as `{ blockHash }` (EIP-1898).
   const index = methodOf(call.method)?.blocks.find(({ by }) => by === 'block')?.index ?? -1
   const selector = [call.params].flat()[index]
   const hash = (selector as { readonly blockHash?: unknown } | null | undefined)?.blockHash ?? selector
   if (typeof hash !== 'string' || hash.length !== HASH_LENGTH) return false
-  if (replies.every(({ result }) => result != null && result !== '0x')) return false
+
+  const doBothHaveResults = replies.every(({ result }) => result != null && result !== '0x')
+  if (doBothHaveResults) return false
 
   // Get the block's number from a side that still has it, and compare its hash with the node's canonical one.
   for (const side of [client, gateway]) {

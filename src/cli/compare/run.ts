@@ -8,7 +8,7 @@ import { createPrng } from '#base/lib/prng.ts'
 import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
 import type { Request } from '#ethereum/rpc/compare/calls.ts'
 import { readCapturedRequests } from './captured-requests.ts'
-import { Comparison, type Pair } from './comparison.ts'
+import { Comparison, type Observer, type Pair } from './comparison.ts'
 import { Coverage } from './coverage.ts'
 import { Endpoint } from './endpoint.ts'
 import { coresAt, fetchCpuTimes, type Forecast, Offload } from './forecast.ts'
@@ -140,29 +140,21 @@ export async function runComparison(values: Values): Promise<Run> {
     isGenerated ? 'the run ended first, or recent blocks lack the data for a request' : 'no request used it',
   )
   const report = new Report(coverage)
+  // For the forecast, `offload` counts which share of the captured traffic is served without the node.
   const offload = path === undefined || untrustedRules ? undefined : new Offload()
 
-  let clientFailures = 0
   let abortReason: string | undefined
-  const mode = { ...values, isGenerated }
-  const comparison = new Comparison(mode, {
-    latency: (...sample) => report.latency(...sample),
-    verdict(call, verdict, { request, from }) {
-      report.record(call, outcomeOf(verdict, from), request)
-      offload?.record(call, verdict, from)
-
-      // Count the node's consecutive failures by request, so only the first call of a batch counts.
-      if (call !== request.calls[0]) return
-      const hasNodeFailed = verdict.kind === 'skipped' && verdict.reason === CLIENT_FAILED
-      clientFailures = hasNodeFailed ? clientFailures + 1 : 0
-      if (clientFailures >= CLIENT_FAILURES_MAX)
-        abortReason ??= `the node failed ${clientFailures} requests in a row`
-    },
+  const observer = createObserver(report, offload, (reason) => {
+    abortReason ??= reason
   })
+  const mode = { ...values, isGenerated }
+  const comparison = new Comparison(mode, observer)
 
   let source: Requests | undefined
   let requests = 0
+  /** The last comparison in the queue of heavy requests, behind which the next one waits. */
   let lastHeavy = Promise.resolve()
+
   /** Compares requests from `source` over one pair of connections, one after the other. */
   const work = async (pair: Pair): Promise<void> => {
     while (requests < requestsMax && abortReason === undefined) {
@@ -209,11 +201,14 @@ export async function runComparison(values: Values): Promise<Run> {
     }
     if (untrustedRules) source = withProbes(source)
 
-    // Send the requests. For a forecast, measure the members' CPU time meanwhile.
-    const before = offload && (await fetchCpuTimes(httpUrl))
+    // Send the requests. For a forecast, read the members' CPU times before and afterwards.
+    const cpuBefore = offload && (await fetchCpuTimes(httpUrl))
     await Promise.all(pairs.map(work))
-    const after = before && (await fetchCpuTimes(httpUrl))
-    const forecast = offload && { ...offload.summary(), cores: coresAt({ requests, rate }, before, after) }
+    const cpuAfter = cpuBefore && (await fetchCpuTimes(httpUrl))
+    const forecast = offload && {
+      ...offload.summary(),
+      cores: coresAt({ requests, rate }, cpuBefore, cpuAfter),
+    }
 
     if (invalid.count > 0)
       notes.push(
@@ -228,6 +223,31 @@ export async function runComparison(values: Values): Promise<Run> {
       client.close()
       gateway.close()
     }
+  }
+}
+
+/**
+ * Creates the observer that records each call's result in `report` and `offload`. It calls `abort` once the
+ * node has failed `CLIENT_FAILURES_MAX` requests in a row.
+ */
+function createObserver(
+  report: Report,
+  offload: Offload | undefined,
+  abort: (reason: string) => void,
+): Observer {
+  let nodeFailures = 0
+  return {
+    latency: (...sample) => report.latency(...sample),
+    verdict(call, verdict, { request, from }) {
+      report.record(call, outcomeOf(verdict, from), request)
+      offload?.record(call, verdict, from)
+
+      // Count the node's consecutive failures by request, so only the first call of a batch counts.
+      if (call !== request.calls[0]) return
+      const hasNodeFailed = verdict.kind === 'skipped' && verdict.reason === CLIENT_FAILED
+      nodeFailures = hasNodeFailed ? nodeFailures + 1 : 0
+      if (nodeFailures >= CLIENT_FAILURES_MAX) abort(`the node failed ${nodeFailures} requests in a row`)
+    },
   }
 }
 

@@ -135,16 +135,21 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ...rules
     } = await checkRules(client, profile, options)
     const hasTrustedRules = hasRules && !hasUntrustedForks
-    const isUsable = rules.status === 'ok' || rules.status === 'limited'
-    const isUsableRealNode = isUsable && !profile.isDev
-    const isReady = isUsableRealNode && profile.notReadyReason === undefined
+
+    // Each condition implies the one before: a master would accept the node's chain, the node is also not a
+    // development node, and it is also ready to be followed.
+    const isChainAccepted = rules.status === 'ok' || rules.status === 'limited'
+    const isAcceptedRealChain = isChainAccepted && !profile.isDev
+    const isReady = isAcceptedRealChain && profile.notReadyReason === undefined
 
     // Probe the change sources. An examination that is not thorough does so only if a master could not work
     // without one, because the node offers neither witnesses nor proofs, and no genesis file is given.
     const needsChangeSource = genesis === undefined && lacksOnlyExecutionState(profile)
     const checksSources = isReady && (options.isThorough || needsChangeSource)
-    const proven = new AbortController()
-    const sharedPeer = createReadOnlyPeer(client, { url, clock }, anySignal(proven.signal, scope.signal))
+
+    // The probes and the proof share one devp2p connection to the node, which stays open until `peerUse` is aborted.
+    const peerUse = new AbortController()
+    const sharedPeer = createReadOnlyPeer(client, { url, clock }, anySignal(peerUse.signal, scope.signal))
     const proving = { heavy, profile: profiles, sharedPeer, clock, log: silent }
     const sources = checksSources ? await probeChangeSources(client, proving) : undefined
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
@@ -155,19 +160,21 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     notifications.close()
 
     // Prove a block, unless the node's profile already shows that a master would fail or wait.
-    const served = findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource })
-    const mayProve =
-      options.isThorough && isUsable && !served.some(({ status }) => /failed|waiting/.test(status))
+    const profileFindings = findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource })
+    const wouldFailOrWait = profileFindings.some(({ status }) => /failed|waiting/.test(status))
+    const mayProve = options.isThorough && isChainAccepted && !wouldFailOrWait
     const proof: Finding[] = []
     if (mayProve && subject)
       proof.push(await checkBlockProof(client, { ...proving, chain: subject.chain, feed: subject.feed }))
-    proven.abort() // frees the peer slot for `checkStateSync`
+
+    // Disconnect, because `checkStateSync` needs one of the node's peer slots for a connection of its own.
+    peerUse.abort()
 
     // Run the remaining checks, and list all findings in the order in which they are printed.
-    const genesisHash = isUsableRealNode ? (await fetchGenesisHeader(client)).hash : undefined
+    const genesisHash = isAcceptedRealChain ? (await fetchGenesisHeader(client)).hash : undefined
     const findings: Examination['findings'][number][] = [rules]
-    if (isUsableRealNode) findings.push(...(await checkHead(client, clock.wallMs())))
-    findings.push(...served.map(withFaultCode), ...proof)
+    if (isAcceptedRealChain) findings.push(...(await checkHead(client, clock.wallMs())))
+    findings.push(...profileFindings.map(withFaultCode), ...proof)
 
     if (isReady && options.isThorough) {
       findings.push(...(await checkPortableCalls(client, hasTrustedRules, file)))
@@ -209,8 +216,12 @@ async function checkHead(client: ExecutionClient, wallMs: number): Promise<Findi
 
 /**
  * Checks that the node is on the expected chain, and whether a master that starts a new feed would have
- * trusted rules. The finding is `limited` if the rules are missing, unconfirmed or disputed, or if a fork is
- * unknown or untested.
+ * trusted rules. The finding's status is:
+ * - `failed` if a master would exit, for example because this is the wrong chain.
+ * - `waiting` if the node is not ready, or has returned a transient error.
+ * - `limited` if the rules are missing or unconfirmed, a fork is unknown, untested or not scheduled at the
+ *   node, or a source of rules other than the node's config was rejected.
+ * - `ok` otherwise.
  */
 async function checkRules(
   client: ExecutionClient,

@@ -52,8 +52,11 @@ export async function checkBrokers({ feed, chainId }: ClusterFile, valuesOf: Val
 }
 
 /**
- * Turns the check of Kafka into findings. An unreachable broker is `limited`, and an unusable topic is
- * `failed`.
+ * Turns the check of Kafka into one finding for each broker, one for the feed's topic, and one for each
+ * warning. An unreachable broker is `limited`, and an unusable topic is `failed`.
+ *
+ * `name` is the topic's name, and `listed` has the brokers in the cluster file. `brokerCount` is the number
+ * of brokers that Kafka itself reports, and `topic` is undefined until the topic exists.
  */
 export function kafkaFindings(
   { brokers, brokerCount, topic, problem, warnings }: KafkaCheck,
@@ -89,6 +92,8 @@ export function kafkaFindings(
   const text = topic
     ? `${name} has the required settings, and ${topic.inSync.length} of ${copies} copies in sync`
     : `${name} does not exist yet; the first master creates it`
+
+  // Kafka rejects writes to a topic without a leader. A redundant topic also needs two copies in sync.
   const rejectsWrites =
     topic !== undefined && (topic.leader < 0 || (copies >= REDUNDANT && topic.inSync.length < 2))
   if (rejectsWrites) return found('failed', `${text}, so it takes no records`, 'start its brokers')

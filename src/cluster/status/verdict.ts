@@ -134,7 +134,13 @@ export function computeVerdict(
   return healthyVerdict(facts)
 }
 
-/** The rule that detects each problem. A rule runs only if no earlier problem applies, so it need not exclude those. */
+/**
+ * The rule that detects each problem. A rule returns undefined if its problem is absent, and `[]` if it is
+ * present but concerns no particular member. `nonEmpty` and `notDown` return undefined for an empty list, so
+ * `notDown(members)?.every(…)` is true only if at least one member is running.
+ *
+ * A rule runs only if no earlier problem applies, so it need not exclude those.
+ */
 const RULES = {
   isolated: ({ network }) => (network.isolatedHost === undefined ? undefined : []),
 
@@ -156,18 +162,20 @@ const RULES = {
     const { serving, replicas, gatewayMembers, gateways, network } = facts
     if (serving.length > 0 || waitsForMasters(facts)) return undefined
 
-    // If every replica is running but has an error, and no gateway refuses reads, that error is the better explanation.
+    // No replica serves. Report that, except in three cases in which a later rule names the cause.
+    // First, every replica is running but has an error, and no gateway refuses reads.
     const areAllFaulty = nonEmpty(replicas)?.every((one) => !isDown(one) && isFaulty(one))
     if (areAllFaulty && !gateways.some(refuses)) return undefined
 
-    // Blame the feed instead if the replicas have lost it, and have therefore fallen behind a gateway that
-    // now takes its head from the node.
+    // Second, the replicas have lost the feed, and have therefore fallen behind a gateway that now takes its
+    // head from the node.
     const lacksFeed = ({ conditions }: MemberSummary) =>
       conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
     if (gatewayMembers.some(followsNode) && notDown(replicas)?.every(lacksFeed)) return undefined
 
-    // Do not blame replicas that are at the head if something else explains why they are not used: a failed
-    // path, or a gateway that has no read lease, follows the node or is missing its feed.
+    // Third, a replica is at the head, and something else explains why it is not used: a failed path, or a
+    // gateway that has no read lease (and so serves finalized blocks only), follows the node or is missing
+    // its feed.
     const hasOtherCause =
       network.cuts.length + network.services.length > 0 ||
       gateways.some(({ service }) => service === 'finalized blocks only') ||
@@ -219,7 +227,8 @@ const RULES = {
   },
 
   mastersCatchUp({ masters }) {
-    // Check only the leader. Right after a start there is none, so check all masters unless one is at the head.
+    // Check only the leader, which is the `active` master. Right after a start there is none, so check all
+    // masters unless one is at the head.
     const hasCurrentMaster = masters.some(({ active, state }) => active || state === 'at head')
     const candidates = hasCurrentMaster ? masters.filter(({ active }) => active) : masters
     const lagging = candidates.find(({ state, behind }) => state === 'catching up' && behind !== null)
@@ -263,8 +272,10 @@ const RULES = {
     )
 
     // Report maintenance only if it explains every failed path, so that planned work hides no other failure.
+    // Each node under maintenance cuts one path, that from its master, and `clients` lists such paths.
     const areOnlyNodesCut = cuts.length + services.length === clients.length
-    return areOnlyNodesCut && clients.length === planned.length ? nonEmpty(planned) : undefined
+    const areAllCutsPlanned = areOnlyNodesCut && clients.length === planned.length
+    return areAllCutsPlanned ? nonEmpty(planned) : undefined
   },
 
   oneClientDown: ({ network: { cuts, clients } }) =>

@@ -289,45 +289,72 @@ export class PageCache {
     if (items.length === 0) return
     this.endIfMissed()
 
-    // Within a trial, the misses are added to that trial, whose owner waits for them. Otherwise this method blocks.
-    const outer = this.trials
-    const trials = outer ?? new Trials()
-    const sample = (this.isCold ? SAMPLE.cold : SAMPLE.warm) + SAMPLE.share * items.length
+    if (this.trials === undefined) this.#prefetchBlocking(items, read)
+    else this.#prefetchWithinTrial(this.trials, items, read)
+  }
+
+  /**
+   * Prefetches as part of the running trial. It reads each item at most once and does not wait, because the
+   * trial's owner waits for the missed pages and then repeats the whole trial.
+   *
+   * @throws WOULD_BLOCK if any item has missed a page
+   */
+  #prefetchWithinTrial<T>(trials: Trials, items: readonly T[], read: (item: T) => unknown): void {
+    const sampleSize = this.#sampleSize(items.length)
     const missesBefore = trials.totalMisses
 
-    // Each round repeats the items that have missed, because a loaded page may lead to another cold one.
-    for (let left = interleaved(items, sample); left.length > 0; trials.next()) {
-      const missed: T[] = []
-      for (const [i, item] of left.entries()) {
-        // After the sample, stop if nothing was missed, or if the trials have taken longer than blocking
-        // reads would. Compare with the misses so far plus those expected of the remaining items, at this
-        // round's rate. With only the former, one early pause of this thread would end the prefetch, and all
-        // remaining reads would block.
-        const expectedMisses = trials.totalMisses + (missed.length / i) * (left.length - i)
-        if (i >= sample && (expectedMisses === 0 || !this.isWorthRepeating(trials, expectedMisses))) break
+    let missedItems = 0
+    for (const [i, item] of interleaved(items, sampleSize).entries()) {
+      if (i >= sampleSize && !this.#isWorthContinuing(trials, missedItems / i, items.length - i)) break
+      if (trials.totalMisses - missesBefore >= MISSES_MAX) break
 
-        // Bound the open loads: a trial stops at its limit, and a blocking prefetch waits for its queue to drain.
-        if (outer) {
-          if (trials.totalMisses - missesBefore >= MISSES_MAX) break
-        } else if (trials.loads >= QUEUED_MAX) {
-          const isLoaded = this.waitFor(trials)
-          if (!isLoaded) return
-        }
+      if (this.#runAndDetectMiss(trials, () => read(item))) missedItems++
+    }
+
+    // Restore the trial's count of misses, which `#runAndDetectMiss` has reset for each item.
+    trials.misses = trials.totalMisses - missesBefore
+    if (trials.misses > 0) throw WOULD_BLOCK
+  }
+
+  /**
+   * Prefetches outside of any trial, and blocks until the pages have arrived. It works in rounds, each of
+   * which repeats the items that missed in the round before, because a loaded page may lead to another cold one.
+   */
+  #prefetchBlocking<T>(items: readonly T[], read: (item: T) => unknown): void {
+    const trials = new Trials()
+    const sampleSize = this.#sampleSize(items.length)
+
+    for (let round = interleaved(items, sampleSize); round.length > 0; trials.next()) {
+      const missed: T[] = []
+      for (const [i, item] of round.entries()) {
+        if (i >= sampleSize && !this.#isWorthContinuing(trials, missed.length / i, round.length - i)) break
+
+        // Let a full queue of loads drain first. Give up if that wait is aborted.
+        if (trials.loads >= QUEUED_MAX && !this.waitFor(trials)) return
 
         if (this.#runAndDetectMiss(trials, () => read(item))) missed.push(item)
       }
 
-      // Within an outer trial, make only one round, because that trial is repeated as a whole. Restore its
-      // count of misses, which was reset for each item.
-      if (outer) {
-        outer.misses = outer.totalMisses - missesBefore
-        if (outer.misses > 0) throw WOULD_BLOCK
-        return
-      }
-
       const shouldRepeat = this.waitFor(trials) && this.isWorthRepeating(trials)
-      left = shouldRepeat ? missed : []
+      round = shouldRepeat ? missed : []
     }
+  }
+
+  /** Returns how many items a prefetch reads before it decides whether to read the others (see `SAMPLE`). */
+  #sampleSize(items: number): number {
+    return (this.isCold ? SAMPLE.cold : SAMPLE.warm) + SAMPLE.share * items
+  }
+
+  /**
+   * Returns whether a prefetch should go on after its sample: it has missed a page, and has not yet taken
+   * longer than blocking reads would. Those reads include the misses expected of the remaining items.
+   * Otherwise one early pause of this thread would end the prefetch, and all remaining reads would block.
+   *
+   * @param missRate the share of this round's items so far that have missed a page
+   */
+  #isWorthContinuing(trials: Trials, missRate: number, itemsLeft: number): boolean {
+    const expectedMisses = trials.totalMisses + missRate * itemsLeft
+    return expectedMisses !== 0 && this.isWorthRepeating(trials, expectedMisses)
   }
 
   /** Takes the finished loads, and starts queued ones in their place. With `wait`, it may block for the first. */

@@ -63,8 +63,15 @@ export class Claims {
    * Returns this master's rank for a frame and whether it may claim the block, or undefined until the feed
    * has a record from this master.
    *
-   * The rank is the master's place in the publishing order, after the block's first claimant has been moved
-   * to the front. A master is serving if its latest heartbeat has that phase.
+   * The default rank is the master's place in the publishing order. The first case that applies decides:
+   * 1. Claims are not in use: the default rank.
+   * 2. Another master has a claim that counts: that master moves to the front of the order.
+   * 3. This master has no competitor, or its claim would not count: the default rank.
+   * 4. The frame was derived without trusted rules, which a serving master has: it gains nothing from a claim.
+   * 5. This master was the first to claim the block: rank 0.
+   * 6. Otherwise the default rank. The master may claim the block if it has neither a claim nor a frame yet.
+   *
+   * A master is serving if its latest heartbeat has that phase.
    */
   turn({ block, level, withoutRules }: Candidate, machine: FeedMachine): Turn | undefined {
     const self = this.#self
@@ -75,25 +82,31 @@ export class Claims {
     // Ignore claims while a serving master runs an older release, which publishes by rank whatever is claimed. Also
     // ignore them for a frame that heals a gap, because only one master at a time heals.
     const serving = order.filter((id) => machine.isServing(id))
-    if (serving.some((id) => !this.#supporters.has(id)) || isHealFrame(level)) return { rank }
+    const hasOlderRelease = serving.some((id) => !this.#supporters.has(id))
+    if (hasOlderRelease || isHealFrame(level)) return { rank }
 
     // Only the claims of serving masters count, and if some of them have trusted rules, only theirs.
     const trusted = serving.filter(this.#hasRules)
     const eligible = trusted.length > 0 ? trusted : serving
 
-    // Another master's claim moves it to the front, which sets this master back by one if it was ranked ahead.
+    // Another master's claim moves that master to the front. If it was behind this one, this one loses a place.
     const claimant = this.#claimants.get(block.hash)
-    if (claimant !== undefined && claimant !== self && eligible.includes(claimant))
-      return { rank: order.indexOf(claimant) > rank ? rank + 1 : rank }
+    if (claimant !== undefined && claimant !== self && eligible.includes(claimant)) {
+      const isOvertaken = order.indexOf(claimant) > rank
+      return { rank: isOvertaken ? rank + 1 : rank }
+    }
 
     // Keep the rank from the publishing order if no other master could claim the block, or if this master's
     // claim would not count.
     if (eligible.length < 2 || !eligible.includes(self)) return { rank }
 
-    // Do not claim a frame that was derived without trusted rules, because it must not overtake a frame with
-    // them. If this master has claimed the block already, the masters ranked ahead of it wait one grace
-    // period longer, so it does too.
-    if (withoutRules && trusted.length > 0) return { rank: claimant === self && rank > 0 ? rank + 1 : rank }
+    // Do not claim a frame that was derived without trusted rules, because it must not overtake a frame with them.
+    if (withoutRules && trusted.length > 0) {
+      // An earlier claim of this master has moved each master ahead of it back by one place. Move back too,
+      // so as to stay behind them.
+      const hasDelayedOthers = claimant === self && rank > 0
+      return { rank: hasDelayedOthers ? rank + 1 : rank }
+    }
 
     if (claimant === self) return { rank: 0 }
     return { rank, isClaimable: claimant === undefined && !machine.hasCompleteFrame(block) }

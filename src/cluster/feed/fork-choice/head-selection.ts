@@ -42,6 +42,8 @@ export function evaluateHeadEvent(
   // that could tell an ancestor from another branch.
   if (event.head.number < (state.startBlockNumber ?? 0)) return [] // 2
 
+  // Walk from X down to the canonical chain. `path.blocks` are the blocks on the way, and `path.at` is the
+  // canonical block at which it ends. The path is `broken` if the tree lacks one of those blocks.
   const path = tree.pathDown(event.head)
   if (path.kind === 'broken') {
     const mayStillArrive = path.missing.number > sideBlocksRetainedAbove(state.floor.number, state.highest)
@@ -196,42 +198,48 @@ function move(
   }
 }
 
-/** Updates the safe and finalized heads and the floor from an event, and returns an effect if either head changed. */
+/**
+ * Updates the cluster's safe and finalized heads and the floor from an event, and returns an effect if either
+ * head changed. The finalized head only rises. The safe head may also fall, but not below the finalized one.
+ */
 function updateFinality(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent): FeedEffect[] {
-  const { safe, finalized } = state
+  const { safe: oldSafe, finalized: oldFinalized } = state
 
-  // Assume that a block is canonical if it is too old to be looked up in the tree reliably. The feed has no
-  // frames below the base, and a restored tree may lack old blocks below the floor. The cluster's own safe
-  // and finalized heads are below the floor only while the floor is the base.
-  const knownFrom = Math.max(state.startBlockNumber ?? 0, state.highest - RETAINED_BLOCKS + 1)
-  const onChain = (ref: BlockRef | undefined): ref is BlockRef => {
-    if (ref === undefined) return false
-    if (ref.number < Math.min(knownFrom, state.floor.number)) return true
-    return tree.isCanonical(ref) && ref.number <= state.head.number
-  }
+  // Check the old safe block first, because the result depends on the floor, which may rise below.
+  const isOldSafeOnChain = isOnChain(state, tree, oldSafe)
 
-  // Check the old safe block first, because the floor may now rise above it.
-  const isSafeOnChain = onChain(safe)
-  if (onChain(event.finalized) && event.finalized.number > state.finalized.number) {
+  if (isOnChain(state, tree, event.finalized) && event.finalized.number > oldFinalized.number) {
     state.finalized = event.finalized
     if (state.finalized.number > state.floor.number) state.floor = state.finalized
   }
 
-  // Replace a safe block that a reorg has removed. One that the tree has merely pruned stays, because it was canonical
-  // then, and no reorg reaches that deep.
-  const isSafePruned = safe.number <= state.head.number && tree.hasForgotten(safe.number)
-  if (!isSafePruned && !isSafeOnChain) {
-    state.safe = onChain(event.safe) ? event.safe : state.finalized
-  } else if (onChain(event.safe) && movesSafe(state, id, event.head, event.safe)) {
-    state.safe = event.safe
-  }
+  // A safe block that the tree has merely pruned was canonical then, and no reorg reaches that deep.
+  const isOldSafePruned = oldSafe.number <= state.head.number && tree.hasForgotten(oldSafe.number)
+  const isOldSafeReorgedOut = !isOldSafeOnChain && !isOldSafePruned
+  const reportedSafe = isOnChain(state, tree, event.safe) ? event.safe : undefined
+  if (isOldSafeReorgedOut) state.safe = reportedSafe ?? state.finalized
+  else if (reportedSafe && movesSafe(state, id, event.head, reportedSafe)) state.safe = reportedSafe
 
   // Raise the safe head to the finalized one, unless the chain has no safe blocks at all, as on Polygon.
-  const hasSafe = event.safe !== undefined || safe.number > 0
-  if (hasSafe && state.safe.number < state.finalized.number) state.safe = state.finalized
+  const hasSafeBlocks = event.safe !== undefined || oldSafe.number > 0
+  if (hasSafeBlocks && state.safe.number < state.finalized.number) state.safe = state.finalized
 
-  if (sameBlock(safe, state.safe) && sameBlock(finalized, state.finalized)) return []
+  if (sameBlock(oldSafe, state.safe) && sameBlock(oldFinalized, state.finalized)) return []
   return [{ kind: 'finalityMoved', safe: state.safe, finalized: state.finalized }]
+}
+
+/**
+ * Checks whether a block is H or one of its ancestors. A block below F is assumed to be one if the tree cannot
+ * tell: the feed has no frames below its start block, and a restored tree may lack all but the last
+ * `RETAINED_BLOCKS`.
+ */
+function isOnChain(state: FeedState, tree: BlockTree, block: BlockRef | undefined): block is BlockRef {
+  if (block === undefined) return false
+
+  const oldestInTree = Math.max(state.startBlockNumber ?? 0, state.highest - RETAINED_BLOCKS + 1)
+  if (block.number < oldestInTree && block.number < state.floor.number) return true
+
+  return tree.isCanonical(block) && block.number <= state.head.number
 }
 
 /**
@@ -245,8 +253,8 @@ function movesSafe(state: FeedState, id: string, head: BlockRef, safe: BlockRef)
   const serving = new Map(servingProducers(state))
   if (safe.number > state.safe.number) {
     // Accept a higher safe block from a master that is not serving only if no master is serving and its head
-    // is H. Its last event is evaluated again at each of its heartbeats, and may name a safe block that the
-    // other nodes have withdrawn since.
+    // is H. The reason is that such a master's last head event is evaluated again at each of its heartbeats,
+    // and may name a safe block that the other nodes have withdrawn since.
     const { phase = 'serving' } = state.producers.get(id) ?? {}
     return phase === 'serving' || (serving.size === 0 && sameBlock(head, state.head))
   }

@@ -91,6 +91,10 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
   readonly log: Logger
 }
 
+/**
+ * `record` saves the progress, so that an interrupted snapshot can be continued. `record.earlier` is what the
+ * interrupted call has saved, and `record.current` is a function that returns what this call should save.
+ */
 type RunDeps = TakeDeps & { readonly record: ProgressRecord }
 
 interface TakeOptions {
@@ -154,13 +158,17 @@ async function finishCheck(options: TakeOptions, deps: RunDeps): Promise<Manifes
   const { found } = await repository.list()
   const earlier = found.filter(({ feed }) => feed === draft.feed)
 
-  // Give up on the draft if it lacks a trie or a checkpoint that is now required, is from another feed, is
-  // older than the newest snapshot or the feed's start block, or has lost chunks.
   const { point, read } = pinHead(deps.store)
-  const oldest = Math.max(earlier[0]?.block.number ?? 0, read(readForkChoiceState).startBlockNumber ?? 0)
-  const isWanted = (draft.trie || !options.trie) && (draft.checkpoint || !deps.checkpointAt)
+  const newestSnapshotBlock = earlier[0]?.block.number ?? 0
+  const startBlock = read(readForkChoiceState).startBlockNumber ?? 0
   record.earlier = undefined
-  if (!isWanted || draft.feed !== point.identity.feed || draft.block.number < oldest) return undefined
+
+  // Give up on the draft if it lacks a part that is now required, is from another feed, is outdated, or has
+  // lost chunks.
+  const lacksTrie = options.trie && !draft.trie
+  const lacksCheckpoint = deps.checkpointAt !== undefined && !draft.checkpoint
+  const isOutdated = draft.block.number < Math.max(newestSnapshotBlock, startBlock)
+  if (lacksTrie || lacksCheckpoint || draft.feed !== point.identity.feed || isOutdated) return undefined
   if (!allBlobsOf(draft).every(await repository.inventory())) return undefined
 
   deps.log.info('continuing the check of an unfinished snapshot', { block: draft.block.number })
@@ -215,7 +223,11 @@ interface Capture extends TakeOptions {
   readonly takenAtMs: number
 }
 
-/** Writes, verifies and publishes the snapshot of a finalized block. */
+/**
+ * Writes, verifies and publishes the snapshot of a finalized block. It builds on the feed's previous
+ * snapshot. If it finds one of that snapshot's chunks damaged, it makes a second attempt that writes the
+ * whole state anew.
+ */
 async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   const { pinned, state, takenAtMs, dropsBlocks = false, everyMs = Number.POSITIVE_INFINITY } = capture
   const { repository } = deps
@@ -239,8 +251,8 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   // List the stored chunks, because a killed run may have left some that need not be written again.
   const isStored = await repository.inventory()
 
-  // Write the blocks up to the feed's start block. If the replica prunes old blocks, the snapshot drops them
-  // too.
+  // A snapshot keeps blocks in two lists: `history` has those up to the feed's start block, and `blocks` the
+  // later ones. Write the history now. If the replica prunes old blocks, the snapshot drops them too.
   const start = pinned.read(readForkChoiceState).startBlockNumber ?? -1
   const prunedBelow = pinned.read((view) => view.prunedBelow)
   const plan = {
@@ -250,6 +262,8 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     budgetMs: everyMs / 2,
   }
   const history = await writeHistory(pinned, plan, { ...deps, isStored })
+
+  // Take over the previous snapshot's chunks of later blocks, except those that the replica has pruned.
   const lastBlocks =
     last?.blocks.filter((chunk) => Number(chunk.last) > start && Number(chunk.first) >= prunedBelow) ?? []
 
@@ -278,13 +292,17 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     const blocks = await writeBlocks(pinned, { before: before.blocks, start }, writing)
     if (!dropsBlocks) requireOldBlocks(blocks, lastBlocks)
 
-    const below = before.layers.length > 0 ? earlier : []
-    const { layers, checkedAtMs } = await writeState(capture, { earlier: below, isStored }, writing)
+    const buildsOnEarlier = before.layers.length > 0
+    const existing = { earlier: buildsOnEarlier ? earlier : [], isStored }
+    const { layers, checkedAtMs } = await writeState(capture, existing, writing)
     const trie = capture.trie
       ? await writeTrie({ rows: state.rows(), hasPlainKeys: fields.hasPlainKeys }, before.trie, writing)
       : undefined
 
     const draft = { ...fields, checkedAtMs, layers, trie, blocks, hot: hotChunks(pinned, layers) }
+
+    // `writeState` leaves `checkedAtMs` undefined if the full check is due. Otherwise it has verified the
+    // state itself, and only the new blocks remain to be verified.
     if (checkedAtMs === undefined) await checkDraft(draft, { earlier }, deps)
     else await verifyChain({ ...draft, blocks: newBlocks(blocks, before.blocks) }, deps, before.blocks)
     return draft
@@ -296,7 +314,8 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     if (faultCode(error) !== 'snapshot/damaged') throw error
     await deps.record.discard()
 
-    // Abort if a prune has deleted the join point, because the second attempt does not write it again.
+    // Abort if a prune has deleted the join point's file, because the second attempt does not write it again.
+    // `confirm` checks that the listed files exist before it runs its action, which here is empty.
     await deps.lock.confirm(
       () => [fields.joinPoint],
       async () => {},
@@ -330,7 +349,9 @@ async function writeState(
   const { feed } = pinned.point.identity
   const { number } = pinned.point.header
 
-  // Continue an unfinished base if the store's own rows cover all changes since its first chunk was written.
+  // Continue an unfinished base (`begun`) if all its chunks still exist, and the store's own rows cover all
+  // changes since then. Its chunks (`run`) have the state of various blocks between `from` and `to`.
+  // `newBase` collects the chunks of a base as they are written, so that this call can be continued in turn.
   const begun = record.earlier?.kind === 'base' && record.earlier.feed === feed ? record.earlier : undefined
   const continues =
     begun && state.unchangedSince <= begun.from && begun.to <= number && begun.run.every(isStored)
@@ -369,7 +390,8 @@ async function writeState(
       // Leave the verification to the full check if it is due, or if the layers were merged into a new base.
       // With a trie it is always due, because the trie is derived from the whole state.
       const isDue = trie || (await needsCheck(capture, { earlier, isStored }, deps))
-      if (isDue || layers[0] !== before[0]) return { layers }
+      const wasMergedIntoBase = layers[0] !== before[0]
+      if (isDue || wasMergedIntoBase) return { layers }
 
       await verifyLayers(layers, { before, changes: changes() }, deps)
       return { layers, checkedAtMs: lastCheckMs(last) }

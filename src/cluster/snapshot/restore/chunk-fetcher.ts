@@ -81,6 +81,7 @@ export async function runChunkFetcher(
   let nextCheckMs = clock.nowMs()
 
   for (;;) {
+    // Find the store's base snapshot. After a rebase, delay the next check, which deletes the old one's chunks.
     const id = withView(store, (view) => view.baseMarker()?.id)
     if (id !== lastId) {
       nextCheckMs = clock.nowMs() + READER_GRACE_MS
@@ -105,14 +106,21 @@ export async function runChunkFetcher(
     }
     signal.throwIfAborted()
 
-    // Do not report an outage as a stall if the store has all its chunks, because it only delays the next rebase.
-    const outage = faults.find((fault) => fault.code === 'snapshot/storage' && !isDiskShortage(fault))
-    const stall = faults.find(({ code }) => code !== 'snapshot/aborted')
-    const isHarmless = outage !== undefined && id === completeId
-    deps.onStalled(isHarmless ? undefined : stall?.message, outage?.message)
+    reportFaults(faults, id === completeId, deps)
 
     await (faults.length === 0 ? waitForTick(clock, POLL_INTERVAL_MS, signal) : clock.sleep(RETRY_MS, signal))
   }
+}
+
+/**
+ * Reports one round's faults to `onStalled`. Any fault but an abort is a stall. The exception is an outage of
+ * the remote storage while the store has all its chunks, because that only delays the next rebase.
+ */
+function reportFaults(faults: readonly Fault[], hasAllChunks: boolean, deps: ChunkFetcherDeps): void {
+  const outage = faults.find((fault) => fault.code === 'snapshot/storage' && !isDiskShortage(fault))
+  const stall = faults.find(({ code }) => code !== 'snapshot/aborted')
+  const isHarmless = outage !== undefined && hasAllChunks
+  deps.onStalled(isHarmless ? undefined : stall?.message, outage?.message)
 }
 
 /** Repairs the damaged chunks of the base snapshot and downloads the missing ones, while reporting the progress. */
@@ -156,11 +164,20 @@ async function repairDamaged(
   const blobs = new Map(localBlobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
 
   for (const name of Array.from(wanted)) {
+    // Forget a chunk that this snapshot does not use.
     const blob = blobs.get(name)
-    if (blob !== undefined && !present.has(blob.hash)) continue
+    if (blob === undefined) {
+      wanted.delete(name)
+      continue
+    }
+
+    // Leave a missing chunk to the download that follows the repair.
+    if (!present.has(blob.hash)) continue
+
     // Overwrite a damaged chunk instead of deleting it first, so that its intact pages can be read until a
     // good copy arrives.
-    if (blob !== undefined && (await collectFault([], base.get(blob))) === undefined) {
+    const isDamaged = (await collectFault([], base.get(blob))) === undefined
+    if (isDamaged) {
       const good = await collectFault(faults, repository.get(blob))
       if (good === undefined) continue
       await base.first.put(name, good)
@@ -179,37 +196,41 @@ async function prepareRebase(
 ): Promise<void> {
   const { store, base, repository } = deps
   const keepsSyncedState = rebaseState.keepsCopy && hasFullState(store)
-  const own = await base.list()
-  const offered = keepsSyncedState ? { found: [], faults: [] } : await repository.list()
+  const local = await base.list()
+  const remote = keepsSyncedState ? { found: [], faults: [] } : await repository.list()
 
-  const now = withView(store, (view) => ({
-    isUnchanged: view.baseMarker()?.id === id && view.catchingUpTo === undefined,
+  // Choose the `target`: the first snapshot onto which the store can rebase, preferring a local one.
+  const { target, hasSameBase, isCatchingUp, isSweeping, isPartialUsable } = withView(store, (view) => ({
+    hasSameBase: view.baseMarker()?.id === id,
+    isCatchingUp: view.catchingUpTo !== undefined,
     isSweeping: Boolean(view.baseMarker()?.next.length),
-    next: [...own.found, ...offered.found].find((one) => canRebaseOnto(one, view)),
+    target: [...local.found, ...remote.found].find((one) => canRebaseOnto(one, view)),
     isPartialUsable:
       !keepsSyncedState && rebaseState.partial !== undefined && canRebaseOnto(rebaseState.partial, view),
   }))
-  const { next } = now
-  const current = own.found.filter((one) => one.id === id)
-  const storageFault = offered.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
-  if (next === undefined && storageFault !== undefined) throw storageFault
+  const storageFault = remote.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
+  if (target === undefined && storageFault !== undefined) throw storageFault
 
   // Change nothing while a rebase is under way. A rebase ends with a sweep, which deletes the store's rows
   // that the new snapshot covers. Until then, a power cut could still take the store back to the previous
   // snapshot, whose chunks must therefore stay.
-  if (!now.isUnchanged || now.isSweeping) return
+  if (!hasSameBase || isCatchingUp || isSweeping) return
 
   // Delete all but the base snapshot and the one that is being downloaded. Skip this if the base snapshot's
   // manifest is missing, because its chunks cannot then be told from unused ones.
-  rebaseState.partial = next ?? (now.isPartialUsable ? rebaseState.partial : undefined)
-  const kept = rebaseState.partial ? [...current, rebaseState.partial] : current
-  if (id === undefined || current.length > 0) await keepOnly(kept, base)
+  rebaseState.partial = target ?? (isPartialUsable ? rebaseState.partial : undefined)
+  const baseManifests = local.found.filter((one) => one.id === id)
+  const isBaseManifestMissing = id !== undefined && baseManifests.length === 0
+  const kept = rebaseState.partial ? [...baseManifests, rebaseState.partial] : baseManifests
+  if (!isBaseManifestMissing) await keepOnly(kept, base)
 
-  if (next === undefined || own.found.includes(next)) return
-  deps.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
-  await fetchChunks(next, { ...deps, step: async () => signal.throwIfAborted() })
+  // Download the target, unless it has a local manifest, which means that it is complete already.
+  if (target === undefined || local.found.includes(target)) return
+  deps.log.info('fetching a newer snapshot', { snapshot: target.id, block: describeBlock(target.block) })
+  await fetchChunks(target, { ...deps, step: async () => signal.throwIfAborted() })
+
   // Publish the manifest, which triggers the rebase, unless state sync has finished first and its copy is to be kept.
-  if (!rebaseState.keepsCopy || !hasFullState(store)) await base.publish(next)
+  if (!rebaseState.keepsCopy || !hasFullState(store)) await base.publish(target)
 }
 
 /** Checks whether the store has completed state sync. */

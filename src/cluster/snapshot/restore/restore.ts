@@ -84,14 +84,16 @@ function importInFull(
   // Estimate the store's size by that of the chunks. This is a lower bound, because rows take more space in a store.
   const trieLayers = trie ? TRIE_PARTS.flatMap((part) => manifest.trie?.[part] ?? []) : []
   const bytes = bytesOf([...manifest.layers, ...trieLayers, manifest.blocks].flat())
-  const claim = (): void =>
+
+  // Before each write, reserve the part of that size which the store's file does not have yet.
+  const reserveRemainder = (): void =>
     space?.hold(TABLES.reduce((left, table) => left - kv.bytes(table), bytes - (kv.reusableBytes?.() ?? 0)))
   const write: KeyValue['write'] = (...args) => {
-    claim()
+    reserveRemainder()
     return kv.write(...args)
   }
   space?.check(0)
-  claim()
+  reserveRemainder()
 
   const state = withProgress('restoring the state', repository.state(manifest.layers), step)
   const trieRows = trie && manifest.trie ? rowsOfTrie(manifest.trie, repository) : undefined
@@ -149,6 +151,7 @@ export async function restoreIfNeeded(
     log,
   }: { readonly feed: RecordLog; readonly repository: Repository; readonly log: Logger },
 ): Promise<void> {
+  // Never replace the data of another feed.
   const identity = await feed.identity()
   if (cursor && cursor.feed !== identity) return
 
@@ -161,11 +164,16 @@ export async function restoreIfNeeded(
       `--base-datadir has the snapshot ${foreign.id}, which belongs to another feed: use another volume, or empty this one`,
     )
 
+  // A process whose position is still on the feed can continue from there.
   if (cursor && cursor.position >= (await feed.bounds()).first) return
 
+  // List the snapshots that have what the process needs, and from whose position it can join the feed.
   const { found, faults } = await repository.list()
-  const checkJoin = await joinCheckFromBounds(feed, found)
-  const usable = found.filter((one) => (needs === 'state' || one.checkpoint) && checkJoin(one) === undefined)
+  const whyNotJoinable = await joinCheckFromBounds(feed, found)
+  const usable = found.filter(
+    (one) => (needs === 'state' || one.checkpoint) && whyNotJoinable(one) === undefined,
+  )
+
   for (const snapshot of await byPreference(usable, repository, local)) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
     // Look for a gap only in an attached cluster. A snapshot with plain keys is from a feed that started at
@@ -193,6 +201,8 @@ export async function restoreIfNeeded(
     }
   }
 
+  // Nothing was restored. Fail if snapshots were requested and one could not be read. Otherwise start without
+  // one, with a warning unless none was requested and none exists.
   if (faults[0] !== undefined && !isOptional) throw faults[0]
   if (isOptional && found.length + faults.length === 0) return
   log.warn('no snapshot found at which to join this feed', {

@@ -224,7 +224,8 @@ function pathsFrom(from: Peer, directory: Directory, { at }: Observations): Path
     // that their peer is up. Skip a gateway's links too, because their paths are taken from its status, which
     // is more recent.
     const isLink = service === 'link' && from.gateway !== undefined
-    if (address === undefined || isLink || OCCASIONAL_SERVICES.includes(service)) {
+    const isIncoming = address === undefined
+    if (isIncoming || isLink || OCCASIONAL_SERVICES.includes(service)) {
       const peer = directory.find(role, address, name)
       if (isConnected && peer !== undefined) peer.state = 'up'
       continue
@@ -268,6 +269,8 @@ function pathsInGatewayStatus(
   for (const { address, id, phase, phaseSeconds } of status.replicas)
     addLink(directory.ensure('replica', address, id), address, phase !== 'unreachable', phaseSeconds)
 
+  // `client` is the state of a master's node as the gateway sees it: `unlinked` if the gateway cannot reach
+  // the master itself, and `silent` or `unreachable` if the master gets no responses from its node.
   for (const { address, id, client, clientSeconds } of status.masters) {
     const master = directory.ensure('master', address, id)
     addLink(master, address, client !== 'unlinked', clientSeconds)
@@ -311,8 +314,13 @@ function cutsIn(paths: readonly Path[], at: number): Path[] {
     if (path.service === 'etcd' && path.error?.endsWith('no leader')) continue
     if (path.service === 'link' && typeof to === 'object' && isStarting(to)) continue
 
-    const isBrief = since !== null && at - since < CUT_MS_MIN && (typeof to !== 'object' || to.state === 'up')
-    if (!isBrief && cuts.get(pairOf(path))?.since == null) cuts.set(pairOf(path), path)
+    // Skip a failure that has only just begun, unless it leads to a peer that is not up.
+    const isRecent = since !== null && at - since < CUT_MS_MIN
+    const isTargetDown = typeof to === 'object' && to.state !== 'up'
+    if (isRecent && !isTargetDown) continue
+
+    const hasTimedCut = cuts.get(pairOf(path))?.since != null
+    if (!hasTimedCut) cuts.set(pairOf(path), path)
   }
   return [...cuts.values()]
 }

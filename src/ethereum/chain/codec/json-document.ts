@@ -127,15 +127,29 @@ export class JsonDocument {
     for (let at = from; at < bytes.length; at++) {
       const byte = bytes[at] as number
       if (byte === QUOTE) {
-        for (at++; at < bytes.length && bytes[at] !== QUOTE; at++) if (bytes[at] === BACKSLASH) at++
+        at = this.#closingQuote(at)
         if (depth === 0 && at < bytes.length) return at + 1
-      } else if (byte === OPEN_OBJECT || byte === OPEN_LIST) depth++
-      else if (byte === CLOSE_OBJECT || byte === CLOSE_LIST) {
+      } else if (byte === OPEN_OBJECT || byte === OPEN_LIST) {
+        depth++
+      } else if (byte === CLOSE_OBJECT || byte === CLOSE_LIST) {
+        // At depth 0, the bracket belongs to the enclosing value, and ends a number or a literal such as `true`.
         if (depth === 0) return at
-        if (--depth === 0) return at + 1
-      } else if (depth === 0 && (byte === COMMA || byte <= SPACE)) return at
+        depth--
+        if (depth === 0) return at + 1
+      } else if (depth === 0 && (byte === COMMA || byte <= SPACE)) {
+        // A comma or white space also ends a number or a literal.
+        return at
+      }
     }
     throw new Fault('chain/malformed', 'the JSON ends unexpectedly')
+  }
+
+  /** Returns the offset of the quote that closes the string at `from`, or an offset past the document if none does. */
+  #closingQuote(from: number): number {
+    const bytes = this.#bytes
+    let at = from + 1
+    while (at < bytes.length && bytes[at] !== QUOTE) at += bytes[at] === BACKSLASH ? 2 : 1
+    return at
   }
 
   /** Returns the offset of the token after `separator`, which must come next. */

@@ -49,23 +49,27 @@ export function agreeWithReport(candidate: ChainConfig, report: Report, chain: R
   if (candidate.chainId !== current.chainId)
     return { difference: `its chain ID is ${candidate.chainId}, but eth_config has ${current.chainId}` }
 
-  const start = chain.genesis.timestamp
-  const now = Math.max(current.at, start)
-  const unknown = candidate.unknownForks.filter((fork) => isTimeFork(fork) && fork.at <= now)
-  const newest = unknown.filter(({ at }) => Math.max(at, start) === now)
+  // Find the config's unknown forks that are active, and among them those that began with the current fork.
+  const genesisTime = chain.genesis.timestamp
+  const currentForkTime = Math.max(current.at, genesisTime)
+  const activeUnknown = candidate.unknownForks.filter(
+    (fork) => isTimeFork(fork) && fork.at <= currentForkTime,
+  )
+  const currentUnknown = activeUnknown.filter(({ at }) => Math.max(at, genesisTime) === currentForkTime)
 
-  // Remove the unknown forks at the current fork's time and identify them again, because an older release may have added
-  // them without a name. If one of them has a name, the config cannot be completed.
-  const cancelled = newest.map(({ key }) => ({ key, at: NEVER }))
-  if (newest.every(isUnnamed)) {
+  // Remove the latter and identify them again from the report, because an older release may have added them
+  // without a name. If one of them has a name, the config cannot be completed.
+  if (currentUnknown.every(isUnnamed)) {
+    const cancelled = currentUnknown.map(({ key }) => ({ key, at: NEVER }))
     const agreement = complete(withForks(candidate, cancelled), report, chain)
-    if ('config' in agreement || unknown.length === 0) return agreement
+    const agrees = 'config' in agreement
+    if (agrees || activeUnknown.length === 0) return agreement
   }
 
   // The config has an active unknown fork, which may explain any difference, so report none. Still add the
-  // reported forks as unknown ones. The operator may later declare the active fork harmless, and the forks
-  // after it must then still end the trust in the rules.
-  const entries = [current, ...report.upcoming].filter(({ at }) => at > start)
+  // reported forks as unknown ones. Replicas stop trusting their rules at an unknown fork, and if the operator
+  // later declares the active one harmless, they must stop again at the next.
+  const entries = [current, ...report.upcoming].filter(({ at }) => at > genesisTime)
   return { config: withUnnamedForks(candidate, entries) }
 }
 
@@ -124,9 +128,10 @@ function withUpcomingForks(
   for (const entry of upcoming) {
     if (isUnknownAt(config, previous.at)) return { config: withUnnamedForks(config, [entry]) }
 
-    // Choose which of the `known` forks to restore. Try all of them up to this entry, then only those at its
-    // time, then none, and take the first choice that fits the fork ids. The report's next fork has no other
-    // fork before it, so the first choice is not tried for that entry.
+    // The report has only the next and the last upcoming fork, so the config's `known` forks must fill in any
+    // between them. Try restoring all of those up to this entry, then only those at its time, then none, and
+    // take the first choice that fits the fork ids. Nothing can lie before the next fork, so the first choice
+    // is not tried for that entry.
     const isNext = entry === upcoming[0]
     const between = known.filter(
       ({ key, at }) => at > previous.at && at <= entry.at && config.json[key] === undefined,
@@ -179,38 +184,43 @@ function withEntry(
   position: 'first' | 'later',
 ): ChainConfig | string {
   const { at, fork, blob } = entry
-  const before = rulesAt(config, at)
+  const configured = rulesAt(config, at)
   const isScheduled = position === 'first' || timesOf(config).includes(at)
-  const unknown = () => withForks(config, [{ key: UNNAMED_FORK_KEYS.unknown, at }])
 
-  if (fork === undefined)
-    return isScheduled
-      ? 'eth_config has precompiles or system contracts that match no fork of this release'
-      : unknown()
+  // The entry's precompiles and system contracts match no supported fork.
+  if (fork === undefined) {
+    if (isScheduled)
+      return 'eth_config has precompiles or system contracts that match no fork of this release'
+    return withUnnamedForks(config, [entry])
+  }
+
+  // Adding forks cannot help a config that is before the Merge, or already past the reported fork.
+  const missing = forksUpTo(fork).filter((name) => !isActive(configured, name))
+  const isPastReportedFork = missing.length === 0 && !isReportedAs(configured, fork)
+  if (!isActive(configured, 'merge') || isPastReportedFork)
+    return `it is at ${configured.fork}, but eth_config is at ${fork}`
 
   // Add the named forks that the config lacks at this time.
-  const missing = forksUpTo(fork).filter((name) => !isActive(before, name))
-  if (!isActive(before, 'merge') || (missing.length === 0 && !isReportedAs(before, fork)))
-    return `it is at ${before.fork}, but eth_config is at ${fork}`
-
-  const named = withForks(
+  const extended = withForks(
     config,
     missing.map((name) => ({ key: `${name}Time`, at: position === 'first' ? 0 : at })),
   )
-  if (named.unknownForks.length > config.unknownForks.length) return `it does not schedule the Merge`
+  if (extended.unknownForks.length > config.unknownForks.length) return `it does not schedule the Merge`
 
-  // Compare the blob parameters. If they differ, set them on a new blob fork or on the last one that is
-  // scheduled.
-  const isNew = !isScheduled && missing.length === 0
-  if (blob === undefined || isSameBlob(blob, rulesAt(named, at).blob))
-    return isNew ? unknown() : withDepositContract(named, entry)
+  // If the blob parameters agree too, the config has the entry's rules. But if it has no fork at this time,
+  // the entry changes something that `eth_config` does not describe.
+  const hasForkAtEntry = isScheduled || missing.length > 0
+  if (blob === undefined || isSameBlob(blob, rulesAt(extended, at).blob))
+    return hasForkAtEntry ? withDepositContract(extended, entry) : withUnnamedForks(config, [entry])
 
-  const earlier = position === 'later' ? rulesAt(named, at - 1) : undefined
-  if (earlier && isReportedAs(earlier, fork) && isSameBlob(blob, earlier.blob))
+  // The blob parameters differ. That is a contradiction if the entry merely keeps the rules that applied before it.
+  const previous = position === 'later' ? rulesAt(extended, at - 1) : undefined
+  if (previous && isReportedAs(previous, fork) && isSameBlob(blob, previous.blob))
     return `its fork at ${at} changes blob parameters, but the one in eth_config does not`
 
-  const carrier = isNew ? { key: UNNAMED_FORK_KEYS.blobs, at } : lastBlobFork(named, at)
-  return withDepositContract(withForks(named, [{ ...carrier, blob }]), entry)
+  // Otherwise adopt the entry's blob parameters, on the config's latest blob fork or on a new one.
+  const blobFork = hasForkAtEntry ? lastBlobFork(extended, at) : { key: UNNAMED_FORK_KEYS.blobs, at }
+  return withDepositContract(withForks(extended, [{ ...blobFork, blob }]), entry)
 }
 
 /**

@@ -262,7 +262,7 @@ export class Http1Connection implements Channel {
     const bytes = this.#unparsed
     if (bytes.length < EMPTY_LINE.length || !this.#startParser()) return false
 
-    // Find the end of the head.
+    // Find the end of the head. If it has not arrived, remember where to resume the search.
     const { limits } = this.#owner.host
     if (this.#searchedBytes === 0) this.#deadline.forHead()
     if (!canBeginHead(bytes)) return this.#reject(errorOf(400))
@@ -277,6 +277,8 @@ export class Http1Connection implements Channel {
     if (typeof parsed === 'number') return this.#reject(errorOf(parsed))
     const head = checkHead(parsed.request, limits.headersMax)
     if (typeof head === 'number') return this.#reject(errorOf(head))
+
+    // Reject the request if the parser disagrees about whether a body follows (`head.length` is the body's).
     if (parsed.request.complete !== (head.length === 0)) return this.#reject(errorOf(400))
 
     this.#startExchange(parsed, head, length)
@@ -327,8 +329,13 @@ export class Http1Connection implements Channel {
     if (this.#parser !== undefined) return true
 
     const start = this.#unparsed.subarray(0, HTTP2_PREFACE.length)
-    if (start.equals(HTTP2_PREFACE)) this.#owner.startHttp2(this.#unparsed)
-    if (start.equals(HTTP2_PREFACE.subarray(0, start.length))) return false
+    if (start.equals(HTTP2_PREFACE)) {
+      this.#owner.startHttp2(this.#unparsed)
+      return false
+    }
+
+    const mayBecomePreface = start.equals(HTTP2_PREFACE.subarray(0, start.length))
+    if (mayBecomePreface) return false
 
     this.#renewParser()
     return true
@@ -340,7 +347,10 @@ export class Http1Connection implements Channel {
     return this.#parser
   }
 
-  /** Passes the body on to the exchange. Returns true if it has made progress. */
+  /**
+   * Takes the next step with a body, if the exchange wants it: passes on the bytes that have been parsed, or
+   * else reports the body's end, or else parses more. Returns true if it has made progress.
+   */
   #parseBody(current: Current): boolean {
     const { request, exchange } = current
     if (!exchange.wantsBody) return false
@@ -486,7 +496,10 @@ export class Http1Connection implements Channel {
   }
 }
 
-/** Passes on the parser's copy of some bytes of a body, and frees it if the exchange has copied it in turn. */
+/**
+ * Passes parsed bytes of a body to the exchange. The exchange keeps a body that arrives in one piece, but
+ * copies any smaller piece, whose buffer is therefore freed here.
+ */
 function passOn(bytes: Buffer, { exchange, bodyBytes }: Current): void {
   exchange.onData(bytes)
   if (bytes.length !== bodyBytes) releaseRead(bytes)
