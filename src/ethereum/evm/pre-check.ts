@@ -46,8 +46,10 @@ export function preCheck(
   mode: 'called' | 'validated' | 'free' = 'called',
 ): CallRejection | MissingOutcome | undefined {
   const allowsZeroPrice = mode !== 'validated'
-  const skipsFeeCaps = mode === 'free' && message.feeCap === message.tipCap
+  const isLegacyPrice = message.feeCap === message.tipCap
+  const skipsFeeCaps = mode === 'free' && isLegacyPrice
 
+  // Each check returns undefined if it passes, so the first failure is the result.
   return (
     (mode === 'validated' ? checkNonce(message, view) : undefined) ??
     (skipsFeeCaps ? undefined : checkFees(message, environment, allowsZeroPrice)) ??

@@ -173,6 +173,8 @@ export class Guard {
       enter: (head) => {
         const { method, headers } = head
         const caller = this.#callerOf(head)
+        // Only a call has an account here. Any other request, such as a health check, takes the path of a call
+        // without a key: with a short body it bypasses `inner`, and the handler decides about it.
         const account = isCall(head, caller) ? caller.account : undefined
 
         const rejection =
@@ -180,6 +182,8 @@ export class Guard {
         if (rejection !== undefined) {
           if (!hasShortBody(head))
             return this.#reject(rejectedUnparsed(rejection), { caller, id: this.#idOf(head) })
+
+          // Let the request pass, which a gate does by returning undefined, and leave a call's rejection to the handler.
           if (isCall(head, caller)) this.#rejectedAtGate.set(head, rejection)
           return undefined
         }
@@ -211,11 +215,12 @@ export class Guard {
   /** Wraps the HTTP handler, so that each request is authenticated, charged and audited, and its response has its id. */
   handler(inner: HttpHandler<HandlerResponse>): HttpHandler<HandlerResponse> {
     const { accounts, audit } = this.#deps
-    const isOpen = accounts === undefined && audit === undefined
+    const hasNoKeysOrAudit = accounts === undefined && audit === undefined
 
     return (request) => {
       const id = this.#idOf(request)
-      const response = isOpen && request.target === '/' ? inner(request) : this.#admit(request, id, inner)
+      const needsNoChecks = hasNoKeysOrAudit && request.target === '/'
+      const response = needsNoChecks ? inner(request) : this.#admit(request, id, inner)
       if (id === undefined) return response
       return mapResponse(response, (ready) => withHeader(ready, 'x-request-id', id))
     }
@@ -232,7 +237,8 @@ export class Guard {
     let isRevoked = false
     let isLost = false
 
-    // Count the WebSocket against its key, in place of its reservation.
+    // Count the WebSocket against its key, in place of its reservation. `account.sockets` has one function
+    // for each WebSocket, which is called if the key is revoked.
     const revoke = (): void => {
       isRevoked = true
       socket.close(POLICY_VIOLATION, 'the API key was removed or changed')
@@ -263,9 +269,11 @@ export class Guard {
     }
 
     let lastQueued: Promise<void> | undefined
+    /** Charges for a message, and passes it to `take` unless it is rejected. */
     const receive = (message: Uint8Array, take: (message: Uint8Array) => void): void => {
       const cost = this.#charge(message, request.caller)
-      if (backlog.unconfirmed === 0 && !(cost instanceof Promise)) {
+      const isQueueEmpty = backlog.unconfirmed === 0
+      if (isQueueEmpty && !(cost instanceof Promise)) {
         if (passes(message, cost)) take(message)
         return
       }
@@ -527,7 +535,8 @@ export class Guard {
     account: Account,
     sharedLimits: SharedLimits,
   ): Promise<Rejection | undefined> {
-    // The reservation takes the place of the socket's close callback, so it is called if the key is revoked.
+    // Add a placeholder to `account.sockets`. Like the entry of an open WebSocket, it is called if the key is
+    // revoked.
     let isRevoked = false
     const reservation = (): void => {
       isRevoked = true

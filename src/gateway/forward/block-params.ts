@@ -93,7 +93,8 @@ function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number
   const first = numberOf(from)
   const last = numberOf(to)
 
-  const isFromFutureToLatest = last === Infinity && first !== last && first > head.head.number
+  // As `latest` counts as infinite, a range from a future block to `latest` needs a check of its own.
+  const isFromFutureToLatest = last === Infinity && first !== Infinity && first > head.head.number
   if (first > last || isFromFutureToLatest) throw failed('invalidParams', 'invalid block range params')
 }
 
@@ -109,6 +110,7 @@ export function unknownBlockResponse(
   const error = (text: string, code: number = CODE.server) =>
     toForwardResponse({ error: { code, message: text } })
 
+  // `traceFormat` is the variant of the trace_* API. geth's variant has its own responses.
   if (traceFormat === 'geth') {
     if (named?.by === 'transaction') return toForwardResponse({ result: null })
     return toForwardResponse({ error: gethUnknownBlock(blockSelector(value, 0)).error })
@@ -127,6 +129,9 @@ export function unknownBlockResponse(
   }
 
   if (method === 'debug_getRawReceipts') return toForwardResponse({ result: isByNumber ? null : [] })
+
+  // The remaining methods that return raw bytes respond with none. Those with the trait `everyBlock` fail for
+  // an unknown hash instead.
   if (hasTrait(method, 'raw')) {
     if (isByNumber || !hasTrait(method, 'everyBlock')) return toForwardResponse({ result: '0x' })
     // Print the hash as geth does here: as a list of decimal bytes.

@@ -147,6 +147,9 @@ export interface CallContext {
 /** A replica's report that it lacks what the call reads. */
 type Lack = ForwardItem & Pick<ResponseItem, 'usedClient'> & { readonly from: Link }
 
+/** What a call reads: its method, the part of the chain, and its blocks. */
+type Read = Parameters<typeof mayHaveMore>[2]
+
 /** The routing state of one call. Call `fromReplicas` first, and then `fromAnySource` if that returns undefined. */
 export class CallRoute {
   #call: Call
@@ -177,9 +180,9 @@ export class CallRoute {
   /** Set once it is known that no replica, not even an unavailable one, can do better than a node. */
   #isBeyondReplicas = false
   /** Set if the response is too large for a replica's batch, so that the call must be sent on its own. */
-  #goesAlone = false
+  #needsOwnRequest = false
   /** A replica's response that `rerouteTogether` or `#fromEarlierHead` has already obtained. */
-  #referred: Served | undefined
+  #earlyResponse: Served | undefined
 
   constructor(call: Call, context: CallContext, deps: CallRouteDeps) {
     const { routed, item } = context
@@ -196,7 +199,7 @@ export class CallRoute {
     )
 
     if (routed.kind === 'standIn') this.#attempts = [...routed.failures]
-    else if (item?.reason === 'batch_size') this.#goesAlone = true
+    else if (item?.reason === 'batch_size') this.#needsOwnRequest = true
     else if (item !== undefined) this.#noteLack({ ...item, from: routed.from })
   }
 
@@ -208,7 +211,7 @@ export class CallRoute {
     // Group the calls by replica. A call joins the first group whose replica is among its sources.
     const groups: { readonly holder: Holder; readonly routes: [CallRoute, ...CallRoute[]] }[] = []
     for (const route of routes) {
-      if (route.#goesAlone) continue
+      if (route.#needsOwnRequest) continue
 
       const sources = route.#replicaSources()
       const group = groups.find(({ holder }) => sources.some(({ id }) => id === holder.link))
@@ -227,7 +230,7 @@ export class CallRoute {
 
       // Keep only the answers. The planner later retries a call whose attempt has failed.
       for (const [i, route] of grouped.entries()) {
-        if (replies[i]?.kind === 'answer') route.#referred = replies[i].value
+        if (replies[i]?.kind === 'answer') route.#earlyResponse = replies[i].value
       }
     }
   }
@@ -314,15 +317,23 @@ export class CallRoute {
     if (this.#isSuspect && methodOf(this.call.method)?.forwarded === false)
       return gatewayError(retryError('suspect_state'))
 
-    if (isNodeHead(this.head) && this.lack === undefined) this.#referred ??= await this.#fromEarlierHead()
-    if (this.#referred !== undefined) return this.#referred
+    if (isNodeHead(this.head) && this.lack === undefined)
+      this.#earlyResponse ??= await this.#fromEarlierHead()
+    if (this.#earlyResponse !== undefined) return this.#earlyResponse
 
-    const end = this.#replicaSources().length === 0 ? undefined : await this.#run(() => [LATER_TIERS])
-    if (end !== undefined && end.kind !== 'respond') return this.#conclude(end)
+    // Run the planner up to the point at which it would turn to the nodes. It then ends with an empty answer.
+    if (this.#replicaSources().length > 0) {
+      const end = await this.#run(() => [LATER_TIERS])
+      if (end.kind !== 'respond') return this.#conclude(end)
 
-    // If no replica has answered, make the checks that must precede forwarding.
+      const answer = answerOf(end)
+      if (answer !== undefined) return answer
+    }
+
+    // No replica has answered, so make the checks that must precede forwarding. A call that a replica has
+    // validated needs only those of the limits.
     const check = this.lack === undefined ? checkCall : checkLimits
-    return (end && answerOf(end)) ?? check(this.call, this.head, this.#deps.settings())
+    return check(this.call, this.head, this.#deps.settings())
   }
 
   /**
@@ -350,6 +361,7 @@ export class CallRoute {
     const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
     if (!isForwarded(served)) return served
 
+    // Count the call as forwarded if it was sent to a node or an upstream, or could not do without one.
     const hasTriedOtherTier = this.#attempts.some(({ source }) => source.tier !== 'replica')
     if (hasTriedOtherTier || (mayForward && !isOptional)) this.forwardedFor = reason
 
@@ -379,7 +391,8 @@ export class CallRoute {
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
     const sources = () => forwarder.sourcesFor<Served>({ ...pinned, isOptional: true }, this.#attempts, send)
     const served = answerOf(await this.#run(() => sources().filter(({ tier }) => tier === 'node')))
-    if (served === undefined || !isForwarded(served) || served.isOwn) return undefined
+    const isFromNode = served !== undefined && isForwarded(served) && !served.isOwn
+    if (!isFromNode) return undefined
     if (served.errorKind === 'tooLarge' || served.errorKind === 'timeout') return undefined
 
     const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
@@ -446,24 +459,30 @@ export class CallRoute {
     const { named } = read.need
     if (named && !this.#deps.standIn.mayLack(named.by === 'transaction' ? 'tx' : 'blocks')) return connected
 
-    // Wait for a disconnected replica that stores more. If the call reads a block that a reorg has removed,
-    // wait for any, because any may have kept it. Wait for an on-demand replica only if all that have passed
-    // the call on are on-demand too, because it may be gone for good, and adds nothing to a replica that
-    // keeps its data.
-    const isRemoved = lack.reason === 'unknown_block' && hasTrait(call.method, 'revertsReorgs')
-    const isWorthWaitingFor = ({ id }: { readonly id: Link }): boolean =>
-      (!id.member.isOnDemand || this.#lacking.every(({ from }) => from.member.isOnDemand)) &&
-      (isRemoved || storesMore(id, lack)) &&
-      this.#lacking.every((report) => mayHaveMore(id, report, read))
-    return [...connected, ...this.#replicas.lost(part).filter(isWorthWaitingFor)]
+    const lost = this.#replicas.lost(part).filter(({ id }) => this.#isWorthWaitingFor(id, lack, read))
+    return [...connected, ...lost]
+  }
+
+  /** Returns true if a disconnected replica may serve a call that other replicas have passed on. */
+  #isWorthWaitingFor(replica: Link, lack: Lack, read: Read): boolean {
+    // An on-demand replica may be gone for good, and adds nothing to a replica that keeps its data. So wait for
+    // one only if all that have passed the call on are on-demand too.
+    if (replica.member.isOnDemand && !this.#lacking.every(({ from }) => from.member.isOnDemand)) return false
+
+    // Any replica may have kept a block that a reorg has removed. For other data, it must store more.
+    const mayReadRemovedBlock = lack.reason === 'unknown_block' && hasTrait(read.method, 'revertsReorgs')
+    if (!mayReadRemovedBlock && !storesMore(replica, lack)) return false
+
+    return this.#lacking.every((report) => mayHaveMore(replica, report, read))
   }
 
   /** Lists the connected replicas that may have more of what the call reads than those that have passed it on. */
-  #connectedReplicas(read: Parameters<typeof mayHaveMore>[2]): Server<Served>[] {
+  #connectedReplicas(read: Read): Server<Served>[] {
     const { head, lack } = this
     return this.#replicas.list(head, read.part, lack?.reason).flatMap((source): Server<Served> | [] => {
       if (!this.#lacking.every((report) => mayHaveMore(source.id, report, read))) return []
 
+      // A replica has a `holder` if it can serve the head now. Any other can only be waited for.
       const { holder } = source
       if (holder !== undefined)
         return {
@@ -472,7 +491,8 @@ export class CallRoute {
         }
 
       // Do not wait for a silent replica that has older data only because it has stopped. It will prune that
-      // data when it resumes.
+      // data when it resumes. The planner waits for a limited time from `sinceMs`, so -Infinity ends the
+      // wait.
       const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack)
       return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
     })
@@ -506,17 +526,23 @@ export class CallRoute {
     const { items, free } = value.response
     const replies = routes.map(async (route, i): Promise<Reply<Served>> => {
       const item = items.length === routes.length ? items[i] : undefined
-      if (item?.kind === 'retry' && (item.cause === 'left' || item.block !== undefined))
-        return { kind: 'left', left: headId(this.head) }
-      if (item === undefined || item.kind === 'silent' || item.kind === 'retry') return { kind: 'refused' }
+      if (item === undefined || item.kind === 'silent') return { kind: 'refused' }
 
-      if (item.kind === 'streamed' && route.#goesAlone && isPassedOn)
+      // The call needs another head if the replica has left this one, or if it waits for a later block.
+      if (item.kind === 'retry') {
+        const needsOtherHead = item.cause === 'left' || item.block !== undefined
+        return needsOtherHead ? { kind: 'left', left: headId(this.head) } : { kind: 'refused' }
+      }
+
+      // The replica has served the call. Stream a response that was too large for a batch, if the gateway need
+      // not read it. Buffer any other within the budget, unless it goes to the caller on its own.
+      if (item.kind === 'streamed' && route.#needsOwnRequest && isPassedOn)
         return { kind: 'answer', value: budget.admit(item.stream) ? item : TOO_LARGE }
       if (item.kind !== 'forward')
         return mayStream ? { kind: 'answer', value: item } : budget.collect(textOf(item))
 
       // Record that this replica has passed the call on too.
-      if (item.reason === 'batch_size') route.#goesAlone = true
+      if (item.reason === 'batch_size') route.#needsOwnRequest = true
       else route.#noteLack({ ...item, from: holder.link })
       return { kind: 'lacks' }
     })
@@ -530,10 +556,12 @@ export class CallRoute {
       this.#context.limits.caller.explain?.(`${lack.reason}: ${FORWARD_REASONS[lack.reason]}`)
     if (lack.reason === 'node_lost') this.#context.budget.hasLostNode = true
 
+    // Keep the report only if its replica stores the part of the chain that is needed to check the call.
     // Prefer an earlier `missing_state` to `old_state`, because a replica that lacks only some keys can still
     // fetch them.
-    const isWorse = this.lack?.reason === 'missing_state' && lack.reason === 'old_state'
-    if (covers(lack.from.member.holds ?? 'all', partToCheck(this.call)) && !isWorse) this.lack = lack
+    const hasCheckedCall = covers(lack.from.member.holds ?? 'all', partToCheck(this.call))
+    const isLessUseful = this.lack?.reason === 'missing_state' && lack.reason === 'old_state'
+    if (hasCheckedCall && !isLessUseful) this.lack = lack
   }
 
   /**
@@ -569,14 +597,20 @@ export class CallRoute {
       // Derive the fee from calls that can be pinned, because the fee methods have no block parameter.
       const fee = await feeResponse(call.method, context)
       if (fee !== undefined) return { kind: 'answer', value: withOriginOf(replies, fee) }
-      if (lack === undefined || failure().kind !== 'lacks') return failure()
+
+      // Go on to send the fee method itself only if a replica has checked the call, and the server merely lacks
+      // the data from which the fee is derived.
+      const maySendAsItIs = lack !== undefined && failure().kind === 'lacks'
+      if (!maySendAsItIs) return failure()
     }
 
-    // Apply the replicas' gas cap and fees. If `filled` is a response instead of a call, the gas estimate has
-    // failed.
-    const filled = await withEstimatedGas(call, context)
-    if (filled !== undefined && 'kind' in filled) return replies.at(-1) as Reply<ForwardResponse>
-    const limited = filled && (await withinSettings(filled, context))
+    // Apply the replicas' gas cap and fees. Each step returns undefined if a preparatory call has failed, and
+    // `withEstimatedGas` returns a response instead of a call if the server has rejected the estimate.
+    const withGas = await withEstimatedGas(call, context)
+    if (withGas === undefined) return failure()
+    if ('kind' in withGas) return replies.at(-1) as Reply<ForwardResponse>
+
+    const limited = await withinSettings(withGas, context)
     if (limited === undefined) return failure()
 
     // Stream only a result that the gateway does not read. It reads those of lookups, simulations and
@@ -606,6 +640,8 @@ export class CallRoute {
     }
 
     const pinned = pin(limited, this.searched, lack.blocks)
+
+    // `held` is set if the pinned call names a served block by its hash, which a dev node may have reverted.
     const mayBeReverted = this.#context.mayRevert && pinned.held && methodOf(limited.method)?.data === 'state'
     if (mayBeReverted) return this.#atDevNode(limited, pinned, send)
 
@@ -661,6 +697,9 @@ export class CallRoute {
   /** Returns why the call is forwarded, for metrics and for `X-Drover-Explain`. */
   #reason(): ForwardReason {
     const reason = this.#isSuspect ? 'suspect_state' : (this.lack?.reason ?? 'stand_in')
+
+    // Blame an unavailable replica if it might have served the call. `stand_in` already says that there is no
+    // replica, and no replica can serve a `client_only` call.
     const isDataReason = reason !== 'stand_in' && reason !== 'client_only'
     if (isDataReason && this.hasUnansweredReplica()) return 'replica_down'
 
@@ -729,12 +768,15 @@ export class CallRoute {
    */
   #temporaryError(): ForwardResponse | undefined {
     const { fallback, lack } = this
-    if (isForLackOfEvidence(lack?.reason) && fallback?.isRetryable) return fallback
-    if (this.#replicaSources().length > 0 || (lack === undefined && !this.#isBeyondReplicas))
-      return this.#unavailable(undefined)
+    const awaitsConfirmations = isForLackOfEvidence(lack?.reason)
+    if (awaitsConfirmations && fallback?.isRetryable) return fallback
+
+    const awaitsFirstReplica = lack === undefined && !this.#isBeyondReplicas
+    if (this.#replicaSources().length > 0 || awaitsFirstReplica) return this.#unavailable(undefined)
     if (!fallback?.isRetryable) return undefined
 
-    // Let the caller retry only if the replica can fetch the state, from a node that still has the block.
+    // Let the caller retry only if the replica can fetch the state, from a node that still has the block. A block
+    // is on a side chain if the call names it by hash, and the replica has reported no served block for it.
     const isOnSideChain =
       lack?.reason === 'missing_state' && lack.blocks.includes(undefined) && needOf(this.call).named
     const hasBlock = (master: Link) => !isOnSideChain || clientOf(master)?.profile?.sideChains !== 'dropped'
@@ -751,8 +793,11 @@ export class CallRoute {
    */
   #hasStandInLeft(): boolean {
     const { routed, mayRevert } = this.#context
-    const hasReturned = routed.kind === 'standIn' && this.lack !== undefined && !mayRevert
-    return hasReturned && this.pinned.leftIf?.includes(bestReport(this.#attempts)?.errorKind) === true
+    const hasReplicaReturned = routed.kind === 'standIn' && this.lack !== undefined && !mayRevert
+    if (!hasReplicaReturned) return false
+
+    // `leftIf` lists the errors which mean that the call's block is no longer on the node's chain.
+    return this.pinned.leftIf?.includes(bestReport(this.#attempts)?.errorKind) === true
   }
 
   /** Returns true if the best response about old blocks may be partial, because its node has pruned them too. */
@@ -797,16 +842,20 @@ export class CallRoute {
       return hasTrait(call.method, 'lookup') ? gatewayError(this.#deps.coverage.masterError()) : fallback
 
     const { errorKind } = report
-    const own = { ...fallback, ...(errorKind && { errorKind }) }
-    // Hide the node's "unknown block" if the replica has that block.
-    if (this.pinned.held && errorKind === 'unknownBlock') return own
-    if (fallback.isRetryable) return this.#maySucceedLater(lack, errorKind) ? own : report
+    const replicaResponse = { ...fallback, ...(errorKind && { errorKind }) }
+
+    // Hide the node's "unknown block" if the call names a served block (`held`), which is known to exist.
+    if (this.pinned.held && errorKind === 'unknownBlock') return replicaResponse
+
+    // Ask the caller to retry, as the replica does, only if a retry may succeed.
+    if (fallback.isRetryable) return this.#maySucceedLater(lack, errorKind) ? replicaResponse : report
 
     // Hide the node's "method not found" or its refusal for a method that replicas usually serve, because
     // callers have seen it work.
+    const hasNodeDeclined = errorKind === 'unsupported' || errorKind === 'unbounded'
     const isReplicaMethod =
       call.method === 'eth_callMany' || this.#isOptional() || !CLIENT_ONLY.includes(lack.reason)
-    return (errorKind === 'unsupported' || errorKind === 'unbounded') && isReplicaMethod ? own : report
+    return hasNodeDeclined && isReplicaMethod ? replicaResponse : report
   }
 
   /**

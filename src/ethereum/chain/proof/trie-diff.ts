@@ -65,25 +65,19 @@ export function descend(
   ourNode: Uint8Array | undefined,
   theirNode: Uint8Array | undefined,
 ): (SubtreePair | LeafDifference)[] {
-  const a = ours && nodeOf(ours, ourNode, { path, depth })
-  const b = theirs && nodeOf(theirs, theirNode, { path, depth })
+  const ourTop = ours && nodeOf(ours, ourNode, { path, depth })
+  const theirTop = theirs && nodeOf(theirs, theirNode, { path, depth })
+  if (isLeafOrEmpty(ourTop) && isLeafOrEmpty(theirTop)) return leafDifferences(ourTop, theirTop)
 
-  if ((a === undefined || a instanceof Leaf) && (b === undefined || b instanceof Leaf)) {
-    if (a && b && equalBytes(a.key, b.key)) return [{ key: a.key, ours: a.value, theirs: b.value }]
-
-    const differences: LeafDifference[] = []
-    if (a) differences.push({ key: a.key, ours: a.value, theirs: undefined })
-    if (b) differences.push({ key: b.key, ours: undefined, theirs: b.value })
-    return differences
-  }
-
-  // At least one side is a branch or an extension, so compare the children at each nibble.
+  // At least one side is a branch or an extension, so compare the children at each nibble. Two branches can
+  // report their equal children at once, with one bit for each nibble.
   const pairs: SubtreePair[] = []
-  const same = a instanceof Branch && b instanceof Branch ? a.sameChildren(b) : 0
+  const equalBits = ourTop instanceof Branch && theirTop instanceof Branch ? ourTop.sameChildren(theirTop) : 0
   for (let nibble = 0; nibble < 16; nibble++) {
-    if (same & (1 << nibble)) continue
-    const left = a && childOf(a, depth, nibble)
-    const right = b && childOf(b, depth, nibble)
+    if (equalBits & (1 << nibble)) continue
+
+    const left = ourTop && childOf(ourTop, depth, nibble)
+    const right = theirTop && childOf(theirTop, depth, nibble)
     const isEqual = left && right ? equalBytes(referenceOf(left), referenceOf(right)) : left === right
     if (isEqual) continue
 
@@ -92,6 +86,21 @@ export function descend(
     pairs.push({ path: below, depth: depth + 1, ours: left, theirs: right })
   }
   return pairs
+}
+
+function isLeafOrEmpty(node: Node | undefined): node is Leaf | undefined {
+  return node === undefined || node instanceof Leaf
+}
+
+/** Lists the differences between two unequal leaves: one if they have the same key, and otherwise one for each. */
+function leafDifferences(ours: Leaf | undefined, theirs: Leaf | undefined): LeafDifference[] {
+  if (ours && theirs && equalBytes(ours.key, theirs.key))
+    return [{ key: ours.key, ours: ours.value, theirs: theirs.value }]
+
+  const differences: LeafDifference[] = []
+  if (ours) differences.push({ key: ours.key, ours: ours.value, theirs: undefined })
+  if (theirs) differences.push({ key: theirs.key, ours: undefined, theirs: theirs.value })
+  return differences
 }
 
 function topOf(root: Uint8Array): Child | undefined {

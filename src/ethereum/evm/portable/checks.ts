@@ -137,21 +137,24 @@ export function* confirmationsFor(
   for (const [fact, program] of programsFor(run, site.block))
     if (unknown.has(fact)) checks.push(yield* confirmationOf(program, [fact], site))
 
-  // The recipient is confirmed by repeating the call itself at the node. If the recipient is the only unknown
-  // callee and the caller needs only the result, that one check suffices, so skip the separate check of the
-  // callees.
-  const callees = needs.callees.filter(({ key }) => unknown.has(key))
-  const recipient = needs.recipient && FACTS.recipient(needs.recipient)
-  const lacksRecipient = recipient !== undefined && unknown.has(recipient)
-  const hasOnlyRecipient = lacksRecipient && callees.every((callee) => callee === needs.recipient)
-  const isSameRun = needsResultOnly && site.block === run.block
-  const isResultEnough = hasOnlyRecipient && isSameRun
+  const unknownCallees = needs.callees.filter(({ key }) => unknown.has(key))
+  const recipientFact = needs.recipient && FACTS.recipient(needs.recipient)
+  const isRecipientUnknown = recipientFact !== undefined && unknown.has(recipientFact)
 
-  if (callees.length > 0 && !isResultEnough) checks.push(...(yield* confirmCallees(callees, checking)))
+  // The recipient is confirmed by repeating the call itself at the node. The run that we already have can be
+  // that check if it is at the block of the checks, and the caller needs only its result.
+  const canReuseRun = needsResultOnly && site.block === run.block
+  // If no other callee is unknown, an equal result is then enough to serve this call (`sameResultFact`), so
+  // the separate check of the callees is skipped.
+  const isResultEnough =
+    canReuseRun && isRecipientUnknown && unknownCallees.every((callee) => callee === needs.recipient)
 
-  if (lacksRecipient) {
-    const runAtSite = isSameRun ? run : yield* runAgain(run.prepared.request, site)
-    const facts = isResultEnough ? [recipient, sameResultFact(run)] : [recipient]
+  if (unknownCallees.length > 0 && !isResultEnough)
+    checks.push(...(yield* confirmCallees(unknownCallees, checking)))
+
+  if (isRecipientUnknown) {
+    const runAtSite = canReuseRun ? run : yield* runAgain(run.prepared.request, site)
+    const facts = isResultEnough ? [recipientFact, sameResultFact(run)] : [recipientFact]
     checks.push(runAtSite.kind === 'ran' ? confirmByCall(runAtSite, facts, checking) : undefined)
   }
 
@@ -251,25 +254,28 @@ function* confirmCallees(
   const callees = unknown.slice(0, CONFIRMED_MAX.callees).sort((a, b) => a.gasUsed - b.gasUsed)
   const keys = callees.map(({ key }) => key)
 
-  const alone = yield* runDriver(driverFor(callees.map(itemOf)), site)
-  if (keys.every((key) => alone.shown.has(key))) return [confirmByDriver(alone, keys, checking)]
+  // First try each callee separately. That suffices if the output shows the gas of all of them.
+  const separateRun = yield* runDriver(driverFor(callees.map(itemOf)), site)
+  if (keys.every((key) => separateRun.shown.has(key))) return [confirmByDriver(separateRun, keys, checking)]
 
+  // One of them has halted, so let the driver make the caller's whole call instead.
   const program = wholeCallProgram(run, site)
-  const whole = program && (yield* runDriver(program, site))
-  if (whole === undefined) return [undefined]
+  const wholeRun = program && (yield* runDriver(program, site))
+  if (wholeRun === undefined) return [undefined]
 
-  // The driver's output does not show the gas of a callee that halts within the whole call, for example
-  // because the call gives it too little gas. Such a callee may not halt when it is called separately, so try
-  // those again in a further round.
-  const inCall = keys.filter((key) => whole.shown.has(key))
-  const rest = callees.filter(({ key }) => !whole.shown.has(key))
-  if (inCall.length === 0) return [undefined]
+  const measuredKeys = keys.filter((key) => wholeRun.shown.has(key))
+  const unmeasured = callees.filter(({ key }) => !wholeRun.shown.has(key))
+  if (measuredKeys.length === 0) return [undefined]
 
   // Set `failureKey` if a failure would not identify the culprit: the whole call has a single result for all
   // of its callees, and the caller's overrides may also cause a difference.
-  const check = { ...confirmByDriver(whole, inCall, checking), sender: senderKey(run) }
-  if (inCall.length > 1 || run.prepared.request.state.size > 0) check.failureKey = checking.failureKey
-  return rest.length === 0 ? [check] : [check, ...(yield* confirmCallees(rest, checking))]
+  const check = { ...confirmByDriver(wholeRun, measuredKeys, checking), sender: senderKey(run) }
+  if (measuredKeys.length > 1 || run.prepared.request.state.size > 0) check.failureKey = checking.failureKey
+  if (unmeasured.length === 0) return [check]
+
+  // The remaining callees have halted within the whole call, for example because it gives them too little gas.
+  // They may not halt when they are called separately, so try them in a further round.
+  return [check, ...(yield* confirmCallees(unmeasured, checking))]
 }
 
 /**

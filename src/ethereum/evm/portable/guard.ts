@@ -201,20 +201,30 @@ export function judge(
 
   const bytes = inputBytes + prepared.overridden.bytes + output.length
   if (gasSpent > SERVED_MAX.gas || bytes > SERVED_MAX.bytes) return REFUSALS.size
-  if (usage.movesValue && unconfirmed.includes('value')) return REFUSALS.value
-  if (prepared.feeCap > 0n && (usage.readsFees || !canPay(prepared, limit.paidGas))) return REFUSALS.value
 
-  // Refuse a run that depends on its exact gas, unless the probe has confirmed the gas that a call starts
-  // with. Arbitrum, for example, first deducts the L1 cost of the input.
-  const hasExactGas = !unconfirmed.includes(gas < block.gasCap ? 'givenGas' : 'defaultGas')
-  const seesGas = usage.readsGas || usage.halts
-  const needsExactGas = seesGas || limit.isLimited || 4n * gasSpent > gas
-  if (usage.halts && (!hasExactGas || unconfirmed.includes('halts'))) return REFUSALS.halt
-  if (needsExactGas && !hasExactGas) return REFUSALS.gas
+  // Check the value and the fees.
+  if (usage.movesValue && unconfirmed.includes('value')) return REFUSALS.value
+  const hasFees = prepared.feeCap > 0n
+  if (hasFees && (usage.readsFees || !canPay(prepared, limit.paidGas))) return REFUSALS.value
+
+  // A call may start with less gas at the node than here. Arbitrum, for example, first deducts the L1 cost of
+  // the input. The probe tests that separately for a given gas limit and for the default one.
+  const isStartGasConfirmed = !unconfirmed.includes(gas < block.gasCap ? 'givenGas' : 'defaultGas')
+
+  // A subcall that halts uses up all of its gas, so the run then depends on the start gas too.
+  if (usage.halts && (!isStartGasConfirmed || unconfirmed.includes('halts'))) return REFUSALS.halt
+
+  const observesGas = usage.readsGas || usage.halts
+  const mayRunOutOfGas = limit.isLimited || 4n * gasSpent > gas
+  const needsExactGas = observesGas || mayRunOutOfGas
+  if (needsExactGas && !isStartGasConfirmed) return REFUSALS.gas
+
+  // Refuse a gas limit near the minimum for the input (EIP-7623), unless the node has the same minimum.
   if (!block.profile.hasGasFloor && mayBeBelowFloor(gas, inputBytes)) return REFUSALS.gas
+
   // Refuse a run that could notice whether a system account is warm, because chains differ in which ones
   // start warm.
-  if (seesGas && usage.inspectsSystem) return REFUSALS.gas
+  if (observesGas && usage.inspectsSystem) return REFUSALS.gas
 
   return { kind: 'ran', block, prepared, outcome, usage, gas, needs: needsOf(attempt, usage, needsExactGas) }
 }

@@ -127,28 +127,36 @@ export function extractResult(result: MessageSink): MessageSink {
   })
 }
 
-/** Splits JSON at the brackets, commas and colons of the containers up to `depthMax`, and writes what lies between. */
+/**
+ * Splits JSON at the brackets, commas and colons of the containers up to `depthMax`. Each of those goes to
+ * `out.punctuation`, and the bytes between them to `out.write`. At depth 1, `{"a":[1,2]}` has the punctuation
+ * `{`, `:` and `}`, and the bytes `"a"` and `[1,2]`.
+ */
 function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: number): void }): MessageSink {
-  // `escaped` is 1 if the previous piece ended in a backslash, so that the first byte of the next one is skipped.
-  const state = { depth: 0, isInString: false, escaped: 0 }
+  // The state between pieces. `skippedBytes` is 1 if the previous piece ended in a backslash, which escapes the
+  // first byte of the next one.
+  const state = { depth: 0, isInString: false, skippedBytes: 0 }
 
   return {
     write(piece) {
-      let { depth, isInString, escaped: at } = state
-      let from = 0
-      let quote = -1
-      let backslash = -1
+      let { depth, isInString } = state
+      let at = state.skippedBytes
+      let unwrittenFrom = 0
+      let nextQuote = -1
+      let nextBackslash = -1
       // Returns the next index of a byte, or the piece's length if there is none: `>>> 0` turns -1 into a huge number.
       const find = (byte: number): number => Math.min(piece.indexOf(byte, at) >>> 0, piece.length)
 
       for (; at < piece.length; at++) {
         if (isInString) {
           // Jump to the next quote or backslash. Each position is reused until the scan has passed it.
-          if (backslash < at) backslash = find(BACKSLASH)
-          if (quote < at) quote = find(QUOTE)
-          at = Math.min(quote, backslash)
+          if (nextBackslash < at) nextBackslash = find(BACKSLASH)
+          if (nextQuote < at) nextQuote = find(QUOTE)
+          at = Math.min(nextQuote, nextBackslash)
           if (at === piece.length) break
-          if (at === backslash) at++
+
+          // A backslash escapes the next byte, and a quote ends the string.
+          if (at === nextBackslash) at++
           else isInString = false
           continue
         }
@@ -157,18 +165,20 @@ function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: numb
         const opens = byte === OPEN_LIST || byte === OPEN_OBJECT
         const closes = byte === CLOSE_LIST || byte === CLOSE_OBJECT
         isInString = byte === QUOTE
+
+        // Both brackets of a container count as inside it.
         if (opens) depth++
         if (depth <= depthMax && (opens || closes || byte === COMMA || byte === COLON)) {
           if (depth === 0) throw malformed()
-          if (at > from) out.write(piece.subarray(from, at))
+          if (at > unwrittenFrom) out.write(piece.subarray(unwrittenFrom, at))
           out.punctuation(byte)
-          from = at + 1
+          unwrittenFrom = at + 1
         }
         if (closes) depth--
       }
 
-      if (from < piece.length) out.write(piece.subarray(from))
-      Object.assign(state, { depth, isInString, escaped: at - piece.length })
+      if (unwrittenFrom < piece.length) out.write(piece.subarray(unwrittenFrom))
+      Object.assign(state, { depth, isInString, skippedBytes: at - piece.length })
     },
     end() {
       if (state.depth > 0) throw malformed()

@@ -41,14 +41,24 @@ const UNKNOWN_TRACER = /Tracer is not (defined|enabled)|unsupported tracer/
  */
 const UNDEFINED_OPCODE = /(invalid|undefined|unknown|bad)[ _](opcode|operation|instruction)(?!.*operand)/i
 
-/** Compares a node's and a gateway's replies to one call at the same block. */
+/**
+ * Compares a node's reply (`client`) and a gateway's reply to one call at the same block. The first case that
+ * applies decides:
+ *
+ * 1. `skipped` if the node has failed, a trace has timed out, or neither side has the method.
+ * 2. `same` if the replies are equal.
+ * 3. `skipped` if the node does not serve the call, and `refused` if the gateway does not.
+ * 4. `known` if the difference is documented.
+ * 5. `skipped` if the result depends on the moment or the server, unless only the gateway has failed.
+ * 6. `different` otherwise.
+ */
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
-  // Skip the call if the node has failed, or if neither side has the method.
-  const theirs = kindOf(client.error)
-  if ((theirs !== undefined && TRANSIENT.includes(theirs)) || [client, gateway].some(hasTimedOutTrace))
+  const nodeError = kindOf(client.error)
+  if (isAmong(TRANSIENT, nodeError) || [client, gateway].some(hasTimedOutTrace))
     return { kind: 'skipped', reason: CLIENT_FAILED }
-  const ours = kindOf(gateway.error)
-  if (theirs === 'unsupported' && ours === theirs)
+
+  const gatewayError = kindOf(gateway.error)
+  if (nodeError === 'unsupported' && gatewayError === 'unsupported')
     return { kind: 'skipped', reason: 'neither side offers it' }
 
   const { result } = client
@@ -57,20 +67,26 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   if (difference === undefined) return { kind: 'same', ...(isEmpty && { isEmpty }) }
 
   // The replies differ. Check whether one side has not served the call.
-  const isRefusal = (kind: ErrorKind | undefined): boolean => kind !== undefined && REFUSALS.includes(kind)
-  if (theirs !== undefined && PRUNED.includes(theirs))
-    return { kind: 'skipped', reason: 'the node has pruned the data' }
-  if (isRefusal(theirs) || (ours === undefined && UNKNOWN_TRACER.test(client.error?.message ?? '')))
+  if (isAmong(PRUNED, nodeError)) return { kind: 'skipped', reason: 'the node has pruned the data' }
+
+  const onlyNodeLacksTracer = gatewayError === undefined && UNKNOWN_TRACER.test(client.error?.message ?? '')
+  if (isAmong(REFUSALS, nodeError) || onlyNodeLacksTracer)
     return { kind: 'skipped', reason: 'the node does not serve it' }
-  if (gateway.error !== undefined && (isRefusal(ours) || isPolicy(gateway.error, client)))
+  if (gateway.error !== undefined && (isAmong(REFUSALS, gatewayError) || isPolicy(gateway.error, client)))
     return { kind: 'refused', reason: gateway.error.message }
 
   // Check whether the difference is documented or expected.
   const known = knownDifference(call, client, gateway)
   if (known !== undefined) return { kind: 'known', reason: known, ...(isEmpty && { isEmpty }) }
-  if (isUnpinnable(call) && (ours === undefined || theirs !== undefined))
+
+  const onlyGatewayFailed = gatewayError !== undefined && nodeError === undefined
+  if (isUnpinnable(call) && !onlyGatewayFailed)
     return { kind: 'skipped', reason: `${difference.path} differs, but depends on the moment or the server` }
   return { kind: 'different', ...difference }
+}
+
+function isAmong(kinds: readonly ErrorKind[], kind: ErrorKind | undefined): boolean {
+  return kind !== undefined && kinds.includes(kind)
 }
 
 /** Judges like {@link judge}, but accepts that a gateway does not forward scripts or unbounded traces by default. */
@@ -158,6 +174,8 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
   if (name !== undefined) return name
 
   const { error, result } = client
+
+  // Accept that only the node rejects a transaction which it has already received or mined.
   const isResend =
     isSubmission(method) &&
     gateway.error === undefined &&
@@ -177,18 +195,31 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
 
   if (firstDifference(asGeth, gateway) === undefined) return 'dialect'
   if (error === undefined) return ownDetailsOf({ method, params }, asGeth.result, gateway.result)
+  return isSameErrorWithDetails(error, asGeth.error, gateway.error) ? 'dialect' : undefined
+}
 
-  // Accept a gateway's message that contains the node's, because the node's may lack the details that geth
-  // adds. This applies only if the node's error had to be translated, or is *bare*: a rejection with the
+/**
+ * Returns true if a gateway's error is a node's error plus the details that geth adds, as `nonce too low: next
+ * nonce 5, tx nonce 4` is for `nonce too low`.
+ *
+ * @param asGeth the node's error, translated to geth's form
+ */
+function isSameErrorWithDetails(
+  ofNode: RpcError,
+  asGeth: RpcError | undefined,
+  ofGateway: RpcError | undefined,
+): boolean {
+  // The node's error may lack details only if it had to be translated, or is *bare*: a rejection with the
   // gateway's code, and without details after a colon.
   const isBare =
-    kindOf(error) === 'rejected' && !error.message.includes(':') && error.code === gateway.error?.code
-  const isTranslated = asGeth.error !== undefined && firstDifference(asGeth.error, error) !== undefined
-  const message = gateway.error?.message.replace(/: address 0x\w{40} have /, ': have ')
-  const hasDetails =
-    (isTranslated || isBare) && message?.includes(asGeth.error?.message ?? error.message) === true
-  const isSameError = hasDetails && firstDifference(asGeth.error?.data, gateway.error?.data) === undefined
-  return isSameError ? 'dialect' : undefined
+    kindOf(ofNode) === 'rejected' && !ofNode.message.includes(':') && ofNode.code === ofGateway?.code
+  const isTranslated = asGeth !== undefined && firstDifference(asGeth, ofNode) !== undefined
+  if (!isBare && !isTranslated) return false
+
+  // Remove the address that geth inserts in the middle of its error for insufficient funds.
+  const message = ofGateway?.message.replace(/: address 0x\w{40} have /, ': have ')
+  if (!message?.includes(asGeth?.message ?? ofNode.message)) return false
+  return firstDifference(asGeth?.data, ofGateway?.data) === undefined
 }
 
 /**

@@ -250,22 +250,27 @@ function ownJson(json: JsonObject, { unproven, optional, reserved }: Freedom): O
   return {
     json,
     allows(name, changed) {
+      // The node's value for the field, or undefined if the node leaves it out.
       const value = fieldOf(changed, name)
       if (unproven?.includes(name)) return true
-      if (Object.hasOwn(json, name))
-        return value === undefined && (optional?.includes(name) === true || json[name] === null)
-      if (reserved?.includes(name)) return isEmpty(value)
 
+      const isProven = Object.hasOwn(json, name)
+      if (isProven) {
+        const mayBeLeftOut = optional?.includes(name) === true || json[name] === null
+        return value === undefined && mayBeLeftOut
+      }
+
+      // In the remaining cases, the node adds the field.
+      if (reserved?.includes(name)) return isEmpty(value)
       if (isNewName(name)) return true
 
-      // Drover uses this name in another object, or libraries read it as an alias. Require its exact
-      // spelling, and require that an alias has the value of the proven field that it stands for.
-      const spelling = KNOWN_NAMES.get(foldCase(name)) as string
-      const original = ALIASES.get(spelling)?.find((known) => Object.hasOwn(json, known))
-      return (
-        name === spelling &&
-        (original === undefined || unproven?.includes(original) === true || value === json[original])
-      )
+      // Drover uses this name in another object, or libraries read it as an alias. Require its exact spelling.
+      if (name !== KNOWN_NAMES.get(foldCase(name))) return false
+
+      // An alias of a proven field, such as `data` for `input`, must have that field's value.
+      const original = ALIASES.get(name)?.find((known) => Object.hasOwn(json, known))
+      if (original === undefined || unproven?.includes(original)) return true
+      return value === json[original]
     },
   }
 }
@@ -341,18 +346,23 @@ function withMovableFields(header: Header, { json, allows }: OwnJson): OwnJson {
     allows(name, changed) {
       if (!MOVABLE.includes(name)) return allows(name, changed)
 
+      // Allow a null for a field that Drover's JSON lacks.
       const value = fieldOf(changed, name)
       if (value === null && json[name] === undefined) return true
 
+      // Reject a value that is not in the header's RLP.
       const items = movableItems(header)
       if (value !== undefined && !items.includes(itemOf(value))) return false
+
       // Allow the change if Drover's own value is not in the RLP, and so was not decoded from it.
       if (header.hasUnknownFields && !items.includes(itemOf(json[name]))) return true
 
+      // The node contradicts Drover's decoding. That needs a sign that the chain has another header layout.
       const lacksKnownField = MOVABLE.some(
         (known) => json[known] !== undefined && changed[known] === undefined,
       )
-      return (header.hasUnknownFields === true || lacksKnownField) && accountsFor(items, { json, changed })
+      const mayHaveOtherLayout = header.hasUnknownFields === true || lacksKnownField
+      return mayHaveOtherLayout && accountsFor(items, { json, changed })
     },
   }
 }

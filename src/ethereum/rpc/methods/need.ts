@@ -85,11 +85,14 @@ export function needOf(
   const list = params ?? []
   const blocks = Array.isArray(list) ? blockParams.flatMap((one) => select(one, list[one.index], chain)) : []
 
+  // A call that selects no block may read any, unless it is only about the server, as `net_version` is.
   const hasUnresolvedBlock = blocks.some((one) => (one.number ?? one.named) === undefined)
-  const isOpen =
-    hasTrait(method, 'readsHead') || (blocks.length === 0 ? data !== 'server' : hasUnresolvedBlock)
+  const mayReadAnyBlock = blocks.length === 0 ? data !== 'server' : hasUnresolvedBlock
+  const isOpen = hasTrait(method, 'readsHead') || mayReadAnyBlock
+
   // If it is unknown which parameter selects the block, search all of them for `pending`, which has no other use.
   const selectors = blocks.length > 0 ? blocks.map(({ value }) => value) : list
+  // A range or a single hash describes the call only if it reads nothing outside `blocks`.
   const first = isOpen ? undefined : blocks[0]
 
   return {
@@ -136,7 +139,8 @@ export function queriedRange(call: Call, head: NonNullable<KnownChain['head']>):
   const { blocks, named } = needOf(call, { head })
   const ends = blocks.filter(({ param }) => param.field !== 'blockHash')
   const lacksStart = ends[0]?.param.field === 'toBlock'
-  if (named !== undefined || (ends.length < 2 && !lacksStart)) return { from: 0, to: 0 }
+  const hasRange = ends.length >= 2 || lacksStart
+  if (named !== undefined || !hasRange) return { from: 0, to: 0 }
 
   const numbers = ends.map(numberOf)
   const [from = 0, to = head.head.number] = lacksStart ? [0, ...numbers] : numbers
@@ -151,6 +155,7 @@ export function withoutTags(params: unknown, { blocks }: Need): unknown {
     const value = quantityText(number)
     if (!isNested(param, given)) return withParam(list, param.index, value)
 
+    // Replace every spelling of the field, such as `ToBlock` for `toBlock`, with one that has the number.
     const { field = 'blockNumber' } = param
     const names = fieldNames(field)
     const others = Object.entries(given ?? {}).filter(([key]) => nameOf(names, key) === undefined)
@@ -165,6 +170,7 @@ export function withParam(params: unknown, index: number, value: unknown): unkno
   return Array.from({ length }, (_, i) => (i === index ? value : (list[i] ?? null)))
 }
 
+/** Returns the range that spans these blocks, or undefined if the number of one is unknown. */
 function rangeOf(blocks: readonly SelectedBlock[]): BlockRange | undefined {
   const numbers = blocks.flatMap(({ number }) => number ?? [])
   if (numbers.length < blocks.length) return undefined
@@ -177,30 +183,47 @@ function rangeOf(blocks: readonly SelectedBlock[]): BlockRange | undefined {
  * block out and it has no default.
  */
 function select(param: BlockParam, given: unknown, chain: KnownChain): SelectedBlock | [] {
-  const { field, fallback } = param
-  if (!isNested(param, given)) {
-    const value = given ?? fallback
-    if (value === undefined || (field !== undefined && Array.isArray(value))) return []
-    return resolve(param, value, chain)
-  }
+  if (isNested(param, given)) return selectInObject(param, given, chain)
 
-  // Find the fields that select the block, under any spelling.
+  const value = given ?? param.fallback
+  const isListInPlaceOfObject = param.field !== undefined && Array.isArray(value)
+  if (value === undefined || isListInPlaceOfObject) return []
+  return resolve(param, value, chain)
+}
+
+/**
+ * Like {@link select}, for a block in a field of an object, as in `{ "toBlock": "0x10" }`. If nodes may
+ * disagree about which block the object selects, the result is unresolved: it has no number and no hash.
+ */
+function selectInObject(param: BlockParam, given: unknown, chain: KnownChain): SelectedBlock | [] {
+  const { field, fallback } = param
+
+  // Find the fields that select the block, under any spelling. A null under the exact name counts as absent.
   const names = fieldNames(field ?? 'blockNumber', 'blockHash')
   const entries = Object.entries(given ?? {}).filter(
     ([key, value]) => nameOf(names, key) && (value !== null || nameOf(names, key) !== key),
   )
-  const [key, value = fallback] = entries[0] ?? []
+  const [spelling, value = fallback] = entries[0] ?? []
   if (value === undefined) return []
-  const block = resolve(param, value, chain)
-  const name = key && nameOf(names, key)
 
-  // Leave the block unresolved if execution clients may disagree about it. They differ in three ways: in
-  // which of several values counts, in whether `blockHash` may replace a field such as `blockNumber` of
-  // `eth_callMany`, and in whether they read `ToBlock` as `toBlock`. The spelling does not matter for a tag,
-  // because `withoutTags` rewrites it under the right name.
-  const isInContext = name === 'blockHash' && field !== undefined && field !== name && !FILTER_END.test(field)
-  const isAmbiguous = block.isTag ? name === 'blockHash' && field !== name : name !== key
-  return entries.length > 1 || isInContext || isAmbiguous ? { param, value: given } : block
+  const block = resolve(param, value, chain)
+  const name = spelling && nameOf(names, spelling)
+
+  // Nodes differ in which of several values counts.
+  if (entries.length > 1) return { param, value: given }
+
+  // Nodes accept `blockHash` in place of another field in an EIP-1898 object or a filter, but differ in other
+  // objects, such as the context of `eth_callMany`. A tag is not a valid hash anywhere.
+  if (name === 'blockHash' && field !== 'blockHash') {
+    const acceptsHash = field === undefined || FILTER_END.test(field)
+    if (!acceptsHash || block.isTag) return { param, value: given }
+  }
+
+  // Nodes differ in whether they read `ToBlock` as `toBlock`. That does not matter for a tag, because
+  // `withoutTags` rewrites it under the exact name.
+  if (spelling !== name && !block.isTag) return { param, value: given }
+
+  return block
 }
 
 /**

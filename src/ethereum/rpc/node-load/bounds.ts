@@ -31,7 +31,7 @@ export type Bound =
 
 const BOUNDED: Bound = { kind: 'bounded' }
 const unbounded = (what: string): Bound => ({ kind: 'unbounded', what })
-const untilRun = (what: string): Bound => ({ kind: 'unbounded', what, needsRun: true })
+const unboundedUntilRun = (what: string): Bound => ({ kind: 'unbounded', what, needsRun: true })
 /**
  * The longest `tracerConfig` of a built-in tracer. It is enough for `erc7562Tracer` to ignore every opcode.
  */
@@ -101,7 +101,7 @@ const CHECKS = {
   unbounded({ method, params }) {
     const what = `the time and output of ${method}`
     const tracesFrames = /^trace_call(Many)?$/.test(method) && !/vmTrace/i.test(JSON.stringify(params))
-    return tracesFrames ? untilRun(what) : unbounded(what)
+    return tracesFrames ? unboundedUntilRun(what) : unbounded(what)
   },
 } satisfies Record<Workload, Check>
 
@@ -145,36 +145,40 @@ export function withStructLogLimit(call: NodeCall, bytesMax: number): unknown[] 
  * tracer is bounded for mined transactions. For pending ones, its output must grow at most linearly with the
  * gas, and for a caller's own call, the most output that its gas allows must fit the size limit of a trace.
  *
- * @param code what is traced: mined transactions, pending ones, or a caller's own call with at most this much gas
+ * @param traced mined transactions, pending ones, or a caller's own call with at most this much gas
  */
-function traceBound(call: NodeCall, code: 'mined' | 'pending' | { readonly gas: number }): Bound {
+function traceBound(call: NodeCall, traced: 'mined' | 'pending' | { readonly gas: number }): Bound {
   const options = traceOptionsOf(call)
   if (options === undefined || typeof (options.tracer ?? '') !== 'string')
     return unbounded('a trace with options in this form')
 
+  // Without a tracer, a node uses the struct logger.
   if (options.tracer === undefined) {
-    if (code === 'pending') return unbounded('the struct logs of pending transactions')
+    if (traced === 'pending') return unbounded('the struct logs of pending transactions')
     return { kind: 'structLogs', of: /^debug_trace(Bad)?Block/.test(call.method) ? 'block' : 'transaction' }
   }
 
-  // Refuse a tracer that occurs twice, which includes a nested muxTracer, because geth copies the configuration and the
-  // results at each level.
+  // Refuse a tracer that occurs twice inside a muxTracer, which runs several tracers at once, because geth
+  // copies the configuration and the results at each level.
   const tracers = tracersIn(options).slice(options.tracer === 'muxTracer' ? 1 : 0)
   if (new Set(tracers.map(({ tracer }) => tracer)).size < tracers.length)
     return unbounded('the output of a muxTracer that repeats a tracer')
+
   const isBuiltIn = tracers.every(({ tracer }) => Object.hasOwn(BYTES_PER_GAS, tracer as string))
   if (isBuiltIn && JSON.stringify(options.tracerConfig ?? null).length > CONFIG_CHARACTERS_MAX)
     return unbounded('the time to read so long a tracerConfig for each transaction')
   if (tracers.some(hasVmTrace)) return unbounded('the output of vmTrace')
 
   // Estimate the size of the output from the gas.
-  const rate = tracers.reduce((sum, one) => sum + bytesPerGasOf(one), 0)
-  if (code === 'mined' || rate === 0) return BOUNDED
-  const fits = code === 'pending' ? rate < Infinity : rate * code.gas <= nodeLimits.nodeTraceBytesMax.value
-  if (fits) return BOUNDED
+  const bytesPerGas = tracers.reduce((sum, one) => sum + bytesPerGasOf(one), 0)
+  if (traced === 'mined' || bytesPerGas === 0) return BOUNDED
 
   const what = "this tracer's output for a transaction that is not mined"
-  return code !== 'pending' && isBuiltIn ? untilRun(what) : unbounded(what)
+  if (traced === 'pending') return bytesPerGas < Infinity ? BOUNDED : unbounded(what)
+  if (bytesPerGas * traced.gas <= nodeLimits.nodeTraceBytesMax.value) return BOUNDED
+
+  // The estimate is a worst case. For a built-in tracer, a replica can run the call to find the real size.
+  return isBuiltIn ? unboundedUntilRun(what) : unbounded(what)
 }
 
 /** Lists a tracer, and those at any depth of a `muxTracer`. */

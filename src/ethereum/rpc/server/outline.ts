@@ -30,46 +30,62 @@ for (const open of '[{') CLASS[open.charCodeAt(0)] = OPENING
 for (const close of ']}') CLASS[close.charCodeAt(0)] = CLOSING
 CLASS[','.charCodeAt(0)] = COMMA
 
-/** Scans a body, and returns whether it is a single call or a batch, or else why it must be rejected. */
+/**
+ * Scans a body, and returns whether it is a single call or a batch, or else why it must be rejected. The
+ * number of values is estimated as that of the opening brackets and commas.
+ */
 export function outline(text: string, limits: OutlineLimits): Outline {
   let i = skipSpace(text, 0)
-  const batch = text[i] === '['
+  const isBatch = text[i] === '['
   const ranges: [number, number][] = []
   let depth = 0
   let values = 0
-  let from = i + 1
+  let elementStart = i + 1
   const hasEscapes = text.includes('\\')
 
   for (; i < text.length; i++) {
     const kind = CLASS[text.charCodeAt(i)] ?? OTHER
     if (kind === OTHER) continue
+
+    // Skip a string, because the brackets and commas in it are only text.
     if (kind === QUOTE) {
       const end = hasEscapes ? endOfString(text, i) : text.indexOf('"', i + 1)
       i = end < 0 ? text.length : end
       continue
     }
 
-    // Count a value for each opening bracket and each comma, and track the depth.
-    if (kind !== CLOSING && ++values > limits.valuesMax) return { kind: 'tooManyValues' }
     if (kind === OPENING) {
+      if (++values > limits.valuesMax) return { kind: 'tooManyValues' }
       if (++depth > limits.depthMax) return { kind: 'tooDeep' }
       continue
     }
-    if (kind === COMMA && (!batch || depth > 1)) continue
-    if (kind === CLOSING && --depth > 0) continue
 
-    // This character ends an element of the batch, or the whole body. Check the closing bracket of a batch here,
-    // because JSON.parse validates only the elements.
-    if (depth < 0 || (batch && kind === CLOSING && text[i] !== ']')) return { kind: 'malformed' }
-    if (batch) {
+    if (kind === COMMA) {
+      if (++values > limits.valuesMax) return { kind: 'tooManyValues' }
+      if (!isBatch || depth > 1) continue
+
+      // This comma ends an element of the batch.
       if (ranges.length === limits.elementsMax) return { kind: 'tooManyElements', ranges }
-      ranges.push([from, i])
-      from = i + 1
+      ranges.push([elementStart, i])
+      elementStart = i + 1
+      continue
     }
-    if (kind === CLOSING) {
-      if (skipSpace(text, i + 1) < text.length) return { kind: 'malformed' }
-      return batch ? { kind: 'batch', ranges } : { kind: 'single' }
+
+    // The character is a closing bracket. The outermost one ends the body.
+    depth--
+    if (depth > 0) continue
+    if (depth < 0) return { kind: 'malformed' }
+
+    if (isBatch) {
+      // Check the kind of bracket here, because JSON.parse validates only the elements.
+      if (text[i] !== ']') return { kind: 'malformed' }
+      if (ranges.length === limits.elementsMax) return { kind: 'tooManyElements', ranges }
+      ranges.push([elementStart, i])
     }
+
+    const hasTrailingText = skipSpace(text, i + 1) < text.length
+    if (hasTrailingText) return { kind: 'malformed' }
+    return isBatch ? { kind: 'batch', ranges } : { kind: 'single' }
   }
 
   return { kind: 'malformed' }

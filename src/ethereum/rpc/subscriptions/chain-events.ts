@@ -75,7 +75,10 @@ type ResumeOutcome = 'resumed' | 'later' | 'unknown'
 interface Resumption {
   readonly filter: SubscriptionFilter
   readonly cursor: Cursor
-  /** `onWait` reports the subscription as resumed, although its replay has not ended. */
+  /**
+   * The replay calls `onWait` if it takes long or has to wait. `resume` then resolves with `resumed` at once,
+   * so that the caller gets its response, and the replay continues.
+   */
   readonly consumer: Consumer & { readonly onWait: () => void }
 }
 
@@ -170,7 +173,7 @@ class EventSystem implements ChainEvents {
 
   readonly #consumers = new Map<string, Entry>()
   /** The last head that has been taken from the inbox. */
-  #last: ServedPosition | undefined
+  #processedHead: ServedPosition | undefined
   /**
    * The recent node heads by hash. Node heads share one feed position, and are ordered by a counter, their
    * `step`. A cursor does not record it, so this cache is the only way to order such cursors after a reorg to
@@ -179,15 +182,15 @@ class EventSystem implements ChainEvents {
   readonly #nodeHeads = new LRUCache<string, ServedPosition>({
     max: subscriptionLimits.replayBlocksMax.value,
   })
-  /** The served head. `#last` trails it while inputs wait. */
-  #newest: HeadContext | undefined
+  /** The served head. `#processedHead` trails it while inputs wait. */
+  #servedHead: HeadContext | undefined
   #inbox: Input[] = []
   /** True while headers are read to find the path between two heads. The inbox waits meanwhile. */
-  #isFinding = false
+  #isFindingPath = false
   /** The head's number when fresh cursors were last sent. */
   #renewedAtNumber = Number.NEGATIVE_INFINITY
 
-  readonly #resuming = new Semaphore(RESUMING_MAX, { fairShare: true })
+  readonly #replayPermits = new Semaphore(RESUMING_MAX, { fairShare: true })
   /** The owner of each replay that was reported as resumed before it ended. */
   readonly #pausedReplays = new Map<string, Consumer['owner']>()
   /** Ends the wait of each consumer that is queued for a replay. */
@@ -267,21 +270,21 @@ class EventSystem implements ChainEvents {
   }
 
   #processInbox(): void {
-    while (!this.#isFinding) {
+    while (!this.#isFindingPath) {
       const next = this.#inbox.shift()
       if (next === undefined) return
 
       if ('kind' in next) {
         this.#dispatch(next)
-        if (next.kind === 'opened') next.onStart?.(this.#last)
+        if (next.kind === 'opened') next.onStart?.(this.#processedHead)
       } else this.#moveTo(next)
     }
   }
 
   /** Passes the move to a served head to the state machine. If its path is unknown, pauses the inbox to find it. */
   #moveTo(next: ServedPosition): void {
-    const from = this.#last
-    this.#last = next
+    const from = this.#processedHead
+    this.#processedHead = next
     if (isNodeHead(next)) this.#nodeHeads.set(next.head.hash, next)
     if (from === undefined) return this.#renewCursors()
     if (this.#consumers.size === 0) return
@@ -289,12 +292,12 @@ class EventSystem implements ChainEvents {
     const known = this.#paths.findCached(from, next)
     if (known !== undefined) return this.#dispatch({ kind: 'moved', ...known })
 
-    this.#isFinding = true
+    this.#isFindingPath = true
     this.#scope.spawn('find the path between two heads', async (signal) => {
       const found = await this.#paths.find(from, next, this.#liveBlocks)
       signal.throwIfAborted()
       this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
-      this.#isFinding = false
+      this.#isFindingPath = false
       this.#processInbox()
     })
   }
@@ -308,18 +311,18 @@ class EventSystem implements ChainEvents {
   }
 
   served(head: HeadContext): void {
-    this.#newest = head
+    this.#servedHead = head
     this.stateChanges.served(servedPositionOf(head))
     this.#inbox.push(servedPositionOf(head))
     this.#processInbox()
   }
 
   headNumber(): number {
-    return this.#last?.head.number ?? 0
+    return this.#processedHead?.head.number ?? 0
   }
 
   finalized(): BlockRef | undefined {
-    return this.#newest?.finalized
+    return this.#servedHead?.finalized
   }
 
   findMove(from: ServedPosition, to: ServedPosition): Promise<ServedMove | undefined> {
@@ -344,53 +347,71 @@ class EventSystem implements ChainEvents {
     return outcome.promise
   }
 
+  /**
+   * Takes a permit, registers the consumer and replays the events that it has missed. Returns `resumed` if the
+   * replay is complete. Otherwise returns `later` if the cause may pass (the cursor is ahead of this process,
+   * the process is stopping, or a member has not responded), and `unknown` if it will not.
+   */
   async #resume(
     id: string,
     { filter, cursor, consumer }: Resumption,
     signal: AbortSignal,
   ): Promise<ResumeOutcome> {
-    if (!this.#resuming.tryAcquire(consumer.callerKey)) {
-      const isAhead = this.#last === undefined || this.#isAhead(cursor, this.#last)
-      if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
+    // If no permit is free, wait for one, unless the cursor cannot be served yet anyway.
+    if (!this.#replayPermits.tryAcquire(consumer.callerKey)) {
+      if (this.#processedHead === undefined || this.#isAhead(cursor, this.#processedHead)) return 'later'
+
+      const hasPermit = await this.#waitToResume(id, consumer, signal)
+      if (!hasPermit) return 'later'
     }
 
-    // Register first, so that no event is missed. Live events wait until the replay has ended.
-    const replayed = Promise.withResolvers<void>()
-    let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
-    const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
-    const now = await orAborted(registered, signal)
+    // Register first, so that no event is missed. Until the replay has ended, `notifyLive` only waits, and then
+    // calls the function that has replaced it below.
+    const replayEnded = Promise.withResolvers<void>()
+    let notifyLive: Consumer['notify'] = (...event) => replayEnded.promise.then(() => notifyLive(...event))
+    const registered = this.#register(id, filter, {
+      ...consumer,
+      notify: (result, at) => notifyLive(result, at),
+    })
+    const liveStart = await orAborted(registered, signal)
 
-    // Replay up to the head at which the live events begin.
-    const isEarly = now === undefined || this.#isAhead(cursor, now)
-    const unanswered = this.#blocks.unanswered()
+    // Replay up to the head after which the live events begin.
+    const isCursorAhead = liveStart === undefined || this.#isAhead(cursor, liveStart)
+    const unansweredBefore = this.#blocks.unanswered()
     const isReplayed =
-      !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
-    this.#resuming.release(consumer.callerKey)
+      !isCursorAhead &&
+      (await orAborted(this.#replay(id, { filter, cursor, until: liveStart }, consumer), signal))
+    this.#replayPermits.release(consumer.callerKey)
 
-    // If the replay has failed after it was reported as resumed, only `onLost` can still inform the consumer.
-    const hasWaited = this.#pausedReplays.delete(id)
-    if (!isReplayed && hasWaited && this.#consumers.has(id) && !signal.aborted) consumer.onLost('unreadable')
-    if (!isReplayed) this.close(id)
+    const wasReportedAsResumed = this.#pausedReplays.delete(id)
+    if (!isReplayed) {
+      // If `resume` has already resolved, only `onLost` can still inform the consumer.
+      if (wasReportedAsResumed && this.#consumers.has(id) && !signal.aborted) consumer.onLost('unreadable')
+      this.close(id)
+    }
 
-    live = this.#consumers.has(id) ? consumer.notify : () => undefined
-    replayed.resolve()
+    // Release the live events that have waited, or drop them if the consumer is closed.
+    notifyLive = this.#consumers.has(id) ? consumer.notify : () => undefined
+    replayEnded.resolve()
 
     if (isReplayed) return 'resumed'
-    const maySucceedLater = isEarly || signal.aborted || this.#blocks.unanswered() > unanswered
+    const maySucceedLater = isCursorAhead || signal.aborted || this.#blocks.unanswered() > unansweredBefore
     return maySucceedLater ? 'later' : 'unknown'
   }
 
-  /**
-   * Returns true if a cursor is from a later head than `served`. It never is if the finalized block has
-   * reached the cursor's heads. Two node heads are compared by their `step` if this process has served both.
-   * Otherwise the feed position decides, and then the block number.
-   */
-  #isAhead(cursor: Cursor, served: ServedPosition): boolean {
-    const newest = this.#newest
-    if (newest?.head.hash === served.head.hash && isFinalizedPast(cursor, newest.finalized)) return false
+  /** Returns true if a cursor is from a later head than `head`, as one from a faster gateway may be. */
+  #isAhead(cursor: Cursor, head: ServedPosition): boolean {
+    // A cursor whose heads the finalized block has reached is in the past, whatever its feed position. The
+    // finalized block is known only for the served head.
+    const served = this.#servedHead
+    if (served?.head.hash === head.head.hash && isFinalizedPast(cursor, served.finalized)) return false
 
-    const own = isNodeHead(served) ? this.#nodeHeads.peek(cursor.to.head.hash) : undefined
-    return own === undefined ? isAheadOf(served, cursor) : compareHeads(own, served) > 0
+    // Node heads share one feed position, so compare two by their `step`, if this process has served both.
+    const cursorHead = isNodeHead(head) ? this.#nodeHeads.peek(cursor.to.head.hash) : undefined
+    if (cursorHead !== undefined) return compareHeads(cursorHead, head) > 0
+
+    // Otherwise the feed position decides, and then the block number.
+    return isAheadOf(head, cursor)
   }
 
   /** Waits for a permit to replay. Returns false if the consumer is closed first. */
@@ -406,14 +427,14 @@ class EventSystem implements ChainEvents {
     const closed = new AbortController()
     this.#queuedResumes.set(id, closed)
     const outcome = await orAborted(
-      this.#resuming.acquire({ caller: callerKey, signal: closed.signal }),
+      this.#replayPermits.acquire({ caller: callerKey, signal: closed.signal }),
       signal,
     )
     responseTimer.cancel()
     this.#queuedResumes.delete(id)
 
     if (outcome === 'acquired' && !closed.signal.aborted) return true
-    if (outcome === 'acquired') this.#resuming.release(callerKey)
+    if (outcome === 'acquired') this.#replayPermits.release(callerKey)
     this.#pausedReplays.delete(id)
     return false
   }
@@ -491,11 +512,11 @@ class EventSystem implements ChainEvents {
    * must not overtake an event.
    */
   #renewCursors(): void {
-    if (this.#last === undefined || this.#isFinding || this.#inbox.length > 0) return
-    if (this.#last.head.number < this.#renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
+    if (this.#processedHead === undefined || this.#isFindingPath || this.#inbox.length > 0) return
+    if (this.#processedHead.head.number < this.#renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
 
-    this.#renewedAtNumber = this.#last.head.number
+    this.#renewedAtNumber = this.#processedHead.head.number
     const recipients = [...this.#consumers.values()].filter(({ wantsCursors }) => wantsCursors)
-    this.#broadcast.publish(recipients, [{ result: NO_EVENT, at: cursorAt(this.#last) }])
+    this.#broadcast.publish(recipients, [{ result: NO_EVENT, at: cursorAt(this.#processedHead) }])
   }
 }

@@ -62,11 +62,15 @@ export function createBlockReader(
 ): BlockReader {
   let unanswered = 0
 
+  /**
+   * Calls a method for a block until a member returns a result. Returns undefined after `ABSENT_MAX` null
+   * results, at the time limit, or on abort.
+   */
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
     const bodyWith = (param: unknown) =>
       utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))
     let body = bodyWith(block)
-    let isCommittedOnly = method !== 'eth_getBlockReceipts'
+    let mayAskForCommitted = method === 'eth_getBlockReceipts'
     const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
     let absent = 0
     let backoffMs = BACKOFF_MS_MIN
@@ -78,9 +82,9 @@ export function createBlockReader(
 
       // A replica forwards the call if the node lists receipts that the block's receipts root does not commit
       // to, because replicas lack those. In that case, request only the committed ones.
-      if (!isCommittedOnly && item?.kind === 'forward' && item.reason === 'client_only') {
+      if (mayAskForCommitted && item?.kind === 'forward' && item.reason === 'client_only') {
         body = bodyWith({ blockHash: block, committedOnly: true })
-        isCommittedOnly = true
+        mayAskForCommitted = false
         continue
       }
 
@@ -94,7 +98,8 @@ export function createBlockReader(
       await clock.sleep(backoffMs, signal).catch(() => {}) // on abort, the loop condition ends the read
     }
 
-    if (absent < ABSENT_MAX || hasOutage?.()) unanswered++
+    const mayStillExist = absent < ABSENT_MAX || hasOutage?.()
+    if (mayStillExist) unanswered++
     return undefined
   }
 

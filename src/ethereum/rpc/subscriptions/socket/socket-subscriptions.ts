@@ -146,6 +146,12 @@ export class SocketSubscriptions {
     for (const id of [...this.#open.keys()]) this.#end(id)
   }
 
+  /**
+   * Opens a subscription in one of four ways: `#relay` for a kind that only a node has, `#traceChain` for traces,
+   * `#resume` if the caller has given a cursor, and `#start` otherwise.
+   *
+   * @throws RpcFailure if the request is invalid, over a limit, or cannot be served now
+   */
   async #subscribe({ method, params: given, requestText }: Call): Promise<SubscriptionResult> {
     const { pending, clientSubscriptions, forwardLists, canStart, gate, events } = this.#deps
     let callBytes = requestText.length // retaining the text itself would keep its whole message in memory
@@ -179,6 +185,7 @@ export class SocketSubscriptions {
     const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
 
+    // Open the subscription, and record how to end it. One with a cursor is opened by `#resume` below.
     const wantsWaiting = request.kind === 'stateChanges' && request.wantsWaiting
     const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined, wantsWaiting })
     const source = request.kind === 'stateChanges' ? events.stateChanges : events
@@ -189,7 +196,8 @@ export class SocketSubscriptions {
     })
 
     if (resumeAfter !== undefined) await this.#resume(id, request as ResumableRequest, consumer, resumeAfter)
-    // Wait, so that the caller is notified of the next transaction that it sends.
+    // Wait until the source of pending transactions is active, so that the caller is notified of the next
+    // transaction that it sends.
     if (request.kind === 'newPendingTransactions') await pending?.whenActive()
     return { result: JSON.stringify(id), newId: id }
   }
@@ -205,6 +213,7 @@ export class SocketSubscriptions {
     return id
   }
 
+  /** Opens a subscription at a node, and relays its notifications. */
   async #relay(
     source: ClientSubscriptions,
     params: readonly unknown[],
@@ -233,6 +242,7 @@ export class SocketSubscriptions {
    */
   #checkLimits(request: SubscriptionRequest | TraceChainRequest, cursor: Cursor | undefined): void {
     const blocksMax = this.#deps.rangeBlocks?.() ?? 0
+    // Without a cursor no block is replayed, so the count below is negative and never exceeds the limit.
     const from = cursor === undefined ? Infinity : oldestBlockOf(cursor)
     if (request.kind !== 'newHeads' && exceeds(this.#deps.events.headNumber() - from, blocksMax))
       throw tooManyBlocks(blocksMax, from + 1)
@@ -248,13 +258,16 @@ export class SocketSubscriptions {
   #createConsumer(id: string, { wantsCursors = false, wantsWaiting = false } = {}): SocketConsumer {
     const { gate, send, onLost } = this.#deps
     // Copy the bytes, because V8 keeps so short a copy on its heap, which halves the memory that it takes.
-    const own = utf8(`${id}","result":`).slice()
+    const idBytes = utf8(`${id}","result":`).slice()
     let mayBeHeld = true
 
     const notify = (result: Uint8Array, at?: Cursor): Backpressure => {
-      const after = !wantsCursors || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
+      const ending = wantsCursors && at !== undefined ? `,"cursor":"${cursorText(at)}"}}` : END
+      // `NO_EVENT` carries only a fresh cursor, which has a notification method of its own.
       const notification =
-        result === NO_EVENT ? [startOf('drover_cursor', id), after] : [START, own, result, after]
+        result === NO_EVENT ? [startOf('drover_cursor', id), ending] : [START, idBytes, result, ending]
+
+      // A subscription that has been released is never held again, so skip the lookup from then on.
       mayBeHeld &&= this.#held.has(id)
       return mayBeHeld ? this.#held.add(id, notification) : send(notification)
     }
@@ -324,6 +337,7 @@ export class SocketSubscriptions {
     return () => events.close(id)
   }
 
+  /** Starts a subscription after a cursor. If that fails, ends it and throws RpcFailure. */
   async #resume(
     id: string,
     request: ResumableRequest,
