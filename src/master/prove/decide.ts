@@ -99,24 +99,36 @@ export function decide(now: Situation): Step {
   const next = now.provers.find((prover) => applies(prover, now))
   if (brief !== undefined && next?.basis !== 'replica') return { kind: 'wait', error: brief, isStop: false }
 
-  // Prove the contents first if the next prover relies on them, or if they could correct a failed execution.
-  const needsContents = !now.isTrusted || next?.basis === 'changes' || mayBeWrongResponse(execution)
+  // Prove the contents first if the next prover relies on them. Do so too if execution may have failed on a
+  // wrong body or wrong receipts from the node, which that proof would reveal.
+  const reliesOnContents = !now.isTrusted || next?.basis === 'changes'
+  const needsContents = reliesOnContents || mayBeWrongResponse(execution)
   if (needsContents && now.contents === undefined) return { kind: 'proveContents' }
 
   return next === undefined ? giveUp(execution, now) : { kind: 'try', prover: next }
 }
 
-/** Returns the failure that best explains why the block has not been executed, or undefined if nothing was tried. */
+/**
+ * Returns the failure that best explains why the block has not been executed, or undefined if nothing was
+ * tried. That is the last attempt's failure, unless the node lacks the state to execute the block on. The block
+ * then depends on the local store, so the store's failure is returned if the block has failed there, or should
+ * wait for the store to become ready.
+ */
 export function executionOf({ attempts, node, store }: Situation): Failure | undefined {
   const last = attempts.findLast(isExecution)
-  const isUnserved = last?.kind === 'unavailable' && last.prover.basis === 'node' && !node.servesState
-  if (last?.kind !== 'pruned' && !isUnserved) return last
+  const isStatePruned = last?.kind === 'pruned'
+  const nodeServesNoState = last?.kind === 'unavailable' && last.prover.basis === 'node' && !node.servesState
+  if (!isStatePruned && !nodeServesNoState) return last
 
-  // The node has no state for the block, so the local store matters more. If the block has failed on the
-  // store, return that failure. Otherwise let the block wait for the store in two cases: the node serves no
-  // state at all and the store is verified, or the node has pruned this state and the wait has not timed out.
-  const isAwaited = isUnserved ? store?.isProven : store?.isOverdue === false
-  return attempts.find(isStoreMismatch) ?? (isAwaited ? store?.failure : last)
+  const storeMismatch = attempts.find(isStoreMismatch)
+  if (storeMismatch !== undefined) return storeMismatch
+  if (store === undefined) return last
+
+  // If the node serves no state at all, wait only for a verified store, because filling one takes too long.
+  if (nodeServesNoState) return store.isProven ? store.failure : last
+
+  // The node has pruned this block's state. Wait for the store until `--state-timeout`, to avoid a gap.
+  return store.isOverdue ? last : store.failure
 }
 
 /** Returns whether a prover is worth trying after the attempts so far. Each prover is tried only once. */
@@ -124,9 +136,14 @@ function applies(prover: Prover, now: Situation): boolean {
   const { attempts, contents, isTrusted, store } = now
   if (attempts.some((tried) => tried.prover === prover)) return false
 
-  // A change source needs provable contents. Under trusted rules, a block with pruned state is left to gap handling.
-  if (prover.basis === 'changes')
-    return contents !== 'unproven' && !(isTrusted && executionOf(now)?.kind === 'pruned')
+  // A change source needs provable contents. It is not used for a block with trusted rules whose state is
+  // pruned, because `giveUp` reports that block as a gap.
+  if (prover.basis === 'changes') {
+    if (contents === 'unproven') return false
+    return !isTrusted || executionOf(now)?.kind !== 'pruned'
+  }
+
+  // Never execute unproven contents under untrusted rules.
   if (contents === 'unproven' && !isTrusted) return false
 
   const last = attempts.findLast(isExecution)
@@ -142,21 +159,22 @@ function applies(prover: Prover, now: Situation): boolean {
       // the store, and a witness costs the node an execution.
       return isStoreMismatch(last) && isTrusted
 
-    case 'replica':
-      // Use a replica only if the node has pruned the state, and only if no verified local store is about to
-      // catch up.
-      return (
-        isTrusted &&
-        last?.kind === 'pruned' &&
-        !attempts.some(isStoreMismatch) &&
-        (!store?.isProven || store.isOverdue)
-      )
+    case 'replica': {
+      // Use a replica's state only under trusted rules, and only if the node has pruned its own.
+      if (!isTrusted || last?.kind !== 'pruned') return false
+      // No root checks a replica's state, so it must not overrule a failure on the local store.
+      if (attempts.some(isStoreMismatch)) return false
+
+      const isStoreCatchingUp = store?.isProven === true && !store.isOverdue
+      return !isStoreCatchingUp
+    }
   }
 }
 
 /**
  * Returns the error that has prevented execution if the block should wait for it to pass, and not be
- * published without rules yet.
+ * published without rules yet. A block waits through an outage of any length, and through any other refusal
+ * for `REFUSAL_TIMEOUT_MS`. It does not wait under untrusted rules, or after an undecodable response.
  */
 function briefRefusal(execution: Failure | undefined, now: Situation): Fault | undefined {
   const error = execution?.error
@@ -174,8 +192,9 @@ function giveUp(execution: Failure | undefined, now: Situation): Step {
 
   const { error, rejection } = execution ?? {}
   if (error !== undefined && mayRecover(error, now)) {
-    const isStop = !WAITS_FOR_STATE.includes(error.code) || now.refusedMs >= STATE_WAIT_MS
-    return { kind: 'wait', error, isStop }
+    // Report the wait to operators at once, unless it is for a store or a replica, which get time to start.
+    const isWithinGracePeriod = WAITS_FOR_STATE.includes(error.code) && now.refusedMs < STATE_WAIT_MS
+    return { kind: 'wait', error, isStop: !isWithinGracePeriod }
   }
 
   // Stop. A block that has failed under trusted rules may later be skipped as a gap only if the failure is

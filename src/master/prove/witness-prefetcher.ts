@@ -65,11 +65,11 @@ export class WitnessPrefetcher {
   readonly #changed = createNotify()
 
   /** The witnesses that are on disk. */
-  readonly #kept = new Map<BlockHash, { readonly number: number; readonly spool: Spool }>()
+  readonly #onDisk = new Map<BlockHash, { readonly number: number; readonly spool: Spool }>()
   /** The witness that is in flight, or that waits for disk space. */
   #pending: { readonly block: BlockRef; readonly outcome: Promise<WitnessOutcome> } | undefined
   /** The last block that needs no further request. Prefetching continues with its child. */
-  #last: BlockRef | undefined
+  #lastHandled: BlockRef | undefined
 
   /** The blocks whose witnesses the prover has requested most recently. */
   #requested: BlockHash[] = []
@@ -96,6 +96,8 @@ export class WitnessPrefetcher {
     this.#proverRequests++
     await this.#pending?.outcome.catch(() => {}) // `run` logs the error
     const outcome = await request().finally(() => this.#proverRequests--)
+
+    // If the node has not provided the witness, fall back to a prefetched one, even on a retry.
     return 'witness' in outcome ? outcome : ((await this.#read(hash)) ?? outcome)
   }
 
@@ -116,7 +118,7 @@ export class WitnessPrefetcher {
 
         // Skip a block whose request has timed out, and pause, because the node may still be building its
         // witness.
-        if (isTimeout(error)) this.#last = this.#pending?.block
+        if (isTimeout(error)) this.#lastHandled = this.#pending?.block
         this.#pending = undefined
         if (isTimeout(error)) await clock.sleep(TIMEOUT_PAUSE_MS, signal)
         return 'failed'
@@ -124,30 +126,40 @@ export class WitnessPrefetcher {
 
       // Continue at once after progress. Otherwise sleep until `wake` if nothing is left to do, or else poll.
       const { head, proven } = backlog()
-      const isDone = head - proven <= LAG_BLOCKS_MIN && this.#kept.size === 0 && this.#pending === undefined
+      const isDone = head - proven <= LAG_BLOCKS_MIN && this.#onDisk.size === 0 && this.#pending === undefined
       if (result === 'advanced') backoff.reset()
       else if (isDone) await this.#changed.wait(signal)
       else await clock.sleep(result === 'idle' ? POLL_INTERVAL_MS : backoff.nextMs(), signal)
     }
   }
 
-  /** Fetches and stores at most one witness. Returns `idle` if there is none to fetch now. */
+  /**
+   * Fetches and stores at most one witness. Returns `advanced` if prefetching has moved past a block, `idle`
+   * if there is nothing to fetch now, and `failed` if the node has refused the witness or it could not be
+   * written.
+   */
   async #step({ proven, published, head, method }: Backlog): Promise<'advanced' | 'idle' | 'failed'> {
     // Drop the witnesses of the blocks that have been proven.
-    for (const [hash, { number }] of this.#kept) if (number <= proven) this.#drop(hash)
+    for (const [hash, { number }] of this.#onDisk) if (number <= proven) this.#drop(hash)
     if (this.#pending && this.#pending.block.number <= proven) this.#pending = undefined
 
     if (this.#pending === undefined) {
+      // Only the blocks above both the proven one and the feed's head need a witness.
       const after = Math.max(proven, published)
-      const isFull = this.#kept.size >= masterLimits.prefetchedWitnessesMax.value
-      if (method === undefined || head - after <= LAG_BLOCKS_MIN || isFull) return 'idle'
-      if (this.#proverRequests > 0 || this.#last?.number === head) return 'idle'
+      const isFarBehind = head - after > LAG_BLOCKS_MIN
+      if (method === undefined || !isFarBehind) return 'idle'
+
+      const isFull = this.#onDisk.size >= masterLimits.prefetchedWitnessesMax.value
+      const hasReachedNodeHead = this.#lastHandled?.number === head
+      if (isFull || hasReachedNodeHead || this.#proverRequests > 0) return 'idle'
 
       // Check for requests of the prover again, because one may start while the next block is looked up.
       const block = await this.#nextBlock(after)
       if (block === undefined || this.#proverRequests > 0) return 'idle'
-      if (this.#kept.has(block.hash) || this.#requested.includes(block.hash)) {
-        this.#last = block
+
+      // Skip a block whose witness is on disk already, or that the prover has requested itself.
+      if (this.#onDisk.has(block.hash) || this.#requested.includes(block.hash)) {
+        this.#lastHandled = block
         return 'advanced'
       }
 
@@ -158,12 +170,12 @@ export class WitnessPrefetcher {
   }
 
   /**
-   * Returns the next block to prefetch, which is the child of `#last`. If `#last` has been reorged or is not
+   * Returns the next block to prefetch, which is the child of `#lastHandled`. If `#lastHandled` has been reorged or is not
    * above block `after`, it starts over above that block.
    */
   async #nextBlock(after: number): Promise<BlockRef | undefined> {
     const { client } = this.#deps
-    const last = this.#last
+    const last = this.#lastHandled
     if (last !== undefined && last.number > after) {
       const next = await fetchRef(client, last.number + 1)
       if ((await fetchRef(client, last.number))?.hash === last.hash) return next
@@ -179,7 +191,7 @@ export class WitnessPrefetcher {
     if ('witness' in outcome && !(await this.#keep(block, outcome.witness))) return 'failed'
 
     this.#pending = undefined
-    this.#last = block
+    this.#lastHandled = block
     return 'witness' in outcome ? 'advanced' : 'failed'
   }
 
@@ -189,7 +201,7 @@ export class WitnessPrefetcher {
     let reason = 'they have reached their limit, or the disk its floor'
     try {
       const spool = spools.create()
-      this.#kept.set(hash, { number, spool })
+      this.#onDisk.set(hash, { number, spool })
       if (await spools.write(spool, encodeWitness(witness))) {
         this.#noSpace.resolved()
         return true
@@ -210,7 +222,7 @@ export class WitnessPrefetcher {
       return outcome && 'witness' in outcome ? outcome : undefined
     }
 
-    const spool = this.#kept.get(hash)?.spool
+    const spool = this.#onDisk.get(hash)?.spool
     try {
       return spool && { witness: decodeWitness(await this.#deps.spools.readAll(spool)) }
     } catch (error) {
@@ -223,8 +235,8 @@ export class WitnessPrefetcher {
   }
 
   #drop(hash: BlockHash): void {
-    const spool = this.#kept.get(hash)?.spool
-    this.#kept.delete(hash)
+    const spool = this.#onDisk.get(hash)?.spool
+    this.#onDisk.delete(hash)
     if (spool !== undefined) this.#deps.spools.drop(spool)
   }
 }

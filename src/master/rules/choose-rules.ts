@@ -101,10 +101,13 @@ type History = 'checked' | 'trusted'
 const HEADER_FIELDS = FORK_FIELDS.filter(([, fork], i) => fork !== FORK_FIELDS[i - 1]?.[1])
 
 /**
- * Chooses the rules for a node.
+ * Chooses the rules for a node. Returns, in this order of preference:
+ * 1. the first candidate that agrees with the node;
+ * 2. a config that is derived from the node's responses, and agrees with it;
+ * 3. an unconfirmed config: the one in use, or else the first candidate, or else one without rules.
  *
  * @throws Fault master/no-chain-config for a dev node without a candidate, and the errors of
- *   ExecutionClient.request
+ * ExecutionClient.request
  */
 export async function chooseRules(
   evidence: RulesEvidence,
@@ -113,8 +116,10 @@ export async function chooseRules(
 ): Promise<RulesVerdict> {
   const presetJson = presetOf(chain.genesis.hash)
   const preset = presetJson && ({ source: 'preset', config: parseChainConfig(presetJson) } as const)
-  const expected = chain.given ?? preset
+  /** The config that the chain should have, whatever the node reports. */
+  const fileOrPreset = chain.given ?? preset
 
+  // `own` is the node's own config, if it reports one that can be parsed.
   const ownJson = withoutRestatedForks(evidence, preset?.config)
   const ownOrFault = parseOwn(ownJson)
   const own = ownOrFault instanceof Fault ? undefined : ownOrFault
@@ -140,22 +145,25 @@ export async function chooseRules(
       return undefined
     }
 
-    const wasReported = candidate === inUse && inUse.confirmedBy === 'eth_config'
-    const isReported = isDecidedByReport(config, evidence, chain) || wasReported
-    const missingAtClient = expected && isReported ? forksLacking(outcome.config, expected.config) : []
-    const confirmedBy = isReported ? 'eth_config' : 'latest block'
+    // `eth_config` has confirmed the config either just now, or when the config in use was chosen.
+    const wasConfirmedEarlier = candidate === inUse && inUse.confirmedBy === 'eth_config'
+    const isConfirmedByReport = isDecidedByReport(config, evidence, chain) || wasConfirmedEarlier
+    const confirmedBy = isConfirmedByReport ? 'eth_config' : 'latest block'
+    const missingAtClient =
+      fileOrPreset && isConfirmedByReport ? forksLacking(outcome.config, fileOrPreset.config) : []
     return { ...outcome, source, confirmedBy, rejected, missingAtClient } as const
   }
 
   for (const candidate of new Set(candidates)) {
     // Accept the past forks of the config in use unchecked if there is no file or preset, because a master
     // that was down during a fork then has no way to learn its time.
-    const verdict = await attempt(candidate, candidate === inUse && !expected ? 'trusted' : 'checked')
+    const verdict = await attempt(candidate, candidate === inUse && !fileOrPreset ? 'trusted' : 'checked')
     if (verdict !== undefined) return verdict
   }
 
-  // No candidate agrees, so derive a config from the node's responses, if that is allowed.
-  const mayDerive = expected === undefined || (chain.isDev && chain.given === undefined)
+  // No candidate agrees, so derive a config from the node's responses. A derived config never replaces the
+  // operator's file, and replaces a preset only for a dev node.
+  const mayDerive = chain.given === undefined && (preset === undefined || chain.isDev)
   const derived = mayDerive ? await derivedCandidates(evidence, chain) : []
   for (const candidate of derived) {
     const verdict = await attempt(candidate, 'trusted')
@@ -163,8 +171,9 @@ export async function chooseRules(
     candidates.push(candidate)
   }
 
-  // Nothing agrees, so go on with an unconfirmed config, preferably the one in use.
-  const fallback = inUse?.config.noRules === undefined ? (inUse ?? candidates[0]) : candidates[0]
+  // Nothing agrees, so go on with an unconfirmed config, preferably the one in use if it has rules.
+  const isInUseWithRules = inUse !== undefined && inUse.config.noRules === undefined
+  const fallback = isInUseWithRules ? inUse : candidates[0]
   return unconfirmed(fallback ?? withoutRules(chain, ownOrFault, inUse), rejected)
 }
 
@@ -176,7 +185,8 @@ function orderCandidates(
 ): Candidate[] {
   const { preset, own, inUse } = known
 
-  // Keep what `eth_config` has confirmed while the node cannot serve that method.
+  // If the node does not serve `eth_config` now, but that method has confirmed the config in use earlier, try
+  // that config first.
   const confirmed = report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined
 
   // On a chain other than Ethereum, prefer the node's own config to a genesis file. The config of such a
@@ -273,16 +283,12 @@ async function check(
       // Compare the merged config with `eth_config`. If they disagree, or the node's forks do not fit the
       // candidate, add only the node's unknown forks to the candidate, and compare again.
       const agree = (one: ChainConfig) => agreeWithReport(one, report, { genesis: chain.genesis, history })
-      const outcome = hasIncompleteForks(merged) ? undefined : agree(merged)
-      const unknown = ownForks.filter(({ key }) => !ethereumFamily.forkKeys.includes(key))
-      const agreed =
-        outcome !== undefined && 'config' in outcome ? outcome : agree(withForks(config, unknown))
-      if ('difference' in agreed || head.timestamp < report.current.at) return agreed
+      const withAllForks = hasIncompleteForks(merged) ? undefined : agree(merged)
+      if (withAllForks !== undefined && 'config' in withAllForks)
+        return checkHeader(withAllForks, report, head)
 
-      // Check the header too, because `eth_config` can be wrong. Before 1.17.12, `geth --dev` skips Amsterdam for a later
-      // fork, and still reports Amsterdam's system contracts.
-      const difference = differenceInHeader(agreed.config, head)
-      return difference === undefined ? agreed : { difference }
+      const unknownForks = ownForks.filter(({ key }) => !ethereumFamily.forkKeys.includes(key))
+      return checkHeader(agree(withForks(config, unknownForks)), report, head)
     }
 
     // `eth_config` cannot confirm this config, but it still shows when there are forks. Add those, and compare the
@@ -304,6 +310,24 @@ async function check(
 }
 
 /**
+ * Returns `agreement`, the result of comparing a config with `eth_config`, unless the node's latest header
+ * contradicts that config. `eth_config` can be wrong: before 1.17.12, `geth --dev` skips Amsterdam for a later
+ * fork, and still reports Amsterdam's system contracts.
+ */
+function checkHeader(
+  agreement: Agreement,
+  report: NonNullable<RulesEvidence['report']>,
+  head: RulesEvidence['head'],
+): Agreement {
+  if ('difference' in agreement) return agreement
+  // A header from before the fork that `eth_config` reports as current cannot be compared with that report.
+  if (head.timestamp < report.current.at) return agreement
+
+  const difference = differenceInHeader(agreement.config, head)
+  return difference === undefined ? agreement : { difference }
+}
+
+/**
  * Returns `checked`, the result of checking the node's own config, but rejects that config if it lacks the
  * fork that `eth_config` reports as current. Such a config may also lack a fork that activated together with
  * another, which no fork id (EIP-2124) would reveal.
@@ -317,8 +341,11 @@ function unlessHistoryUnknown(
   if (report === undefined || 'difference' in checked || report.current.at <= genesis.timestamp)
     return checked
 
-  const isComplete = (firstDifference(own, checked.config) ?? NEVER) > report.current.at
-  return isComplete ? checked : { difference: 'it lacks the current fork of eth_config' }
+  // The check has completed the config from `eth_config`. It may have changed only the rules of future forks.
+  const firstChangeAt = firstDifference(own, checked.config) ?? NEVER
+  return firstChangeAt > report.current.at
+    ? checked
+    : { difference: 'it lacks the current fork of eth_config' }
 }
 
 /**
@@ -402,6 +429,7 @@ async function derivedCandidates(
     derived.push({ source: 'eth_config', config: parseChainConfig(reportedConfig(report.current)) })
   if (!isDev) return derived
 
+  // Take the newest fork of which the node shows a sign: an opcode or a header field that the fork has added.
   const { requestsHash, parentBeaconBlockRoot, withdrawalsRoot } = head.json
   const signs = {
     osaka: await evidence.hasClz(),
@@ -426,11 +454,14 @@ function withoutRestatedForks(
   preset: ChainConfig | undefined,
 ) {
   const ownConfig = given && normalizeConfig(given)
-  if (ownConfig === undefined || !isEthereumConfig(ownConfig) || !(report ?? preset)) return ownConfig
+  if (ownConfig === undefined || !isEthereumConfig(ownConfig)) return ownConfig
+  if (report === undefined && preset === undefined) return ownConfig
 
   const isRestated = ({ key, at }: ScheduledFork): boolean => {
     if (isTimeFork({ key, at }))
       return preset?.schedule.times.some((fork) => fork.at === at && at <= head.timestamp) === true
+
+    // The key names a block. Without a preset, the Merge's block is unknown, so accept only Erigon's key at genesis.
     if (preset === undefined) return at === 0 && key === 'mergeBlock'
     return at === 0 || !isActive(preset.rulesAt(at - 1, 0), 'merge')
   }

@@ -203,7 +203,9 @@ class Backfill {
         members.reject(next.number)
         return this.#fail(next, round.failure)
       }
-      if (round.kind !== 'absent') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
+      if (round.kind === 'stored') return round.pauseMs
+      if (round.kind === 'pending') return IDLE_MS
+      // The round is `absent`: no snapshot or replica has the block.
     }
 
     // Then try each master's node, beginning with the one that provided the last blocks.
@@ -211,12 +213,16 @@ class Backfill {
     const failures: RangeFailure[] = []
     const rank = (master: string): number => (master === this.#preferred ? 0 : 1)
     for (const master of masters().toSorted((a, b) => rank(a) - rank(b))) {
+      // If this node has recently refused the block, reuse that failure instead of asking it again.
       const refusal = this.#refusals.get(master)
       const round: Round = refusal
         ? { kind: 'failed', failure: refusal.failure }
         : await this.#round(clientSource(master, next, missing), next, missing)
-      if (round.kind === 'stored') this.#preferred = master
-      if (round.kind !== 'failed') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
+      if (round.kind === 'stored') {
+        this.#preferred = master
+        return round.pauseMs
+      }
+      if (round.kind !== 'failed') return IDLE_MS
 
       const { failure } = round
       if (failure.code === 'backfill/unprovable') return this.#endAbove(next, missing, failure)
@@ -250,18 +256,19 @@ class Backfill {
     const startMs = clock.nowMs()
 
     const inFlight: { readonly job: RangeJob; readonly prepared: Promise<PreparedRange> }[] = []
+    /** The block at which the next requested range begins. */
     let newest = next.number
     let unrequested = Math.min(gap, isProbe ? 1 : ranges * RANGE_BLOCKS)
     let stored = 0
-    let accountedMs = startMs
-    let end: Round = { kind: 'pending' }
+    let lastProgressMs = startMs
+    let outcomeIfNoneStored: Round = { kind: 'pending' }
 
     while (!this.#signal.aborted && hasFreeSpace()) {
       // Request further ranges, until enough are in flight or the source declines.
       while (inFlight.length < inFlightMax && unrequested > 0) {
         const job = await source({ newest, count: Math.min(unrequested, RANGE_BLOCKS) })
         if (typeof job === 'string') {
-          end = { kind: job }
+          outcomeIfNoneStored = { kind: job }
           unrequested = 0
         } else {
           inFlight.push({ job, prepared: workers.prepare(job) })
@@ -277,19 +284,23 @@ class Backfill {
       const { blocks, failure } = await first.prepared
       if (this.#signal.aborted) break
 
-      // The source has failed only if it does not provide `next` itself.
-      if (stored === 0 && blocks[0]?.block.hash !== next.hash)
-        end = { kind: 'failed', failure: blocks.length === 0 ? (failure ?? OTHER_BLOCK) : OTHER_BLOCK }
-      else end = { kind: 'pending' }
+      // The source has failed only if it does not provide `next` itself, which is the round's first block.
+      const lacksNext = stored === 0 && blocks[0]?.block.hash !== next.hash
+      if (lacksNext) {
+        const cause = blocks.length === 0 ? failure : undefined
+        outcomeIfNoneStored = { kind: 'failed', failure: cause ?? OTHER_BLOCK }
+      } else {
+        outcomeIfNoneStored = { kind: 'pending' }
+      }
 
       const count = await this.#store(blocks, job)
       if (count > 0) {
         stored += count
         const nowMs = clock.nowMs()
         // Include the pause that the duty cycle will add. A probe is not typical, and so is not timed.
-        const msWithPause = isProbe ? undefined : ((nowMs - accountedMs) * 100) / this.#loadPercent
+        const msWithPause = isProbe ? undefined : ((nowMs - lastProgressMs) * 100) / this.#loadPercent
         this.#progress.copied(count, msWithPause, job.kind)
-        accountedMs = nowMs
+        lastProgressMs = nowMs
         this.#recover()
         this.#showProgress()
       }
@@ -303,8 +314,8 @@ class Backfill {
       this.#isProbing = false
       return { kind: 'stored', pauseMs: isProbe ? 0 : pauseAfter(clock.nowMs() - startMs, this.#loadPercent) }
     }
-    if (end.kind === 'failed') this.#noteFailure(next, end.failure)
-    return end
+    if (outcomeIfNoneStored.kind === 'failed') this.#noteFailure(next, outcomeIfNoneStored.failure)
+    return outcomeIfNoneStored
   }
 
   /**
@@ -337,6 +348,8 @@ class Backfill {
       const untilMs = clock.nowMs() + COMMIT_MS
       const write = (writer: StoreWriter): void => {
         while (rows !== undefined) {
+          // `prependRows` returns the store's new oldest block. That is an older one if this block has linked
+          // up with the blocks that a reset retained, and the next missing block must then be looked up again.
           const isOldest = writer.prependRows(rows) === rows.block.number
           count++
           rows = isOldest && clock.nowMs() < untilMs ? takeNext() : undefined
@@ -385,11 +398,12 @@ class Backfill {
 
     this.#showProgress()
 
-    // Only one replica, which the replicas elect, fetches from the nodes. Give up that role if the failure
-    // persists, because another replica may reach a master. If the cause is known to last, free the workers
-    // too.
-    if (code === 'backfill/pruned' || code === 'backfill/rules-mismatch' || code === 'backfill/disk-low')
-      this.#release()
+    // The replicas elect one of them to fetch from the nodes, and the others copy its blocks. Give up that role
+    // if the failure persists, because another replica may reach a master. If the cause is known to last, give
+    // it up at once, and free the workers too.
+    const isLasting =
+      code === 'backfill/pruned' || code === 'backfill/rules-mismatch' || code === 'backfill/disk-low'
+    if (isLasting) this.#release()
     else if (this.#failures >= STALLED_FAILURES) this.#deps.members?.release()
 
     if (code === 'backfill/pruned') return RETRY_MS_MAX

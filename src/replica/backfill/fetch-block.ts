@@ -149,7 +149,8 @@ export async function fetchJsonBlock(
     // Check the node's head before reporting the block as pruned, because a node that is still syncing will
     // get it.
     const { result: head } = await deps.callClient('eth_getBlockByNumber', ['latest', false])
-    if (Number((head as { readonly number?: unknown } | undefined)?.number) >= wanted.number) throw error
+    const headNumber = Number((head as { readonly number?: unknown } | undefined)?.number)
+    if (headNumber >= wanted.number) throw error
     throw new Fault('backfill/unavailable', 'the node has not reached this block yet')
   }
 }
@@ -161,43 +162,53 @@ async function fetchInAnyLayout(
   deps: FetchDeps,
 ): Promise<BlockFrame> {
   const method = wanted.hash === undefined ? 'eth_getBlockByNumber' : 'eth_getBlockByHash'
-  const json = await need(deps, method, [wanted.hash ?? quantityText(wanted.number), true])
+  const json = await requireResult(deps, method, [wanted.hash ?? quantityText(wanted.number), true])
   const { hash: claimed, transactions } = jsonObject(json, 'block')
   const hash = wanted.hash ?? (jsonHash(claimed, 'hash') as BlockHash)
 
   // Try the known rules first. Go on only if the failure may be due to rules that this release lacks.
-  let cause: Fault | undefined
+  let errorWithRules: Fault | undefined
   try {
     const frame = isChildWithoutRules ? undefined : await fetchWithRules(hash, json, deps)
     if (frame !== undefined) return frame
   } catch (error) {
     if (!(error instanceof Fault)) throw error
 
+    // An empty list that contradicts the header's root means that the node has pruned the block's body.
     const isEmpty = Array.isArray(transactions) && transactions.length === 0
     if (error.detail['field'] === 'transactionsRoot' && isEmpty)
       throw pruned('it returns the block without its transactions')
+
     if (!isUnknownRule(error)) throw error
-    cause = error
+    errorWithRules = error
   }
 
   // Prove the block without rules, reusing the JSON that has already been fetched.
   const call = async (name: string, params: readonly unknown[]): Promise<unknown> => {
     if (name === 'eth_getBlockByHash') return json
     const count = jsonList(transactions, 'transactions').length
-    if (name === 'eth_getBlockReceipts' && count > 0) return needReceipts(deps, hash, 1)
+    if (name === 'eth_getBlockReceipts' && count > 0) return requireReceipts(deps, hash, 1)
     return (await deps.callClient(name, params)).result
   }
   const fetched = await fetchOpaqueBlock(hash, { call, clock: deps.clock })
   if (fetched === undefined) throw pruned('it returns the block without its transactions')
   if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
 
-  // If the node's JSON contradicts fields that the header's roots prove, the response was wrong and not
-  // merely in an unknown format. Report the error of the first attempt then, unless that was an unknown fork.
-  if (cause !== undefined && cause.code !== 'chain/unknown-fork' && fetched.ignored.length > 0) throw cause
+  // `ignored` lists the fields of the node's JSON that contradict what the header's roots prove. If there are
+  // any, the response was wrong and not merely in an unknown format, so report the error of the attempt with
+  // rules. The exception is an unknown fork, which may have changed the meaning of those fields.
+  const hasContradictions = fetched.ignored.length > 0
+  if (hasContradictions && errorWithRules !== undefined && errorWithRules.code !== 'chain/unknown-fork')
+    throw errorWithRules
   return fetched.frame
 }
 
-/** Returns whether an error shows a fork, header or transaction that this release does not know. */
+/**
+ * Returns whether an error shows a fork, header or transaction that this release does not know, so that the
+ * block may be tried without rules. Two errors with the code of an unknown fork do not count: the one for a
+ * master's announcement that its node may have other rules than the replicas (`MISMATCH_KEY`), and the one
+ * from `unprovenTransactions` (`isFinal`).
+ */
 function isUnknownRule(error: Fault): boolean {
   if (error.code === 'chain/unknown-fork')
     return error.detail['key'] !== MISMATCH_KEY && !error.detail['isFinal']
@@ -219,14 +230,14 @@ async function fetchWithRules(
 
   const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
   const ommers = await Promise.all(
-    named.map((_, i) => need(deps, 'eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
+    named.map((_, i) => requireResult(deps, 'eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
   )
-  const raw = needsRawBlock(json) ? await need(deps, 'debug_getRawBlock', [hash]) : undefined
+  const raw = needsRawBlock(json) ? await requireResult(deps, 'debug_getRawBlock', [hash]) : undefined
   const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
   rejectIfDifferent(blockDifference(block))
 
   const count = block.transactions.length
-  const receiptsJson = count === 0 ? [] : await needReceipts(deps, hash, count)
+  const receiptsJson = count === 0 ? [] : await requireReceipts(deps, hash, count)
   const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
 
   // Before Byzantium, a receipt holds a state root. reth stores only a status instead, which cannot match the
@@ -240,8 +251,17 @@ async function fetchWithRules(
   return withSenders({ block, receipts })
 }
 
-/** Returns the result of a call without which the block cannot be stored. */
-async function need({ callClient }: FetchDeps, method: string, params: readonly unknown[]): Promise<unknown> {
+/**
+ * Returns the result of a call without which the block cannot be stored.
+ *
+ * @throws Fault backfill/pruned if the result is null or the node reports missing data, and
+ * backfill/unavailable for any other error
+ */
+async function requireResult(
+  { callClient }: FetchDeps,
+  method: string,
+  params: readonly unknown[],
+): Promise<unknown> {
   const { result = null, error } = await callClient(method, params)
   if (result !== null) return result
   if (error === undefined) throw pruned(`${method} returns null`)
@@ -253,8 +273,12 @@ async function need({ callClient }: FetchDeps, method: string, params: readonly 
  * Fetches a block's receipts. Fewer than `countMin` count as pruned, because a node that prunes receipts may
  * return an empty list, or only those of certain contracts.
  */
-async function needReceipts(deps: FetchDeps, hash: BlockHash, countMin: number): Promise<readonly unknown[]> {
-  const receipts = jsonList(await need(deps, 'eth_getBlockReceipts', [hash]), 'receipts')
+async function requireReceipts(
+  deps: FetchDeps,
+  hash: BlockHash,
+  countMin: number,
+): Promise<readonly unknown[]> {
+  const receipts = jsonList(await requireResult(deps, 'eth_getBlockReceipts', [hash]), 'receipts')
   if (receipts.length < countMin) throw pruned('eth_getBlockReceipts returns too few receipts')
   return receipts
 }

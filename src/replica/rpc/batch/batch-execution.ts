@@ -146,14 +146,14 @@ export class BatchExecution {
   /** The call that is running in time slices, if there is one. */
   #suspended: (Started & { readonly sliced: SlicedCall }) | undefined
   /** The calls that are to run on a compute thread. */
-  readonly #heavy: Offloaded[] = []
+  readonly #toOffload: Offloaded[] = []
 
   /** The trials and the start time of the next call, if it has missed a page and is about to be repeated. */
   #repeated: { readonly trials: Trials; readonly startMs: number } | undefined
   /** How often `#lookAhead` has tried each call, by the call's index. */
   #tries: Uint8Array | undefined
   /** The time of discarded trials that the caller has not been charged for. */
-  #unpaidMs = 0
+  #unchargedMs = 0
 
   /**
    * The number of calls that missed state and were handed over, and the time at which the first call missed
@@ -206,7 +206,13 @@ export class BatchExecution {
     this.#permits.transferLong()
   }
 
-  /** Starts the calls in order from index `first` on, until one has to wait or the time slice ends. */
+  /**
+   * Starts the calls in order from index `first` on, and then finishes the batch. It pauses, and later
+   * continues at the same call, if the time slice ends, if that call has missed a page, or if it needs time
+   * slices while an earlier call is still suspended.
+   *
+   * `context.startMs` is the time of the last `context.tick()`, which follows every call.
+   */
   #runFrom(first: number): BatchOutcome | Promise<BatchOutcome> {
     const context = this.#context
     const { items } = this.#body
@@ -232,6 +238,7 @@ export class BatchExecution {
       context.tick()
       this.#repeated = outcome === trials ? { trials, startMs } : undefined
 
+      // A run that has missed a page returns its `Trials`. Repeat the call once the page is loaded.
       if (outcome instanceof Trials)
         return this.#waitForDisk(trials, this.#lookAhead(at + 1)).then(() => this.#resume(at))
       if (outcome instanceof SlicedCall) {
@@ -240,26 +247,35 @@ export class BatchExecution {
         continue
       }
 
-      const ended = this.#take({ at, item, startMs }, outcome)
+      const ended = this.#handleLocalOutcome({ at, item, startMs }, outcome)
       if (ended !== undefined) return ended
     }
 
     return this.#finish()
   }
 
-  /** Continues once every call has started or has been marked for a compute thread. */
+  /**
+   * Completes the batch once every call has started or has been marked for a compute thread. It responds at
+   * once if no call is offloaded or suspended.
+   */
   #finish(): BatchOutcome | Promise<BatchOutcome> {
     const { length } = this.#body.items
-    if (this.#heavy.length > 0 && length > 1 && !this.#permits.tryAcquireHeavy()) {
+
+    // A batch of several calls needs a permit to use compute threads. If none is free, hand over the calls
+    // that allow it, and wait for the permit only if others remain.
+    const needsPermit = this.#toOffload.length > 0 && length > 1
+    if (needsPermit && !this.#permits.tryAcquireHeavy()) {
       this.#handOverAll()
-      if (this.#heavy.length > 0) return this.#waitToOffload()
+      if (this.#toOffload.length > 0) return this.#waitToOffload()
     }
-    if (this.#heavy.length === 0 && this.#suspended !== undefined) return this.#waitForSuspended(length)
+
+    // If calls are offloaded, `#runOffloaded` waits for the suspended call after them.
+    if (this.#toOffload.length === 0 && this.#suspended !== undefined) return this.#waitForSuspended(length)
 
     const { head, storeView } = this.#context
     const verifiedNumber = Math.min(storeView.heads.verified.number, head.head.number)
     const response = this.#responses.toResponse(head.head, verifiedNumber)
-    return this.#heavy.length === 0 ? { kind: 'responded', response } : this.#runOffloaded(response)
+    return this.#toOffload.length === 0 ? { kind: 'responded', response } : this.#runOffloaded(response)
   }
 
   /** Decides where a call starts. */
@@ -277,7 +293,7 @@ export class BatchExecution {
 
       // Consider an idle compute thread only for the first offloaded call, because a batch uses one at a
       // time.
-      const mayUseIdleThread = this.#heavy.length === 0
+      const mayUseIdleThread = this.#toOffload.length === 0
       return sliced.shouldOffload(item.call, { callerKey, mayUseIdleThread }) ? 'compute' : 'slices'
     }
 
@@ -288,10 +304,13 @@ export class BatchExecution {
   }
 
   /**
-   * Runs one trial of a call, or its first time slice. For a call that is to run on a compute thread, it only looks up the
-   * cached traces that may serve the call.
+   * Runs one trial of a call, or its first time slice. For a call that is to run on a compute thread, it only
+   * looks up the cached traces that may serve the call.
+   *
+   * Returns the call's `Trials` if it has missed a page, a `SlicedCall` if it is suspended, and otherwise an
+   * outcome for `#handleLocalOutcome`.
    */
-  #run(item: CallItem, mode: RunMode, given: Trials, isLookAhead = false): SlicedOutcome | SlicedCall {
+  #run(item: CallItem, mode: RunMode, callTrials: Trials, isLookAhead = false): SlicedOutcome | SlicedCall {
     const context = this.#context
     const { methods, log, offload, metrics, revisionOf } = this.#deps
     const { untilMs = Number.POSITIVE_INFINITY } = this.#request
@@ -302,10 +321,10 @@ export class BatchExecution {
 
     // Once further trials would cost more time than they save, let the call's reads block. Move it to a
     // compute thread for that, unless a reorg has removed the head, which compute threads then cannot serve.
-    const isExhausted = given.discarded > 0 && !context.storeView.pageCache.isWorthRepeating(given)
-    if (given.discarded > 0) metrics.countTrial(isExhausted ? 'blocking' : 'trial')
+    const isExhausted = callTrials.discarded > 0 && !context.storeView.pageCache.isWorthRepeating(callTrials)
+    if (callTrials.discarded > 0) metrics.countTrial(isExhausted ? 'blocking' : 'trial')
     if (isExhausted && offload !== undefined && !context.storeView.isSideChain) return OFFLOAD
-    const trials = isExhausted ? undefined : given
+    const trials = isExhausted ? undefined : callTrials
 
     if (mode === 'slices') return this.#startInSlices(item, trials, isLookAhead)
     if (mode === 'compute')
@@ -331,7 +350,11 @@ export class BatchExecution {
     // Use the fast path only if there is capacity to suspend the call, because that path has no timeout of
     // its own.
     const sliceMs = sliced.firstSliceMs(request.callerKey)
-    const scanned = sliceMs === Infinity ? undefined : (item.scanned ?? scanAgain(item.call))
+    const canSuspend = sliceMs !== Infinity
+    const scanned = canSuspend ? (item.scanned ?? scanAgain(item.call)) : undefined
+
+    // The fast path returns undefined if it does not apply, a handler if the call must continue in time
+    // slices, and otherwise the call's outcome, which is `trials` if it has missed a page.
     const begun = scanned && fast?.start(scanned, context, { trials, sliceMs, isLookAhead })
     if (begun === undefined || typeof begun === 'function')
       return sliced.start(item.call, context, { request, trials, handler: begun })
@@ -344,10 +367,14 @@ export class BatchExecution {
   }
 
   /**
-   * Handles the outcome of a call that ran on this thread. Returns the batch's outcome if the batch ends
-   * here.
+   * Handles the outcome of a call that ran on this thread: sets its response, or marks it for a compute
+   * thread. Returns undefined if the batch goes on. Returns the batch's outcome if the batch ends here,
+   * because its head is gone or because it must wait for a block.
    */
-  #take({ at, item, startMs }: Started, outcome: Exclude<SlicedOutcome, Trials>): BatchOutcome | undefined {
+  #handleLocalOutcome(
+    { at, item, startMs }: Started,
+    outcome: Exclude<SlicedOutcome, Trials>,
+  ): BatchOutcome | undefined {
     if (outcome instanceof HeadUnavailable) return NOT_HELD
     if (outcome instanceof OffloadRequired)
       return this.#markForOffload(at, { ...item.call, traces: outcome.traces })
@@ -470,10 +497,10 @@ export class BatchExecution {
     const { pageCache } = this.#context.storeView
 
     // Charge the caller for the discarded work.
-    for (const trials of all) this.#unpaidMs += trials.next()
-    if (this.#unpaidMs >= DISCARDED_MS_PER_UNIT)
-      this.#request.onFetch?.(Math.floor(this.#unpaidMs / DISCARDED_MS_PER_UNIT))
-    this.#unpaidMs %= DISCARDED_MS_PER_UNIT
+    for (const trials of all) this.#unchargedMs += trials.next()
+    if (this.#unchargedMs >= DISCARDED_MS_PER_UNIT)
+      this.#request.onFetch?.(Math.floor(this.#unchargedMs / DISCARDED_MS_PER_UNIT))
+    this.#unchargedMs %= DISCARDED_MS_PER_UNIT
 
     const cancel = (): void => all.forEach((trials) => pageCache.cancel(trials))
     const leftMs = Math.max(0, untilMs - this.#context.startMs)
@@ -495,14 +522,14 @@ export class BatchExecution {
   /** Waits for the suspended call to end, then continues with the call at index `next`. */
   async #waitForSuspended(next: number): Promise<BatchOutcome> {
     this.#leaveThread()
-    return (await this.#takeSuspended()) ?? this.#resume(next)
+    return (await this.#finishSuspended()) ?? this.#resume(next)
   }
 
   /**
    * Waits for the suspended call, and repeats it for as long as it misses pages. Returns the batch's outcome
    * if the batch ends here.
    */
-  async #takeSuspended(): Promise<BatchOutcome | undefined> {
+  async #finishSuspended(): Promise<BatchOutcome | undefined> {
     const context = this.#context
     const started = this.#suspended
     assert(started !== undefined, 'a batch waits only for a call that is suspended')
@@ -525,7 +552,7 @@ export class BatchExecution {
     this.#suspended = undefined
     this.#request.signal.throwIfAborted()
     context.tick()
-    return this.#take(started, outcome)
+    return this.#handleLocalOutcome(started, outcome)
   }
 
   /**
@@ -539,7 +566,8 @@ export class BatchExecution {
       offload !== undefined && this.#context.missed !== undefined && this.#context.storeView.hasPartialState
     if (!canFetch) return false
 
-    // `old_state` is included because it is also the reason for missing storage that a later block has cleared.
+    // `old_state` is included because a call is also forwarded with that reason if it lacks a storage slot of
+    // an account whose storage a later block has cleared.
     const lacksKey = reason === 'missing_state' || reason === 'old_state'
     return call.waitsForState === true || (lacksKey && sharedStatus.hasStatePeer())
   }
@@ -573,17 +601,17 @@ export class BatchExecution {
 
   /** Notes that a call is to run on a compute thread. Its response is a timeout error until it has run there. */
   #markForOffload(at: number, call: HeavyCall, handOver?: ForwardItem): undefined {
-    this.#heavy.push({ at, call, handOver })
+    this.#toOffload.push({ at, call, handOver })
     this.#responses.reserve(at, failure(call, TIMED_OUT).item)
   }
 
   /**
-   * Hands over every call in `#heavy` that may be handed over, so that these calls do not wait for a compute
+   * Hands over every call in `#toOffload` that may be handed over, so that these calls do not wait for a compute
    * thread.
    */
   #handOverAll(): void {
-    for (const entry of this.#heavy.splice(0)) {
-      if (entry.handOver === undefined) this.#heavy.push(entry)
+    for (const entry of this.#toOffload.splice(0)) {
+      if (entry.handOver === undefined) this.#toOffload.push(entry)
       else this.#setResponse(entry.at, entry, entry.handOver)
     }
   }
@@ -599,16 +627,22 @@ export class BatchExecution {
   async #runOffloaded(response: RpcResponse): Promise<BatchOutcome> {
     this.#leaveThread()
 
-    while (this.#heavy.length > 0 || this.#suspended !== undefined) {
-      const next = this.#heavy.shift()
-      const ended = await (next === undefined ? this.#takeSuspended() : this.#offload(next))
+    while (this.#toOffload.length > 0 || this.#suspended !== undefined) {
+      const next = this.#toOffload.shift()
+      const ended = await (next === undefined ? this.#finishSuspended() : this.#offload(next))
       if (ended !== undefined) return ended
     }
 
     return { kind: 'responded', response }
   }
 
-  /** Runs one call on a compute thread. Returns the batch's outcome if the batch ends here. */
+  /**
+   * Runs one call on a compute thread. Returns the batch's outcome if the batch ends here.
+   *
+   * The call is not sent there if the request's deadline has passed, the responses are too large, or memory
+   * is low. A call that may be handed over (`handOver`) has only a limited time, and is handed over if that
+   * time is used up or the compute thread does not serve it.
+   */
   async #offload(entry: Offloaded): Promise<BatchOutcome | undefined> {
     const { at, call, handOver } = entry
     const { offload, clock, sharedStatus, isLowOnMemory } = this.#deps
@@ -617,7 +651,8 @@ export class BatchExecution {
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
 
     const startMs = clock.nowMs()
-    const fetchingMs = Math.min(this.#fetchingMsLeft(startMs), call.hasMissed ? SEARCH_WAIT_MS_MAX : Infinity)
+    const isKeySearch = call.hasMissed === true
+    const fetchingMs = Math.min(this.#fetchingMsLeft(startMs), isKeySearch ? SEARCH_WAIT_MS_MAX : Infinity)
     if (handOver !== undefined && fetchingMs === 0) return this.#setResponse(at, entry, handOver)
     if (startMs >= untilMs) return undefined // the call keeps its timeout error
 
@@ -643,19 +678,31 @@ export class BatchExecution {
       callerKey,
       onFetch: (units) => this.#request.onFetch?.(units),
       timeoutMs: Math.min(untilMs - clock.nowMs(), handOver === undefined ? Infinity : fetchingMs),
+      // A batch with a permit, or a scan that has paused, has done work already, so a full queue still takes it.
       isAdmitted: this.#permits.hasHeavy || call.resumed !== undefined,
     })
     signal.throwIfAborted()
 
-    if (handOver !== undefined || 'fetches' in outcome) this.#firstMissMs ??= startMs
-    if (handOver === undefined || isServed(outcome)) return this.#takeComputed(entry, outcome, startMs)
+    // The batch's time for fetching state (`FETCHING_MS_MAX`) begins with its first call that misses any.
+    const hasMissedState = handOver !== undefined || 'fetches' in outcome
+    if (hasMissedState) this.#firstMissMs ??= startMs
+
+    if (handOver === undefined || isServed(outcome))
+      return this.#handleComputeOutcome(entry, outcome, startMs)
 
     this.#handedOver++
     return this.#setResponse(at, entry, handOver)
   }
 
-  /** Like `#take`, for a call that ran on a compute thread. */
-  #takeComputed(entry: Offloaded, outcome: OffloadOutcome, startMs: number): BatchOutcome | undefined {
+  /**
+   * Sets the response of a call that ran on a compute thread. Returns the batch's outcome instead if the
+   * batch ends here: its head is gone, it must wait for a block, or the compute queue is full.
+   */
+  #handleComputeOutcome(
+    entry: Offloaded,
+    outcome: OffloadOutcome,
+    startMs: number,
+  ): BatchOutcome | undefined {
     const { at, call } = entry
     const { clock, metrics, sliced } = this.#deps
 
@@ -701,7 +748,8 @@ export class BatchExecution {
 
 /**
  * Returns false if a compute thread could not serve a call, because it lacked state, timed out, failed or had
- * a full queue.
+ * a full queue. `notHeld` and `tooLow` count as served, because they concern the whole batch, and
+ * `#handleComputeOutcome` handles them.
  */
 function isServed(outcome: OffloadOutcome): boolean {
   if (outcome.kind !== 'responded') return outcome.kind === 'notHeld' || outcome.kind === 'tooLow'

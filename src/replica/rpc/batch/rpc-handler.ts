@@ -85,6 +85,7 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
     const refusal = refusalOfHead(request, sharedStatus)
     if (refusal !== undefined) return handleFinalizedOnly(body, request, { refusal, runner, served, deps })
 
+    // A portable call may first have to wait for its call profile. Only a direct caller's batch may wait for a block.
     const run = () => runner.run(body, request, isDirect)
     const first = runner.awaitProfile(body, request)?.then(run) ?? run()
     if (!(first instanceof Promise) && first.kind === 'responded') return first.response
@@ -187,9 +188,10 @@ async function handleAsync(
   const { clock } = deps
   const untilMs = clock.nowMs() + WAIT_MS_MAX
   // Wait for a block only on behalf of a direct caller. A gateway has fixed the head, so a later one would not help.
-  let mayWait = request.head === undefined
+  const isDirect = request.head === undefined
+  let mayWait = isDirect
   let outcome = await first
-  let changed: Promise<void> | undefined
+  let nextChange: Promise<void> | undefined
   const backoff = new Backoff(BUSY_BACKOFF)
 
   for (let attempts = 1; ; ) {
@@ -197,29 +199,38 @@ async function handleAsync(
     if (outcome.kind === 'late') return failAll(body, TIMED_OUT)
 
     const leftMs = untilMs - clock.nowMs()
-    if (outcome.kind === 'busy') {
-      // A gateway does its own waiting, and tries other replicas meanwhile.
-      if (request.head !== undefined) return OVERLOADED
+    switch (outcome.kind) {
+      case 'busy':
+        // A gateway does its own waiting, and tries other replicas meanwhile.
+        if (!isDirect) return OVERLOADED
 
-      await clock.sleep(backoff.nextMs(), request.signal)
-      if (isLate(request, deps)) return failAll(body, TIMED_OUT)
-    } else if (outcome.kind === 'notHeld') {
-      // Retry a gateway's request once. The store may still have its head, if the batch was aborted only because data
-      // that it had read was revised or pruned.
-      if (request.head !== undefined && attempts > 1) return outcome
-      if (attempts === REORG_RESTARTS_MAX) return failAll(body, REORG)
-      attempts++
-    } else if (!mayWait) {
-      return failAll(body, notReadyError(outcome))
-    } else if (changed === undefined) {
-      // Subscribe, but run the batch once more before waiting, because the head may have changed in the meantime.
-      changed = waitForChange(deps, leftMs)
-    } else {
-      await changed
-      changed = undefined
+        await clock.sleep(backoff.nextMs(), request.signal)
+        if (isLate(request, deps)) return failAll(body, TIMED_OUT)
+        break
+
+      case 'notHeld':
+        // Retry a gateway's request once. The store may still have its head, if the batch was aborted only because data
+        // that it had read was revised or pruned.
+        if (!isDirect && attempts > 1) return outcome
+        if (attempts === REORG_RESTARTS_MAX) return failAll(body, REORG)
+        attempts++
+        break
+
+      case 'tooLow':
+      case 'switching':
+        if (!mayWait) return failAll(body, notReadyError(outcome))
+
+        if (nextChange === undefined) {
+          // Subscribe, but run the batch once more before waiting, because the head may have changed in the meantime.
+          nextChange = waitForChange(deps, leftMs)
+        } else {
+          await nextChange
+          nextChange = undefined
+        }
+        break
     }
 
-    mayWait = request.head === undefined && untilMs > clock.nowMs() && !request.signal.aborted
+    mayWait = isDirect && untilMs > clock.nowMs() && !request.signal.aborted
     outcome = await runner.run(body, request, mayWait)
   }
 }

@@ -189,7 +189,10 @@ function attemptFromError(call: Call, error: unknown, context: RpcContext, log: 
   return internalFailure(call, error, log)
 }
 
-/** Builds the response to a call that this replica cannot serve. */
+/**
+ * Builds the response to a call that this replica cannot serve. That is a `forward` item, or an error if
+ * sending the call elsewhere cannot help.
+ */
 export function forwardCall(call: Call, error: ForwardRequired, context: RpcContext): CallResponse {
   const { blocks } = needAt(call, context)
 
@@ -262,9 +265,11 @@ function storedBlocks(blocks: Need['blocks'], { head, storeView }: RpcContext): 
  */
 function passThrough(call: Call, error: RpcError, context: RpcContext): CallAttempt {
   const { blocks } = needAt(call, context)
+  // `named` marks a block that the call selects through a hash, for which there is nothing to wait for.
   const newest = Math.max(...blocks.map(({ number = 0, named }) => (named ? 0 : number)))
-  if (newest > context.head.head.number && newest <= context.announcedNumber)
-    return new BlockNotYetServed(newest)
+  const isOnlyAnnounced = newest > context.head.head.number && newest <= context.announcedNumber
+  if (isOnlyAnnounced) return new BlockNotYetServed(newest)
+
   return forward(call, { reason: 'pass_through', error }, context, { blocks })
 }
 
@@ -276,8 +281,10 @@ function forwardUnknownBlock(call: Call, notFound: CallAttempt): CallAttempt {
 }
 
 /** Returns true if a call has missed state, and this replica has no means of fetching it. */
-function isUnfetchable({ fallback }: ForwardRequired, { missed, supplied }: RpcContext): boolean {
-  return fallback.reason === 'missing_state' && missed === undefined && supplied === undefined
+function isUnfetchable({ fallback }: ForwardRequired, context: RpcContext): boolean {
+  const canFetchInBackground = context.missed !== undefined
+  const canWaitForFetch = context.supplied !== undefined
+  return fallback.reason === 'missing_state' && !canFetchInBackground && !canWaitForFetch
 }
 
 /** Forwards a call that needs the rules of a block for which there are none, or none that are trusted. */
@@ -295,16 +302,18 @@ function unknownRules(fault: unknown): ForwardRequired {
  * @throws RpcFailure, ClientTracerRequired, and as `precheckTrace` does
  */
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
-  // Validate the parameters here, because the call may go straight to a node without reaching another replica.
+  // Validate the parameters of a call that needs both state and blocks, such as a trace, because it may go
+  // straight to a node without reaching another replica.
   const part = partReadBy(call.method, call.params)
-  if (part === 'all') checkParams(call.method, call.params, context.settings.traceFormat)
+  const needsStateAndBlocks = part === 'all'
+  if (needsStateAndBlocks) checkParams(call.method, call.params, context.settings.traceFormat)
 
   const [tracer] = clientTracersOf({ ...call, params: toClientParams(call.method, call.params) })
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
 
   const { holds } = context.storeView
   const { blocks } = needAt(call, context)
-  const notFoundMessage = part === 'all' ? precheckTrace(call, blocks, context) : undefined
+  const notFoundMessage = needsStateAndBlocks ? precheckTrace(call, blocks, context) : undefined
   if (notFoundMessage !== undefined) {
     if (NULL_IF_UNKNOWN[context.settings.traceFormat].test(call.method)) return success(call, null)
     throw failed('server', notFoundMessage)
@@ -479,6 +488,7 @@ function precheckTrace(
 
       if (find(context, blockSelector(value, param.index)) === undefined) return 'header not found'
     } catch (error) {
+      // A block on a side chain exists, so its trace may be forwarded.
       if (!(error instanceof NonCanonicalBlock)) throw error
     }
   }

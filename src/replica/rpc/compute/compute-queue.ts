@@ -61,7 +61,7 @@ export const JOB_BYTES_MIN = 16 * 1024
  * The limit on calls that have started to fetch state. Each may hold a block's witness in memory until it
  * ends.
  */
-const SUPPLIED_JOBS_MAX = 64
+const FETCHING_JOBS_MAX = 64
 /** Attempts for a call whose compute thread dies; then it fails with -32603. */
 const RUNS_MAX = 2
 /** Grace period after the EVM timeout before the thread is replaced. Precompiles cannot be interrupted. */
@@ -126,9 +126,9 @@ interface Job {
   timer: Timer | undefined
 
   /** The function that fetches the job's missing state. Set while the job holds a permit to fetch state. */
-  supply?: StateSupplier | undefined
+  fetchState?: StateSupplier | undefined
   /** The result of the last fetch, for the next run. */
-  supplied?: SuppliedState
+  fetchedState?: SuppliedState
   /** The number of the job's fetches so far, and whether a node has failed to respond to one. */
   account?: FetchAccount
 
@@ -138,7 +138,7 @@ interface Job {
    */
   readonly fillsUntilMs: number
   /** What the job does, or waits to do, with the trace cache. */
-  step?: TraceStep | undefined
+  traceStep?: TraceStep | undefined
   /**
    * The job fills the trace cache only for blocks above this one. Infinity means that it starts no further
    * fill.
@@ -190,7 +190,7 @@ class Scheduler implements ComputeQueue {
 
   /** Limits the bytes of each caller's jobs that are waiting or fetching state. */
   readonly #quota = new Semaphore(QUEUE_BYTES_MAX, { fairShare: true })
-  readonly #supplyPermits = new Semaphore(SUPPLIED_JOBS_MAX, { fairShare: true })
+  readonly #fetchPermits = new Semaphore(FETCHING_JOBS_MAX, { fairShare: true })
   /** How long the last two calls of each method ran. Two are kept, because a single long call predicts little. */
   readonly #lastRunsMs = new Map<string, readonly [number, number]>()
   /** For each caller that has lost a node during a fetch, the deadline of the affected request. See `#accountOf`. */
@@ -283,20 +283,26 @@ class Scheduler implements ComputeQueue {
     this.#setIdle(worker)
 
     const runMs = this.#deps.clock.nowMs() - job.startedMs
-    const fill = fillOf(job)
+    const fill = cacheFillOf(job)
     const isCancelled = worker.cancelled.is(number)
     const { method } = fill?.call ?? job.call
-    this.#lastRunsMs.set(method, [runMs, this.#lastRunsMs.get(method)?.[0] ?? runMs])
+    const previousRunMs = this.#lastRunsMs.get(method)?.[0] ?? runMs
+    this.#lastRunsMs.set(method, [runMs, previousRunMs])
+
+    // If the run has traced a whole block, store its output in the trace cache.
     if (fill && !isCancelled && outcome.kind === 'responded') this.#traces.finish(fill, outcome.item, spans)
 
-    if (fill?.call) {
+    const hasOnlyFilledCache = fill?.call !== undefined
+    if (isCancelled) {
+      this.#end(job, hasOnlyFilledCache ? { kind: 'failed' } : outcome)
+    } else if (hasOnlyFilledCache) {
       // The worker has only traced the block for the cache, so the caller's own call is still to be served.
-      if (isCancelled) this.#end(job, { kind: 'failed' })
-      else this.#requeue(job)
-    } else if (need === undefined || isCancelled) {
-      this.#end(job, outcome)
-    } else {
+      this.#requeue(job)
+    } else if (need !== undefined) {
+      // The call has missed state, so `outcome` is only its fallback in case the fetch fails.
       void this.#fetchAndRequeue(job, need, outcome)
+    } else {
+      this.#end(job, outcome)
     }
 
     this.#wakeFollowers(fill)
@@ -312,7 +318,7 @@ class Scheduler implements ComputeQueue {
     if (job === undefined) return this.#dispatch()
 
     job.timer?.cancel()
-    const fill = fillOf(job)
+    const fill = cacheFillOf(job)
     if (fill) this.#traces.finish(fill)
 
     const mayRetry = job.runs < RUNS_MAX && !worker.cancelled.is(job.number)
@@ -382,7 +388,7 @@ class Scheduler implements ComputeQueue {
   /** Ends a job, and sends its outcome to the RPC thread, together with the number of its state fetches. */
   #end(job: Job, outcome: OffloadOutcome): void {
     job.timer?.cancel()
-    this.#closeSupply(job)
+    this.#releaseFetchPermit(job)
     this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
 
     const { fetches = job.call.fetches, hasLostNode } = job.account ?? {}
@@ -410,7 +416,7 @@ class Scheduler implements ComputeQueue {
   /** Queues a job until a worker is free or its deadline passes, unless the trace cache takes care of it. */
   #enqueue(job: Job): void {
     const { clock } = this.#deps
-    if (this.#shareTrace(job)) return this.#dispatch()
+    if (this.#tryTraceCache(job)) return this.#dispatch()
 
     this.#quota.forceAcquire(job.callerKey, job.bytes)
     this.#waiting.add(job)
@@ -430,14 +436,18 @@ class Scheduler implements ComputeQueue {
     this.#enqueue(job)
   }
 
-  /** Returns true if the job needs no worker, because the trace cache has served it or is being filled for it. */
-  #shareTrace(job: Job): boolean {
+  /**
+   * Plans a job's next step with the trace cache. Returns true if the job needs no worker now: either the
+   * cache has served it, or a running job is tracing its block, and it has become that job's follower.
+   * Returns false if the job must run, whether or not that run fills the cache.
+   */
+  #tryTraceCache(job: Job): boolean {
     const { clock } = this.#deps
     const { call, fillsUntilMs } = job
 
     if (clock.nowMs() >= fillsUntilMs) job.filledTo = Infinity
     const step = call.traces && this.#traces.plan(call, call.traces, job.filledTo)
-    job.step = step
+    job.traceStep = step
 
     if (step?.kind === 'respond') {
       this.#end(job, { kind: 'responded', item: step.item, isCached: true })
@@ -445,7 +455,7 @@ class Scheduler implements ComputeQueue {
     }
     if (step?.kind !== 'fill') return false
 
-    const isBeingFilled = [...this.#running.values()].some((other) => fillOf(other)?.key === step.key)
+    const isBeingFilled = [...this.#running.values()].some((other) => cacheFillOf(other)?.key === step.key)
     if (!isBeingFilled) return false
 
     // Wait for the running job, but only for a limited time. Its output may turn out too large to cache, and this job
@@ -471,7 +481,8 @@ class Scheduler implements ComputeQueue {
 
     // Iterate over a copy, because a job may become a follower again.
     const followers = [...this.#followers]
-    for (const job of followers) if (fillOf(job)?.key === fill.key && this.#dequeue(job)) this.#enqueue(job)
+    for (const job of followers)
+      if (cacheFillOf(job)?.key === fill.key && this.#dequeue(job)) this.#enqueue(job)
   }
 
   /**
@@ -484,12 +495,13 @@ class Scheduler implements ComputeQueue {
     const nowMs = this.#deps.clock.nowMs()
     for (let jobs = this.#waiting.nextTurn(); jobs !== undefined; jobs = this.#waiting.nextTurn()) {
       for (const job of jobs) {
+        // Expect the shorter of the method's last two runs, and require twice that time as a margin.
         const expectedMs = Math.min(...(this.#lastRunsMs.get(job.call.method) ?? [0]))
         const isLikelyLate = job.untilMs - nowMs < 2 * expectedMs
         const shouldDrop = isLikelyLate && jobs.size !== 1
 
         this.#dequeue(job)
-        if (this.#shareTrace(job)) continue
+        if (this.#tryTraceCache(job)) continue
         if (!shouldDrop) return job
         this.#end(job, { kind: 'late' })
       }
@@ -514,7 +526,8 @@ class Scheduler implements ComputeQueue {
       job.startedMs = clock.nowMs()
 
       const timeoutMs = this.#startTimer(worker, job)
-      const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
+      // A worker asks for missing state only if `supplied` is present, so send `nothing` before the first fetch.
+      const supplied = supply && (job.fetchedState ?? ({ kind: 'nothing' } as const))
       worker.box.post({
         job: job.number,
         call: job.call,
@@ -541,7 +554,7 @@ class Scheduler implements ComputeQueue {
    */
   #startTrace(job: Job): Partial<ComputeJob> | undefined {
     const { traces } = job.call
-    const { step } = job
+    const step = job.traceStep
     if (traces === undefined || step === undefined) return undefined
 
     const cachedTraces = this.#traces.start(traces, step)
@@ -549,10 +562,11 @@ class Scheduler implements ComputeQueue {
 
     job.filledTo = step.number
     const fill = { of: traces.tracing.of, isInternal: step.call !== undefined }
+    // The caller's own call traces the whole block, so its output can be cached as it is.
     if (step.call === undefined) return { fill }
 
-    // Run the call that traces the whole block first. It may neither spool its output nor fetch state,
-    // because the caller has not sent it.
+    // The caller wants only a part of the block. Run `step.call` in its place first, which traces the whole
+    // block. That call may neither spool its output nor fetch state, because the caller has not sent it.
     const timeoutMs = this.#fillTimeMs(job)
     return { fill, call: { ...step.call, paging: undefined }, timeoutMs, supplied: undefined }
   }
@@ -566,11 +580,10 @@ class Scheduler implements ComputeQueue {
     const leftMs = job.untilMs - job.startedMs
     job.isPreemptible = false
 
-    const mayOutlast =
-      MAY_OUTLAST_EVM_TIMEOUT.test(job.call.method) &&
-      fillOf(job)?.call === undefined &&
-      Number.isFinite(leftMs) &&
-      leftMs > callTimeMaxMs
+    // Only a trace or estimate that the caller has sent may outlast the EVM timeout, and only until a later deadline.
+    const isCallersOwnCall = cacheFillOf(job)?.call === undefined
+    const hasLaterDeadline = Number.isFinite(leftMs) && leftMs > callTimeMaxMs
+    const mayOutlast = MAY_OUTLAST_EVM_TIMEOUT.test(job.call.method) && isCallersOwnCall && hasLaterDeadline
     if (!mayOutlast) {
       this.#killAfter(callTimeMaxMs, worker, job)
       return undefined
@@ -619,14 +632,14 @@ class Scheduler implements ComputeQueue {
     this.#fetching.set(job, controller)
     this.#quota.forceAcquire(job.callerKey, job.bytes)
 
-    job.supply ??= await this.#openSupply(job, controller.signal)
-    const supplied = await job.supply?.(need, controller.signal)
+    job.fetchState ??= await this.#createStateFetcher(job, controller.signal)
+    const supplied = await job.fetchState?.(need, controller.signal)
 
     this.#quota.release(job.callerKey, job.bytes)
     this.#fetching.delete(job)
     if (supplied === undefined || controller.signal.aborted) return this.#end(job, fallback)
 
-    job.supplied = supplied
+    job.fetchedState = supplied
     job.filledTo = Infinity
     this.#requeue(job)
   }
@@ -636,13 +649,13 @@ class Scheduler implements ComputeQueue {
    * its timeout starts then. Returns undefined if the replica cannot fetch state, or the job is aborted or
    * times out first.
    */
-  async #openSupply(job: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
+  async #createStateFetcher(job: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
     const { callerKey, untilMs } = job
     const { supply, clock } = this.#deps
     if (supply === undefined) return undefined
 
     const deadline = Number.isFinite(untilMs) ? { clock, untilMs } : undefined
-    const outcome = await this.#supplyPermits.acquire({ caller: callerKey, signal, deadline })
+    const outcome = await this.#fetchPermits.acquire({ caller: callerKey, signal, deadline })
     return outcome === 'acquired' ? supply((job.account ??= this.#accountOf(job))) : undefined
   }
 
@@ -668,9 +681,9 @@ class Scheduler implements ComputeQueue {
   }
 
   /** Releases the job's permit to fetch state, if it has one. */
-  #closeSupply(job: Job): void {
-    if (job.supply !== undefined) this.#supplyPermits.release(job.callerKey)
-    job.supply = undefined
+  #releaseFetchPermit(job: Job): void {
+    if (job.fetchState !== undefined) this.#fetchPermits.release(job.callerKey)
+    job.fetchState = undefined
   }
 
   /** Cancels a job, whether it is fetching state, waiting or running. */
@@ -678,7 +691,7 @@ class Scheduler implements ComputeQueue {
     this.#fetching.get(job)?.abort()
 
     if (this.#dequeue(job)) {
-      this.#closeSupply(job)
+      this.#releaseFetchPermit(job)
       this.#metrics.calls.add(1, { outcome: 'cancelled' })
       job.settle({ kind: 'failed' })
     }
@@ -689,8 +702,8 @@ class Scheduler implements ComputeQueue {
 }
 
 /** Returns the fill of the trace cache that a job runs or waits for, if any. */
-function fillOf({ step }: Job): Fill | undefined {
-  return step?.kind === 'fill' ? step : undefined
+function cacheFillOf({ traceStep }: Job): Fill | undefined {
+  return traceStep?.kind === 'fill' ? traceStep : undefined
 }
 
 const BUSY = { state: 'busy' } as const

@@ -82,6 +82,19 @@ export interface ComputeWorkerDeps {
   readonly methods?: Methods
 }
 
+/** What a job's run has produced besides the call's response. */
+interface RunSummary {
+  readonly startMs: number
+  /** The number of time slices that the call would have needed on an RPC thread. */
+  readonly slices: number
+  /** If the job fills the trace cache, the position of each transaction's trace in the output. */
+  readonly spans: ComputeJobResult['spans']
+  /** The missing keys that the run has found, if it was only a search for them. */
+  readonly foundKeys: MissingKeys | undefined
+  /** The keys that the call has missed, if the gateway has asked for it to wait for them (`waitsForState`). */
+  readonly awaitedKeys: MissingKeys[]
+}
+
 /**
  * Starts processing jobs from the compute queue on the current thread. Each job runs synchronously, and its
  * outcome is posted back to the queue.
@@ -123,12 +136,63 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const mayWaitForState = ({ method, waitsForState }: ComputeJob['call']): boolean =>
     waitsForState || method === 'drover_getLogs' || methods.get(method)?.costClass === 'compute'
 
-  /** Runs one job, and posts its outcome to the queue. */
-  const run = (message: ComputeJob): void => {
-    const { job, call, head, callerKey, supplied, timeoutMs = timeMaxMs, cachedTraces } = message
-    const fill = message.fill && { ...message.fill, spans: [] }
+  /**
+   * Posts the outcome of a job's run to the queue. The call may need a block that is not served yet, have been
+   * only a search for missing keys, need state, have paused, or be complete.
+   */
+  const postOutcome = (message: ComputeJob, attempt: CallAttempt, summary: RunSummary): void => {
+    const { job, call, callerKey } = message
+    const { startMs, slices, spans, foundKeys, awaitedKeys } = summary
     const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
-      queue.post({ job, outcome, spans: fill?.spans }, transfer)
+      queue.post({ job, outcome, spans }, transfer)
+
+    assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
+    if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
+
+    // After a search, report the keys for background fetching. The RPC thread has already reported the first one.
+    if (foundKeys !== undefined) {
+      deps.missed?.({ ...foundKeys, callerKey, keys: foundKeys.keys.slice(1) })
+      return post({ kind: 'responded', item: attempt.item })
+    }
+
+    // If the call needs state, ask the queue to fetch it and to run the call again.
+    const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaitedKeys) : undefined)
+    const unfinishedSpool = need?.progress?.found?.spool
+    if (need !== undefined)
+      return queue.post({
+        job,
+        outcome: { kind: 'responded', item: attempt.item, ...(unfinishedSpool && { unfinishedSpool }) },
+        need,
+      })
+
+    // A scan over many blocks has paused. It continues from `progress` in a later job.
+    if (attempt.progress !== undefined)
+      return post({ kind: 'responded', item: attempt.item, progress: attempt.progress })
+
+    // The call is complete. Count it, unless the queue has made it up to fill the trace cache.
+    const isCallersOwnCall = !message.fill?.isInternal
+    if (isCallersOwnCall) metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
+
+    const item = encodeIfLong(attempt.item)
+    const outcome = {
+      kind: 'responded',
+      item,
+      slices,
+      ...(attempt.next && { next: attempt.next }),
+      ...(attempt.spool && { spool: attempt.spool }),
+    } as const
+
+    // Transfer the buffers without a copy if nothing else on this thread refers to them.
+    post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)
+  }
+
+  /** Runs one job: opens a view at its head, runs its call there, and posts the outcome. */
+  const run = (message: ComputeJob): void => {
+    const { job, call, head, callerKey, timeoutMs = timeMaxMs, cachedTraces } = message
+    /** The state that the queue has last fetched for this call. Undefined if it cannot fetch any. */
+    const fetchedState = message.supplied
+    /** Present if the call traces a whole block for the trace cache. The tracer adds to `spans`. */
+    const cacheFill = message.fill && { ...message.fill, spans: [] }
     store ??= deps.openStore()
 
     const runningMs = createRunningClock(clock)
@@ -137,18 +201,15 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
 
-    /**
-     * The keys that the call has missed, if the gateway has asked for it to wait for them (`waitsForState`).
-     */
-    const awaited: MissingKeys[] = []
-    const from = call.paging?.from
-    const source = from === undefined ? store : viewsForPage(head.head, store, cacheAt)
+    const awaitedKeys: MissingKeys[] = []
+    const isFirstPage = call.paging?.from === undefined
+    const source = isFirstPage ? store : viewsForPage(head.head, store, cacheAt)
 
     // If the store lacks some of the state, guess the values of missing keys, so that one run finds many of
     // them. If there is a complete replica (a peer), the keys are then fetched from it. Without one, a call
     // that has already missed a key on the RPC thread is forwarded in any case, and this run is only a
     // *search* for keys to fetch in the background.
-    const lacksState = supplied !== undefined && store.hasPartialState()
+    const lacksState = fetchedState !== undefined && store.hasPartialState()
     const hasPeer = lacksState && sharedStatus.hasStatePeer()
     const isSearch = lacksState && !hasPeer && call.hasMissed === true
     const guesses = hasPeer || isSearch ? new GuessedKeys(head, runningMs) : undefined
@@ -169,14 +230,16 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         ...settings(),
         turn: { resumed: call.resumed, isOver: () => clock.nowMs() > startMs + scanTurnMs },
         options,
-        supplied: mayWaitForState(call) ? supplied : undefined,
-        missed: call.waitsForState && supplied ? (missing) => void awaited.push(missing) : deps.missed,
+        supplied: mayWaitForState(call) ? fetchedState : undefined,
+        // Collect the missed keys of a call that waits for them. Those of other calls are fetched in the background.
+        missed:
+          call.waitsForState && fetchedState ? (missing) => void awaitedKeys.push(missing) : deps.missed,
         guesses,
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,
         evidence: deps.evidence,
         hasFreeMemory: deps.hasFreeMemory,
-        fill,
+        fill: cacheFill,
         cachedTraces,
         callerKey,
         nowMs: runningMs,
@@ -198,41 +261,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       }
 
       const attempt = runGuessing(call, context, () => runInTrials(call, context))
-      assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
-      if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
-
-      // After a search, report the keys for background fetching. The RPC thread has already reported the first one.
-      const found = isSearch ? guesses?.taken : undefined
-      if (found !== undefined) {
-        deps.missed?.({ ...found, callerKey, keys: found.keys.slice(1) })
-        return post({ kind: 'responded', item: attempt.item })
-      }
-
-      // If the call needs state, ask the queue to fetch it and to run the call again.
-      const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaited) : undefined)
-      const unfinishedSpool = need?.progress?.found?.spool
-      if (need !== undefined)
-        return queue.post({
-          job,
-          outcome: { kind: 'responded', item: attempt.item, ...(unfinishedSpool && { unfinishedSpool }) },
-          need,
-        })
-
-      if (attempt.progress !== undefined)
-        return post({ kind: 'responded', item: attempt.item, progress: attempt.progress })
-
-      if (!fill?.isInternal) metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
-      const item = encodeIfLong(attempt.item)
-      const outcome = {
-        kind: 'responded',
-        item,
-        slices,
-        ...(attempt.next && { next: attempt.next }),
-        ...(attempt.spool && { spool: attempt.spool }),
-      } as const
-
-      // Transfer the buffers without a copy if nothing else on this thread refers to them.
-      post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)
+      const foundKeys = isSearch ? guesses?.taken : undefined
+      postOutcome(message, attempt, { startMs, slices, spans: cacheFill?.spans, foundKeys, awaitedKeys })
     } finally {
       pageCache.isAborted = undefined
       view.release()

@@ -78,11 +78,14 @@ export const logMethods = {
 
     const { paging } = context
     if (paging === undefined)
-      return encodedJson((out) => writeMatching(out, filter, range, { context, written: undefined }))
+      return encodedJson((out) => writeMatching(out, filter, range, { context, pageStart: undefined }))
 
     let next: LogCursor | undefined
     const bytes = ownJsonBytes((out) => {
-      next = writeMatching(out, filter, range, { context, written: (paging.from as LogCursor) ?? FIRST_PAGE })
+      next = writeMatching(out, filter, range, {
+        context,
+        pageStart: (paging.from as LogCursor) ?? FIRST_PAGE,
+      })
     })
     return new ResultPage(bytes, next)
   },
@@ -108,7 +111,7 @@ const FIRST_PAGE: LogCursor = { number: 0, logIndex: 0, count: 0 }
 interface ReadOptions {
   readonly context: RpcContext
   /** Where the page starts. Undefined if the result is not paged. */
-  readonly written: LogCursor | undefined
+  readonly pageStart: LogCursor | undefined
 }
 
 /** The state of a scan between two logs. */
@@ -123,7 +126,8 @@ interface ScanProgress {
 }
 
 /**
- * Writes the matching logs, or one page of them.
+ * Writes the matching logs, or one page of them. The scan begins where it has paused (`resumed`), or else at
+ * the start of its page, or else at the start of the range.
  *
  * @returns the cursor of the next page, if there is one
  * @throws ScanPaused
@@ -141,13 +145,16 @@ function writeMatching(
   if (resumed !== undefined) out.raw(resumed.bytes)
   else if (!writer.isLaterPage) out.text('[')
 
-  const begin = resumed?.number ?? Math.max(from, options.written?.number ?? 0)
+  const begin = resumed?.number ?? Math.max(from, options.pageStart?.number ?? 0)
   const isCostly = hasCostlySearch(filter, { from, to })
   const pauseIfOver = (number: number, logIndex: number): void => {
     // Do not pause a costly search inside an indexed epoch, because the next slice would search that epoch
     // again.
-    if (isCostly && number <= storeView.indexed && (number % EPOCH_BLOCKS > 0 || logIndex > 0)) return
-    if (out.length > PAUSED_BYTES_MAX || turn?.isOver() !== true) return
+    const isAtEpochStart = number % EPOCH_BLOCKS === 0 && logIndex === 0
+    if (isCostly && number <= storeView.indexed && !isAtEpochStart) return
+
+    const isTooLargeToPause = out.length > PAUSED_BYTES_MAX
+    if (isTooLargeToPause || turn?.isOver() !== true) return
 
     const progress = { number, logIndex, count: writer.count(), bytes: out.copy(), next: writer.next() }
     throw new ScanPaused(progress satisfies ScanProgress, out.length)
@@ -155,7 +162,7 @@ function writeMatching(
 
   // Use the cache only for an unpaged scan that has not paused, because a page or a later slice may cover
   // only a part of a block.
-  const cache = options.written || resumed ? undefined : logCacheFor(filter, from, options.context)
+  const cache = options.pageStart || resumed ? undefined : logCacheFor(filter, from, options.context)
   const onBlock = (number: number): void => {
     writer.endBlock(cache)
     if (number > begin) pauseIfOver(number, 0)
@@ -163,11 +170,14 @@ function writeMatching(
 
   let visited = 0
   const visit = (number: number, log: StoredLog): boolean => {
-    if (number === resumed?.number && log.logIndex < resumed.logIndex) return true
+    const wasVisitedBeforePause = number === resumed?.number && log.logIndex < resumed.logIndex
+    if (wasVisitedBeforePause) return true
+
     if (++visited % LOGS_PER_CHECK === 0) pauseIfOver(number, log.logIndex)
     return writer.take(number, log)
   }
 
+  /** The first block that has been neither scanned nor taken from the cache. */
   let unread = begin
   const scanTo = (last: number): void => {
     const range = { from: unread, to: last, firstIndex: resumed?.logIndex ?? 0 }
@@ -298,7 +308,8 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
   // Compare the resolved ends, where `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
 
-  // Check the length first, because a range that starts before the store is forwarded.
+  // Check the length before looking up the blocks. The lookup forwards a range that starts before the store's
+  // oldest block, and a range that is too long must be rejected instead.
   const numberOf = (selector: NumberSelector): number =>
     isLatest(selector) ? context.head.head.number : height(selector, context)
   const lowest = numberOf(begin)
@@ -309,6 +320,7 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
   const reached = (context.turn?.resumed ?? context.paging?.from) as LogCursor | undefined
   const isResumingInStore = reached !== undefined && reached.number >= context.storeView.chainFrom
   const from = isResumingInStore ? lowest : findNumber(context, begin)
+  // `findNumber` returns undefined for a block above the head, so such a range up to `latest` is reversed.
   if (from === undefined && isLatest(end)) throw invalidRange()
 
   const to = findNumber(context, end)
@@ -375,17 +387,19 @@ function createLogWriter(
   filter: LogFilter,
   {
     context,
-    written,
+    pageStart,
     range,
     resumed,
   }: ReadOptions & { readonly range: BlockRange; readonly resumed: ScanProgress | undefined },
 ) {
   const { storeView, pace, settings } = context
-  const isLaterPage = written !== undefined && written.count > 0
+  const isLaterPage = pageStart !== undefined && pageStart.count > 0
+  /** The limit on the number of logs, where 0 means that none applies. */
   const logsMax = range.from === range.to || isLaterPage ? 0 : settings.logsMax
-  const bytesMax = written === undefined ? UNPAGED_BYTES_MAX : PAGE_BYTES_MAX
+  const bytesMax = pageStart === undefined ? UNPAGED_BYTES_MAX : PAGE_BYTES_MAX
 
-  let count = resumed?.count ?? written?.count ?? 0
+  let count = resumed?.count ?? pageStart?.count ?? 0
+  /** The cursor of the next page. It is set once this page is full. */
   let next = resumed?.next
   let block: LogContext | undefined
   let shared = createLogContext(PLACEHOLDER_BLOCK)
@@ -436,19 +450,25 @@ function createLogWriter(
     /** Writes a candidate log if it matches, or only counts it once the page is full. Returns false to end the scan. */
     take(number: number, log: StoredLog): boolean {
       pace()
-      if (written !== undefined && number === written.number && log.logIndex < written.logIndex) return true
-      if (!matches(filter, log)) return true
+      const isOnEarlierPage =
+        pageStart !== undefined && number === pageStart.number && log.logIndex < pageStart.logIndex
+      if (isOnEarlierPage || !matches(filter, log)) return true
 
       if (exceeds(count + 1, logsMax)) throw tooManyLogs(logsMax, { from: range.from, to: number - 1 })
       // Offload a result that is too large to pause, because only a compute thread can split it into pages.
       if (out.length > PAUSED_BYTES_MAX) context.offloadNow?.()
+
+      // At the size limit, reject an unpaged result, or end the page before this log.
       if (next === undefined && out.length > bytesMax) {
-        if (written === undefined) throw logsTooLarge({ from: range.from, to: number - 1 })
+        if (pageStart === undefined) throw logsTooLarge({ from: range.from, to: number - 1 })
         next = { number, logIndex: log.logIndex, count }
       }
 
-      if (next === undefined) write(number, log)
-      else if (logsMax === 0) return false
+      // Once the page is full, go on only to count the logs against `logsMax`, if that limit applies.
+      const isPageFull = next !== undefined
+      if (isPageFull && logsMax === 0) return false
+
+      if (!isPageFull) write(number, log)
       count++
       return true
     },
