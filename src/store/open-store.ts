@@ -283,9 +283,14 @@ function bindView(
   const order = ++shared.openedViews
   const { head } = status.heads
 
+  // Read no state from before `repairedAt`, the head at which the state was last found wrong, or right again.
   const historyFrom = Math.max(status.historyFrom, status.repairedAt)
+
+  // `status.chainFrom` is the first full block that the store began with. Backfill and pruning have since moved
+  // the oldest stored block, `chainFrom`, by `olderBlocks`.
   const chainFrom = status.chainFrom - status.olderBlocks
   const hasBlock = (number: number): boolean => number >= chainFrom && number <= head.number
+
   /**
    * The number of the start block. A partial-state store has only its header, so full blocks begin one later.
    */
@@ -294,7 +299,8 @@ function bindView(
     number >= Math.min(headersFrom, chainFrom) && number <= head.number
 
   const logRow = new LogRow()
-  // Cache these two, because every call on a partial-state store needs them.
+  // Cache the start block (`first`) and the record of the snapshot in use (`baseMarker`), because every call
+  // on a partial-state store needs them.
   const first = once((): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) }))
   const baseMarker = once(() => readBaseMarker(tx))
   const hashAt = (number: number): BlockHash | undefined => {

@@ -80,13 +80,18 @@ export async function openClusterFor(
     : command === 'run' && given('dry-run') === undefined
 
   // Use no copy on disk if the supervisor has passed the accepted text, or if the user must see the mistakes.
-  const reportsMistakes = !isService && (role !== undefined || CHECKS_THE_FILE.includes(command))
-  if (source.text !== undefined || reportsMistakes) return openCluster(source, environment)
+  const isStartedByHand = role !== undefined && !isService
+  const checksTheFile = CHECKS_THE_FILE.includes(command) && !isService
+  if (source.text !== undefined || isStartedByHand || checksTheFile) return openCluster(source, environment)
 
   const log = loggerFor(command, { logLevel: 'warn', logFormat: 'auto' })
   const { text, credentials } = readAccepted(path, { command, isService }, environment, log)
   try {
     const cluster = await openCluster(source, environment)
+
+    // Also check the files and variables that the cluster file refers to. A service always does, because it then
+    // saves this version as accepted. Another command does so only if it has something to fall back to: a
+    // different accepted text, or accepted credentials.
     const isEdited = text !== undefined && cluster.file.text !== text
     if (isService || isEdited || credentials) checkFor(command, cluster, { given, isEdited })
     if (isService) saveAccepted(cluster.file, environment, log)
@@ -110,8 +115,11 @@ function readAccepted(
   environment: Environment,
   log: Logger,
 ): { readonly text: string | undefined; readonly credentials: string | undefined } {
-  const isTrusted = (unitDir: string): boolean =>
-    !isService && (!NEEDS_OWN_COPY.test(command) || statSync(unitDir).uid === process.geteuid?.())
+  const isTrusted = (unitDir: string): boolean => {
+    if (isService) return false
+    if (!NEEDS_OWN_COPY.test(command)) return true
+    return statSync(unitDir).uid === process.geteuid?.()
+  }
 
   const readCopy = (ownDir: string | undefined, unitsPattern: string): string | undefined => {
     const unitDirs = globSync(unitsPattern).filter(isTrusted).sort()

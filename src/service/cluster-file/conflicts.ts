@@ -72,7 +72,10 @@ export function checkConflicts(topology: Topology, report: Report): void {
   checkSnapshots(topology, report)
 }
 
-/** Reports each claim of a resource that an earlier claim already uses. */
+/**
+ * Reports each claim of a resource that an earlier claim already uses. Two claims of a node's port do not
+ * conflict, because masters may share a node.
+ */
 function checkClaims(claims: readonly Claim[], report: Report): void {
   for (const same of Map.groupBy(claims, ({ what }) => what).values())
     for (const [i, claim] of same.entries()) {
@@ -219,6 +222,8 @@ function checksOf({ topology, role, options }: Process): Record<string, () => un
   }
 
   if (role === 'feed') {
+    // Report a failure at the line of `retention-size` if history loss is accepted, and otherwise at the line of
+    // `accept-history-loss`.
     const values = valuesOf(PROCESS_OPTIONS.feed)
     return {
       [values.acceptHistoryLoss ? 'retention-size' : 'accept-history-loss']: () => checkRetention(values),

@@ -270,11 +270,15 @@ function readHosts(document: Section, report: Report): Host[] {
   if (join !== undefined) report(join.source, 'join follows from machines: remove one of them')
   const hosts = Object.entries(machines.sections).map(([name, entry]) => readHost(name, entry, report))
 
+  // Machines may share an address only if all have the same loopback address. A loopback address is valid only
+  // if no machine has an external one.
+  const hasExternalAddress = hosts.some((host) => host.address !== undefined && !isLoopback(host))
   for (const host of hosts) {
     const first = hosts.find(({ address }) => address !== undefined && address === host.address)
-    if (first !== undefined && first !== host && !isOneHost(hosts))
+    const repeatsAddress = first !== undefined && first !== host
+    if (repeatsAddress && !isOneHost(hosts))
       report(host.entry.source, `${host.name} has the same address as ${first.name}`)
-    if (isLoopback(host) && !hosts.every((other) => other.address === undefined || isLoopback(other)))
+    if (isLoopback(host) && hasExternalAddress)
       report(host.entry.source, `the other machines cannot reach ${host.name} at a loopback address`)
   }
 

@@ -276,6 +276,7 @@ class ReplicaGossip {
     )
   }
 
+  /** Returns true if this replica may download from a node, and has not left that to another replica (`isFollowing`). */
   #downloadsFromNode(): boolean {
     return this.#plan.usesNode && !this.#election.isFollowing
   }
@@ -354,14 +355,16 @@ async function shouldDiscoverSnapshots(
   const { snapshots, stateFrom, stateMode, horizon } = configured
   const isRequested =
     snapshots.includes(GOSSIP_LOCATION) || (snapshots.length > 0 && configured.genesisPath === undefined)
-  const isUnspecified = snapshots.length + stateFrom.length === 0 && stateMode === 'from-replicas'
+  const isDefault = snapshots.length === 0 && stateFrom.length === 0 && stateMode === 'from-replicas'
   const canUseSnapshot = horizon.kind !== 'all' && configured.serve !== 'index'
-  if (!isRequested && !(isUnspecified && canUseSnapshot)) return false
+  const mayUseSnapshot = isRequested || (isDefault && canUseSnapshot)
+  if (!mayUseSnapshot) return false
 
   await waitForMembers({ member, untilMs }, runtime)
   if (isRequested || configured.genesisPath === undefined) return true
 
-  // With a genesis, a snapshot only shortens the first start and costs a thread, so use one only if it is offered now.
+  // Without `--snapshots`, a replica with a genesis can build its state from the feed. A snapshot only
+  // shortens its first start, and costs a thread, so use one only if a member offers it now.
   return snapshotServers(member.membership).length > 0
 }
 
@@ -430,11 +433,12 @@ function pollChain(
 
   const { feed } = configured
   const announced = discoverChain(member.membership, cached?.feed)
-  if (announced !== undefined && (feed ?? announced.feed) !== undefined)
-    return { ...announced, masters: mastersOf(member) }
+  const canUseAnnounced = announced !== undefined && (feed ?? announced.feed) !== undefined
+  if (canUseAnnounced) return { ...announced, masters: mastersOf(member) }
 
-  // Wait until the timeout, and beyond it if no feed address is known.
-  if (clock.nowMs() < untilMs || (feed ?? cached?.feed) === undefined) return undefined
+  // Wait until the timeout, and beyond it if no feed address is configured or cached.
+  const hasFeedAddress = (feed ?? cached?.feed) !== undefined
+  if (clock.nowMs() < untilMs || !hasFeedAddress) return undefined
 
   // Also keep waiting if the replica needs a master and has none cached. If it started without one, it would never
   // fetch the blocks or the state that it lacks.

@@ -63,7 +63,10 @@ interface Segment {
   readonly to: number
   /** The caller already has the logs of block `from` up to this index. */
   readonly afterIndex?: number
-  /** For a removal: the abandoned head and the common ancestor. */
+  /**
+   * Set for a removal. `left` is the head that the reorg has abandoned, and `join` is its common ancestor with
+   * the new chain.
+   */
   readonly removal?: { readonly left: BlockRef; readonly join: BlockRef }
 }
 
@@ -82,9 +85,10 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
 
   const { from: first = LATEST, to: last = LATEST } = filter.where
   const { storeView, head } = context
-  const [given] = params as [object]
+  const [filterJson] = params as [object]
 
-  // Resolve the range. A tag as its start applies only to the first page.
+  // Resolve the filter's range. A tag as its start applies only to the first page. A tag as its end moves with
+  // the chain, so it sets no `highest` block. `end` is the range's last block that exists now.
   const lowest = after === undefined || first.kind === 'number' ? numberAt(context, first) : 0
   const end = Math.min(numberAt(context, last), head.head.number)
   const highest = last.kind === 'number' ? last.number : Number.POSITIVE_INFINITY
@@ -92,17 +96,11 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
 
   const blocksMax = pageBlocksMax(context)
 
-  // Find the first block with unread logs, and get the page from a node if that block is older than the
-  // store. Skip the cursor's block if the caller has all its logs, because it may be the block just before
-  // the oldest stored one, of which the store has only the hash.
-  let unread = lowest
-  if (after) {
-    const isBlockFinished = after.logIndex === AFTER_ALL_LOGS
-    unread = Math.max(lowest, isBlockFinished ? after.block.number + 1 : after.block.number)
-  }
+  // Get the page from a node if it begins before the oldest stored block, and continues no removal.
+  const unread = firstUnreadBlock(lowest, after)
   if (unread < storeView.chainFrom && after?.isRemoved !== true) {
     const page = olderLogPage(context, {
-      filter: given,
+      filter: filterJson,
       after,
       from: unread,
       end,
@@ -118,15 +116,19 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   if (end - unread >= INLINE_BLOCKS_MAX || hasCostlySearch(filter, { from: unread, to: end }))
     context.offloadNow?.()
 
-  // Bring the caller back to the canonical chain, and continue there with blocks `from` to `to`.
-  const { segments, reached } = after ? pathToCanonical(context, after, given) : { segments: [], reached: 0 }
+  // Bring the caller back to the canonical chain, and continue there at block `from`.
+  const { segments, reached } = after
+    ? pathToCanonical(context, after, filterJson)
+    : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
   if (Math.min(from, unread) < storeView.chainFrom) throw unknownCursor(head.finalized)
-  const to = Math.min(Math.max(from - 1, Math.min(end, from + blocksMax - 1)), head.head.number)
+
+  const to = lastBlockOfPage({ from, end, blocksMax }, head.head.number)
 
   return encodedJson((out) => {
     out.text('{"logs":[')
-    const full = writeSegments(out, [...segments, { chain: chainOf(head.head, given, context), from, to }], {
+    const canonical = { chain: chainOf(head.head, filterJson, context), from, to }
+    const cursorIfFull = writeSegments(out, [...segments, canonical], {
       filter,
       limit,
       lowest,
@@ -134,10 +136,37 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
       context,
     })
 
+    // The next page begins after the last log if this page is full, and otherwise after block `to`.
     const hash = storeView.hashAt(to) ?? headerAt(context, to).hash
-    const next = full ?? cursorAt({ position: head.position, head: { number: to, hash } })
-    out.text(`],"cursor":"${cursorText(next)}","more":${full !== undefined || to < end}}`)
+    const next = cursorIfFull ?? cursorAt({ position: head.position, head: { number: to, hash } })
+    out.text(`],"cursor":"${cursorText(next)}","more":${cursorIfFull !== undefined || to < end}}`)
   })
+}
+
+/**
+ * Returns the first block, from `lowest` on, that may have logs which the caller has not read. The cursor's
+ * block is skipped if the caller has all its logs, because it may be the block just before the oldest stored
+ * one, of which the store has only the hash.
+ */
+function firstUnreadBlock(lowest: number, after: Cursor | undefined): number {
+  if (after === undefined) return lowest
+
+  const isBlockFinished = after.logIndex === AFTER_ALL_LOGS
+  return Math.max(lowest, isBlockFinished ? after.block.number + 1 : after.block.number)
+}
+
+/**
+ * Returns the last canonical block of a page that begins at block `from`, in a range that ends at `end`. Unless
+ * the page fills up earlier, its cursor names that block.
+ */
+function lastBlockOfPage(
+  { from, end, blocksMax }: { readonly from: number; readonly end: number; readonly blocksMax: number },
+  headNumber: number,
+): number {
+  if (from <= end) return Math.min(end, from + blocksMax - 1, headNumber)
+
+  // No block is left to read, so the cursor stays before `from`, or at the head if that is lower.
+  return Math.min(from - 1, headNumber)
 }
 
 function cursor(value: unknown, index: number): Cursor {
@@ -166,17 +195,22 @@ function pathToCanonical(
   after: Cursor,
   filter: object,
 ): { readonly segments: readonly Segment[]; readonly reached: number } {
-  const { from, to, block, isRemoved, logIndex } = after
-  if (to.position > context.head.position && !isFinalizedPast(after, context.head.finalized))
+  // Reject a cursor from a later head than this replica serves, so that the request is retried. A higher feed
+  // position proves nothing if the cursor's blocks are finalized, because it may be from another feed.
+  const { block, isRemoved, logIndex } = after
+  if (after.to.position > context.head.position && !isFinalizedPast(after, context.head.finalized))
     throw retryFailure('cursor_ahead')
 
-  const left = isRemoved ? from.head : block
-  const chain = chainOf(left, filter, context)
+  // Find the branch that contains the cursor's block. A cursor within a removal records the reorg as a move
+  // between two heads: `after.from` is the abandoned one, and `after.to` is on the chain that replaced it.
+  const branchHead = isRemoved ? after.from.head : block
+  const chain = chainOf(branchHead, filter, context)
   if (chain.hashAt(block.number) !== block.hash) throw unknownCursor(context.head.finalized)
 
-  const ancestor = (other: BlockRef, from: number): BlockRef => {
+  /** Returns the newest block, up to `numberMax`, that the cursor's branch shares with the chain of `other`. */
+  const commonAncestor = (other: BlockRef, numberMax: number): BlockRef => {
     const { hashAt } = chainOf(other, filter, context)
-    for (let number = Math.min(from, other.number); ; number--) {
+    for (let number = Math.min(numberMax, other.number); ; number--) {
       const hash = chain.hashAt(number)
       if (hash === undefined) throw unknownCursor(context.head.finalized)
       if (hash === hashAt(number)) return { number, hash }
@@ -185,17 +219,13 @@ function pathToCanonical(
 
   // `tip` is the caller's last block once the unfinished block or removal is complete, and `join` is its
   // newest canonical ancestor.
-  const tip = isRemoved ? ancestor(to.head, left.number) : block
-  const join = ancestor(context.head.head, tip.number)
+  const tip = isRemoved ? commonAncestor(after.to.head, branchHead.number) : block
+  const join = commonAncestor(context.head.head, tip.number)
 
-  const begun = { chain, from: block.number, to: left.number, afterIndex: logIndex }
-  return {
-    segments: [
-      { ...begun, ...(isRemoved && { removal: { left, join: tip } }) },
-      { chain, from: join.number + 1, to: tip.number, removal: { left: tip, join } },
-    ],
-    reached: join.number,
-  }
+  const rest = { chain, from: block.number, to: branchHead.number, afterIndex: logIndex }
+  const unfinished = isRemoved ? { ...rest, removal: { left: branchHead, join: tip } } : rest
+  const reorged = { chain, from: join.number + 1, to: tip.number, removal: { left: tip, join } }
+  return { segments: [unfinished, reorged], reached: join.number }
 }
 
 interface Page {
@@ -224,6 +254,7 @@ function writeSegments(
     const { chain, afterIndex = -1, removal } = segment
     const isRemoved = removal !== undefined
 
+    /** The log that has filled the page, once there is one. */
     let last: { readonly number: number; readonly logIndex: number } | undefined
     /** Writes a log unless the caller already has it. Returns false once the page is full. */
     const add = (number: number, logIndex: number, write: () => void): boolean => {
@@ -234,6 +265,7 @@ function writeSegments(
       return last === undefined
     }
 
+    // A part is either one block whose logs are already in JSON form, or a range of stored blocks to search.
     for (const part of chain.parts(
       Math.max(segment.from, lowest, chainFrom),
       Math.min(segment.to, highest),
@@ -274,7 +306,11 @@ function writeSegments(
   return undefined
 }
 
-/** Returns the cursor that points just after a log of a segment. */
+/**
+ * Returns the cursor that points just after a log of a segment. Its `from` and `to` are the move of the head
+ * to which the log belongs: from the abandoned head to the common ancestor for a removal, and otherwise from
+ * the parent of the log's block to that block.
+ */
 function cursorOfLog(
   { chain, removal }: Segment,
   { number, logIndex }: { readonly number: number; readonly logIndex: number },

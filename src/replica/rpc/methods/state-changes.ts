@@ -75,12 +75,7 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   const { storeView, head } = context
   const first = cursor === undefined ? numberAt(context, from) : cursor.block.number + 1
   const end = Math.min(numberAt(context, to), head.head.number)
-  // Allow the range to start one block after its end, as it does for a caller that is up to date, unless
-  // `toBlock` is a number below `fromBlock`. A later start is invalid, because the cursor of a page without
-  // events names the block before `first`, and that block must not be beyond the end.
-  const firstMax = Math.min(end + 1, to.kind === 'number' ? to.number : Infinity)
-  if (cursor === undefined && first > firstMax)
-    throw invalidArgument(0, `fromBlock is after toBlock or the head: it may be at most ${firstMax}`)
+  if (cursor === undefined) checkFirstBlock(first, end, to)
 
   requireTrustedState(storeView)
   if (first < oldestStored(context)) throw unavailable(first, context)
@@ -95,32 +90,52 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   if (isReorged) changes.push(yield* reorgEvent(cursor, matcher, context))
 
   // Add one event for each block until the page reaches a limit. The first event is always added, so that the
-  // caller makes progress.
-  let at = Number(changes[0]?.number ?? first - 1)
-  const last = Math.min(end, at + Math.min(limit - changes.length, pageBlocksMax(context)))
-  let listed = 0
-  let scanned = 0
-  for (; at < last && scanned < SCANNED_KEYS_MAX; at++) {
-    const number = at + 1
-    if (changes.length > 0 && context.nowMs() >= endsMs) break
+  // caller makes progress. `reached` is the block whose state the caller has after the events so far, which
+  // after a reorg event is the common ancestor.
+  let reached = Number(changes[0]?.number ?? first - 1)
+  const blocksMax = Math.min(limit - changes.length, pageBlocksMax(context))
+  const last = Math.min(end, reached + blocksMax)
+  let matchedKeys = 0
+  let scannedKeys = 0
+  for (; reached < last && scannedKeys < SCANNED_KEYS_MAX; reached++) {
+    const number = reached + 1
+    const hasEvents = changes.length > 0
+    if (hasEvents && context.nowMs() >= endsMs) break
     if (!isExact(storeView, number)) {
-      if (changes.length > 0) break
+      if (hasEvents) break
       throw unavailable(number, context)
     }
 
     offloadLargeBlock(context, number)
     const stored = storeView.changedBy(number)
     const changed = yield* selectKeys(stored, matcher.hashed, context)
-    scanned += stored.keys.length
-    listed += changed.keys.length
+    scannedKeys += stored.keys.length
+    matchedKeys += changed.keys.length
 
-    if (listed > PAGE_KEYS_MAX && changes.length > 0) break
+    if (hasEvents && matchedKeys > PAGE_KEYS_MAX) break
     checkSize(changed.keys.length, `block ${number}`)
     changes.push(narrow(eventAt(number, yield* valuesAt(number, changed, context), context), matcher))
   }
 
-  const reached = { number: at, hash: hashAt(context, at) as BlockHash }
-  return { changes, cursor: cursorText(cursorAt({ position: head.position, head: reached })), more: at < end }
+  const block = { number: reached, hash: hashAt(context, reached) as BlockHash }
+  return {
+    changes,
+    cursor: cursorText(cursorAt({ position: head.position, head: block })),
+    more: reached < end,
+  }
+}
+
+/**
+ * Rejects a first page that starts too late. `end` is the lower of `toBlock` and the head.
+ *
+ * A range may start at `end + 1`, as it does for a caller that is up to date, unless `toBlock` is a number below
+ * `fromBlock`. A later start is invalid, because the cursor of a page without events names the block before
+ * `first`, and that block must not be beyond `end`.
+ */
+function checkFirstBlock(first: number, end: number, toBlock: NumberSelector): void {
+  const firstMax = Math.min(end + 1, toBlock.kind === 'number' ? toBlock.number : Infinity)
+  if (first > firstMax)
+    throw invalidArgument(0, `fromBlock is after toBlock or the head: it may be at most ${firstMax}`)
 }
 
 function pageCursor(value: unknown, index: number): Cursor {
@@ -142,6 +157,9 @@ function numberAt(context: RpcContext, selector: NumberSelector): number {
 function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext): Steps<StateChange> {
   const { head } = context
   const { block, to } = cursor
+
+  // Reject a cursor from a later head than this replica serves, so that the request is retried. A higher feed
+  // position proves nothing if the cursor's blocks are finalized, because it may be from another feed.
   if (to.position > head.position && !isFinalizedPast(cursor, head.finalized))
     throw retryFailure('cursor_ahead')
 
@@ -157,12 +175,12 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
   let { number, hash } = block
   for (; hash !== hashAt(context, number); number--) {
     if (block.number - number === INLINE_BLOCKS_MAX) context.offloadNow?.()
-    // Read the removed block. Pass the cursor's block as the served head, because blocks above that head are
-    // not found, and the reorg may have moved the real head below the cursor.
-    const storeView =
-      number < block.number && context.storeView.hashAt(number) === hash
-        ? context.storeView
-        : sideBlock({ number, hash }, block, context)
+
+    // Read the removed block, from the store's own chain if it is still there, and otherwise as a side block.
+    // `sideBlock` finds no block above the head that it is given, and the reorg may have moved the real head
+    // below the cursor, so give it the cursor's block as the head.
+    const isOnStoredChain = number < block.number && context.storeView.hashAt(number) === hash
+    const storeView = isOnStoredChain ? context.storeView : sideBlock({ number, hash }, block, context)
     if (storeView === undefined) throw unknownBlock(block, context)
     if (number < oldestStored(context) || !isExact(storeView, number)) throw unavailable(number, context)
 
@@ -181,7 +199,9 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
 
   if (context.storeView.header(number) === undefined) throw unavailable(number, context)
 
-  // Read the values of those keys at the common ancestor.
+  // Read the values of those keys at the common ancestor, which is now block `number`. Leave out the slots of
+  // accounts whose storage a removed block has cleared. The event lists those accounts as invalidated
+  // instead.
   const valueAt: StoreView['valueAt'] = (at, key) =>
     context.storeView.valueAt(at, key) ?? before.get(toHex(key))
   const restored = [...keys.values()].filter(

@@ -5,8 +5,8 @@
  * the preferred master has a high round-trip time, those of the other masters are measured now and then, and
  * a nearer master replaces it.
  *
- * A fetch waits out a short stall of a master or its node. Its timeout counts from the start of the stall, so
- * fetches fail quickly during a long one.
+ * A master or node that has stopped responding is *silent*. A fetch waits out a short silence. Its timeout
+ * counts from the start of the silence, so fetches fail quickly during a long one.
  *
  * A *heavy* call is one that can take enough time or memory to bring a node down, such as a trace. If a node
  * may already have run one, it is not sent to another node (P11 in docs/internals/promises.md).
@@ -105,6 +105,7 @@ export function createMasterClient(
     if (!silentSinceMs.has(address)) silentSinceMs.set(address, sinceMs)
   }
 
+  /** Returns how long a master or its node has been silent, or 0 if it is not. */
   const silentMs = (address: string): number =>
     Math.max(0, deps.clock.nowMs() - (silentSinceMs.get(address) ?? Infinity))
 
@@ -112,6 +113,21 @@ export function createMasterClient(
     if (status.kind === 'masterStatus' && !member.isDevNode) statuses.set(address, status)
     if (status.kind === 'masterStatus' && status.client.state === 'silent') markSilent(address)
     else endSilence(address)
+  }
+
+  /**
+   * Logs a failed connection. A master's first rejection of the handshake is a warning, because it is a
+   * configuration error that no retry will fix.
+   */
+  const logConnectFailure = (address: string, error: Fault): void => {
+    const isFirstRejection = error.code.startsWith('handshake/') && !reported.has(address)
+    if (isFirstRejection) reported.add(address)
+    for (const former of reported) if (!options.masters.includes(former)) reported.delete(former)
+
+    deps.log[isFirstRejection ? 'warn' : 'debug']('cannot connect to master to fetch missing state', {
+      address,
+      reason: messageOf(error),
+    })
   }
 
   /** Connects to a master. Resolves to undefined if that fails. `onEnded` is called on failure, or when the link ends. */
@@ -128,17 +144,10 @@ export function createMasterClient(
       return link
     } catch (error) {
       if (!(error instanceof Fault)) throw error
+
+      // Treat a slow failure as silence, so that later fetches do not wait as long for this master.
       if (deps.clock.nowMs() - startMs > REDIAL_WAIT_MS) markSilent(address, startMs)
-
-      // Warn once about a rejected handshake, because it is a configuration error that no retry will fix.
-      const level = error.code.startsWith('handshake/') && !reported.has(address) ? 'warn' : 'debug'
-      if (level === 'warn') reported.add(address)
-      for (const former of reported) if (!options.masters.includes(former)) reported.delete(former)
-      deps.log[level]('cannot connect to master to fetch missing state', {
-        address,
-        reason: messageOf(error),
-      })
-
+      logConnectFailure(address, error)
       onEnded()
       return undefined
     }
@@ -160,8 +169,11 @@ export function createMasterClient(
     },
     onStalled: () => void,
   ): Promise<ClientResponse | 'lost' | undefined> => {
-    const opening: Promise<Link | undefined> =
-      links.get(address) ?? open(address, () => links.get(address) === opening && links.delete(address))
+    // Reuse the master's link, or open one. Forget the link when it ends, unless a newer one has replaced it.
+    const forgetLink = (): void => {
+      if (links.get(address) === opening) links.delete(address)
+    }
+    const opening: Promise<Link | undefined> = links.get(address) ?? open(address, forgetLink)
     links.set(address, opening)
 
     // Wait for the connection. For a silent master, wait only for what is left of the timeout.
@@ -173,7 +185,8 @@ export function createMasterClient(
       void opening.then(resolve, reject).finally(() => timer?.cancel())
     })
 
-    // Count the timeout from the time at which the link fell silent.
+    // Send the call. If the link is silent, deduct that time from the timeout, and send nothing if none is
+    // left.
     const deadlineMs = call.deadlineMs - (link?.silentMs?.() ?? 0)
     const outcome =
       deadlineMs > 0
@@ -224,65 +237,66 @@ export function createMasterClient(
     const { callerKey, onUnavailable, onLost, hasLostNode, traceFormat, cause = 'fetch' } = caller
     const heavy = isHeavy({ method, params })
 
-    // Allow larger responses to `debug_` methods. Witnesses and prestates consist of long strings, which take
-    // less memory than objects once they are parsed.
-    const responseBytesMax =
-      replicaRpcLimits.fetchedResponseBytesMax.value / (method.startsWith('debug_') ? 1 : 3)
+    const responseBytesMax = responseBytesMaxOf(method)
+
+    // `finalized` is the highest block about which the master may cache a result. The master also requires that
+    // the feed and its node have finalized the block, so the largest number leaves the decision to it.
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
     const body = utf8(
-      JSON.stringify({
-        jsonrpc: '2.0',
-        id: 1,
-        method,
-        params,
-        finalized,
-        traceFormat,
-        cause,
-      }),
+      JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized, traceFormat, cause }),
     )
 
     const { masters } = options
     const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
     const first = preferred
     const untilMs = deps.clock.nowMs() + deadlineMs
-    /** The number of passes over all masters. */
-    let rounds = 1
     const responses = new NodeResponses(needOf({ method, params }), (address) => statuses.get(address))
 
-    for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {
-      const index = (first + i) % masters.length
-      if (i > 0 && index === first) await deps.clock.sleep(STALL_RETRY_MS)
+    /** The number of passes to make over all masters. Each stall can add one. */
+    let passes = 1
+    for (let attempt = 0; attempt < passes * masters.length && !deps.signal.aborted; attempt++) {
+      const index = (first + attempt) % masters.length
+      const beginsAnotherPass = attempt > 0 && index === first
+      if (beginsAnotherPass) await deps.clock.sleep(STALL_RETRY_MS)
       const address = masters[index] as string
 
       // If the master's node has only just stalled, make another pass after this one, in case it recovers.
       const onStalled = (): void => {
         markSilent(address)
-        if (silentMs(address) < deadlineMs) rounds = 2 + Math.floor(i / masters.length)
+        const currentPass = 1 + Math.floor(attempt / masters.length)
+        if (silentMs(address) < deadlineMs) passes = currentPass + 1
       }
 
+      // Send no heavy call once another one for the same request has got no response.
       if (heavy && hasLostNode?.()) break
+
       // Wait for a heavy call until the caller's deadline, because it cannot be repeated on another node.
       const awaitedMs =
         heavy && Number.isFinite(caller.untilMs) ? Number(caller.untilMs) - deps.clock.nowMs() : 0
-      const sent = await send(
+      const outcome = await send(
         address,
         { body, deadlineMs, callerKey, awaitedMs, responseBytesMax },
         onStalled,
       )
 
-      const response = sent === 'lost' ? undefined : sent
-      if (response !== undefined && responses.add(address, response)) {
+      if (outcome === undefined || outcome === 'lost') {
+        // The master has not responded, so later calls begin with the next one.
+        if (preferred === index) preferred = (index + 1) % masters.length
+      } else if (responses.add(address, outcome)) {
+        // The response is final, so later calls begin with this master.
         if (index !== first) preferred = index
         void preferNearer()
-        return response.result
+        return outcome.result
       }
 
-      if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
-      const isLost = sent === 'lost' && heavy
-      if (isLost) onLost?.()
-      if (isLost || deps.clock.nowMs() >= untilMs) break
+      if (outcome === 'lost' && heavy) {
+        onLost?.()
+        break
+      }
+      if (deps.clock.nowMs() >= untilMs) break
     }
 
+    // No response was final, so use the best one, unless a master that has not responded may have a better one.
     const end = responses.conclude(masters)
     if (end !== 'unavailable') return end.result
     onUnavailable?.()
@@ -298,4 +312,12 @@ export function createMasterClient(
       closeSpareLinks()
     }
   }
+}
+
+/**
+ * Returns the size limit of a method's response. It is higher for `debug_` methods, because witnesses and
+ * prestates consist of long strings, which take less memory than objects once they are parsed.
+ */
+function responseBytesMaxOf(method: string): number {
+  return replicaRpcLimits.fetchedResponseBytesMax.value / (method.startsWith('debug_') ? 1 : 3)
 }

@@ -49,25 +49,39 @@ export class NodeResponses {
     this.#statusOf = statusOf
   }
 
-  /** Records a master's response. Returns true if no other node can improve on it. */
+  /**
+   * Records a master's response. Returns true if it is final, which means that no other node can improve on it.
+   *
+   * These responses are not final:
+   * - one that the node's lag may explain
+   * - a result from which the node may have pruned some data
+   * - an error that the node lacks the method, or lacks the data
+   * - "not found" from a node that does not keep such data back to genesis
+   */
   add(address: string, { result, error, errorKind, history }: ClientResponse): boolean {
     const kind = error && (errorKind ?? classifyError(error))
-    const { client, head } = this.#statusOf(address) ?? {}
-    const isBehind = client !== undefined && (head ? !hasHead(client, head.head) : client.behind > 0)
-    const isFound = result != null && history !== 'incomplete'
+    const status = this.#statusOf(address)
     this.#responded.add(address)
 
-    // Ignore a node that is behind if its lag may explain the response: it found nothing, or the call depends on the head.
-    if (isBehind && kind !== 'unsupported' && (!isFound || this.#need.isOpen)) return false
+    // Ignore a node that is behind if its lag may explain the response: it found nothing, or the call depends on
+    // the head (`isOpen`). Lag never explains a missing method.
+    const isFound = result != null && history !== 'incomplete'
+    const mayDependOnLag = kind !== 'unsupported' && (!isFound || this.#need.isOpen)
+    if (isBehind(status) && mayDependOnLag) return false
     this.#hasCurrentResponse = true
 
-    if (history === 'incomplete') this.#incomplete = result
-    if (history === 'incomplete' || kind === 'unsupported') return false
+    if (history === 'incomplete') {
+      this.#incomplete = result
+      return false
+    }
+    if (kind === 'unsupported') return false
 
     const isNotFound = result === null || error?.message.includes('not found') === true
     if (!isNotFound && !isMissingData(kind)) return true
 
-    // The node lacks the data. That is final only if it reported "not found", and keeps such data back to genesis.
+    // Record what the node lacks. If the call names a hash (`named`) that was not found, that is the block or
+    // transaction itself, and not the data that the call would have read from it.
+    const client = status?.client
     const read = isNotFound && this.#need.named ? lookupOf(this.#need) : this.#need
     this.#missing = {
       result,
@@ -75,7 +89,9 @@ export class NodeResponses {
       read,
       isUnknownBlock: kind === 'unknownBlock' && read.named !== undefined,
     }
-    return !isMissingData(kind) && oldestAt(client, read) === 0
+
+    if (isMissingData(kind)) return false
+    return oldestAt(client, read) === 0
   }
 
   /**
@@ -107,4 +123,15 @@ export class NodeResponses {
     if (oldestAt(missing.client, missing.read) === 0) return false
     return other === undefined || keepsMore(other.client, missing.client, missing.read)
   }
+}
+
+/**
+ * Returns true if a master's node lacks the feed's head. If the master knows no head, its own count of the
+ * node's lag decides. Without a status, the node is assumed to be current.
+ */
+function isBehind(status: MasterStatus | undefined): boolean {
+  if (status?.client === undefined) return false
+
+  const { client, head } = status
+  return head ? !hasHead(client, head.head) : client.behind > 0
 }

@@ -54,6 +54,7 @@ export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: Fet
   const budget = new TokenBucket(UNPAID_ROUNDS)
 
   return (account) => {
+    // Always fetch for a call that no gateway can send to a complete replica instead.
     if (account.handOverAfterMs === undefined) return createPeerSupplier(account, () => true, deps)
 
     let isRepeated = false
@@ -62,8 +63,11 @@ export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: Fet
       // that key, so they are likely to be read again as well.
       for (const key of keys) if (misses.isRepeated(key)) isRepeated = true
 
+      // The first case: the call has run for longer than all its rounds take the complete replica.
       const extraRounds = Math.floor(keys.length / PER_UNIT.keys)
       if (ranMs >= RUN_MS_PER_ROUND * (round + extraRounds)) return true
+
+      // The second case: a key was missed before, and the shared budget covers this round.
       return isRepeated && budget.reserve(1 + extraRounds, deps.clock.nowMs()) !== undefined
     }
     return createPeerSupplier(account, isWorthFetching, deps)
@@ -71,8 +75,12 @@ export function createPeerSupplierFactory(deps: PeerSupplierDeps): (account: Fet
 }
 
 /**
- * Creates the supplier of one call. If a fetch fails because the last complete replica has become
- * unavailable, the call runs again, and then fetches from a node.
+ * Creates the supplier of one call. It writes the fetched keys to the store, where the call's next run reads
+ * them, and so resolves to no data of its own (`nothing`). It resolves to undefined to give up: if the round
+ * is not worth fetching, exceeds a limit, or fails.
+ *
+ * If a fetch fails because the last complete replica has become unavailable, the supplier does not give up.
+ * The call then runs again, and fetches from a node.
  */
 function createPeerSupplier(
   account: FetchAccount,
@@ -89,12 +97,12 @@ function createPeerSupplier(
   let bytes = 0
   let subject: Subject | undefined
   /** What a node last supplied. It is kept because the next run may still need it, as with the pending block. */
-  let supplied: SuppliedState | undefined
+  let lastFromNode: SuppliedState | undefined
 
   return async (need, signal) => {
     if (need.kind !== 'peer') {
-      supplied = await fromNode(need, signal)
-      return supplied
+      lastFromNode = await fromNode(need, signal)
+      return lastFromNode
     }
 
     if (need.of !== subject) {
@@ -110,6 +118,7 @@ function createPeerSupplier(
     if (rounds > ROUNDS_MAX || bytes > BYTES_MAX || clock.nowMs() >= untilMs || deps.isDiskLow?.())
       return undefined
 
+    // Fetch the keys. Stop waiting at the deadline only if a gateway can send the call elsewhere.
     const fetched = peers.fetch(wanted, account.callerKey)
     const mayHandOver = account.handOverAfterMs !== undefined
     const found = await (mayHandOver ? beforeDeadline(fetched, untilMs, clock) : fetched)
@@ -123,7 +132,7 @@ function createPeerSupplier(
     bytes += size
     if (size >= PER_UNIT.bytes) account.onFetch?.(Math.floor(size / PER_UNIT.bytes))
 
-    return { kind: 'nothing', ...supplied, ...(progress && { progress }) }
+    return { kind: 'nothing', ...lastFromNode, ...(progress && { progress }) }
   }
 }
 

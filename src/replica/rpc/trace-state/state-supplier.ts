@@ -79,12 +79,22 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
         responses = new Map()
       }
 
+      // The subject `branch` is a reorged branch that a drover_getLogs cursor names. Nodes lack that method, so
+      // the call cannot be forwarded, and gets more rounds.
       if (need.of === 'branch') roundsMax = UNAIDED_ROUNDS_MAX
-      if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > roundsMax) return undefined
+
+      // Give up if this round would exceed the limit of rounds, or the budget.
+      if (need.kind === 'keys' || need.kind === 'responses') {
+        rounds++
+        if (rounds > roundsMax) return undefined
+      }
       if (account.fetches + fetchesFor(need) > fetchesMax) return undefined
 
+      /** Returns false once the trace is cancelled or has timed out, or a node has left a heavy call unanswered. */
       const isWanted = (): boolean =>
         !signal.aborted && !account.hasLostNode?.() && deps.clock.nowMs() <= untilMs
+
+      /** Calls the node, and charges the call to the trace's account. */
       const request: ExecutionClientRpc = async (method, params, options) => {
         if (!isWanted() || account.fetches >= fetchesMax) return options?.onUnavailable?.()
         const slots = method === 'eth_getProof' ? (params[1] as readonly unknown[]).length : 0
@@ -96,10 +106,13 @@ export function createStateSupplierFactory(deps: SupplierDeps): (account: FetchA
 
       await fetches.acquire({ caller: account.callerKey })
       try {
-        // Give up if the trace has ended or the disk is low. Proven state (`keep`) is stored regardless, so
-        // that the next attempt gets further.
-        if (need.kind !== 'keep' && !isWanted()) return undefined
-        if (need.kind !== 'keep' && need.kind !== 'responses' && deps.isDiskLow?.()) return undefined
+        // Give up if the trace has ended, or if the disk is low and the need leads to writes, as all but
+        // `responses` do. A `keep` need has state that is proven already. Store that in any case, so that the
+        // next attempt gets further.
+        if (need.kind !== 'keep') {
+          if (!isWanted()) return undefined
+          if (need.kind !== 'responses' && deps.isDiskLow?.()) return undefined
+        }
 
         const supplied = await handleNeed(need, {
           request,

@@ -259,6 +259,10 @@ function watchCalls(
   }
 }
 
+/**
+ * Builds the trace of one frame. A frame that succeeded has a `result`, one that halted has an `error`, and one
+ * that reverted has both. A SELFDESTRUCT (`suicide`) never has a result.
+ */
 function traceOf(call: Call, format: TraceFormat, spec: number): FlatTrace {
   const { entered, exited, subtraces } = call
   const path: number[] = []
@@ -267,10 +271,13 @@ function traceOf(call: Call, format: TraceFormat, spec: number): FlatTrace {
   const type = parityTypeOf(entered.opcode)
   const isGeth = format === 'geth'
   const hasStateGas = isGeth && spec >= SPEC.amsterdam && type !== 'suicide'
+
   const error =
     isGeth && exited?.kind === 'halt' ? gethHaltLabel(entered, exited, spec) : exited && errorOf(exited)
-  const isCreated = type === 'create' && !(isGeth && error === REVERTED)
   const hasResult = exited !== undefined && type !== 'suicide' && (error === undefined || error === REVERTED)
+
+  // The result of a creation has the address and the code. If it reverted, geth gives it a call's result instead.
+  const isCreated = type === 'create' && !(isGeth && error === REVERTED)
 
   return {
     type,

@@ -105,15 +105,18 @@ export async function catchUp(
   if (scan.reset !== undefined) await skipTo(scan.reset, found.position, deps, signal)
   if (signal.aborted) return readStartingPoint(store)
 
-  // Leave the blocks to the applier if there are fewer than `blocksMin`, unless an interrupted batch must be
-  // completed. If the store has just been reset, that batch is gone.
+  // An interrupted batch must be completed, unless the store has just been reset, which discards that batch.
   const resumeTarget = scan.reset === undefined ? interrupted : undefined
   const start = readStartingPoint(store)
   const { head } = start.heads
   const to = scan.finalized.at(-1)?.block.number ?? 0
   if (resumeTarget !== undefined && to < resumeTarget) throw incompleteBatch(resumeTarget)
-  if (to - head.number < (resumeTarget === undefined ? blocksMin : 1)) return start
 
+  // Leave the blocks to the applier if there are too few. To complete an interrupted batch, one is enough.
+  const blocksNeeded = resumeTarget === undefined ? blocksMin : 1
+  if (to - head.number < blocksNeeded) return start
+
+  // A batch only adds blocks, so if a reorg on the feed undoes the store's head, the applier handles that first.
   log.info('catching up: applying finalized blocks in batches', { from: head.number, to, batchBlocks })
   let left = scan.finalized
   if (scan.undoneAt !== undefined) left = await applyReorg(options, deps, scan, signal)
@@ -172,11 +175,16 @@ async function runBatches(
 
   try {
     while (left.length > 0 && !signal.aborted) {
-      const enough = Math.max(start.heads.head.number + batchBlocks, resumeTarget ?? 0)
-      const reached = await new CatchUpBatch(options, deps, start, resumeTarget).run(records, left, enough)
-      if (reached === 0) break
+      // Run a batch until it reaches a finalized block at or above `targetMin`, or ends early.
+      const targetMin = Math.max(start.heads.head.number + batchBlocks, resumeTarget ?? 0)
+      const reachedCount = await new CatchUpBatch(options, deps, start, resumeTarget).run(
+        records,
+        left,
+        targetMin,
+      )
+      if (reachedCount === 0) break
 
-      left = left.slice(reached)
+      left = left.slice(reachedCount)
       prune(deps)
       start = readStartingPoint(store)
       deps.sharedStatus.setSequence(start.sequence)

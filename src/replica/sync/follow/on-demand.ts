@@ -69,19 +69,27 @@ export async function joinAtHead(
   // Leave a store of another feed alone. `prepareStore` rejects it later.
   if (identity && identity.feed !== (await feed.identity())) return
 
-  // An empty store must not read a feed that starts at genesis, because it would load the full state.
+  // Find out whether the store could continue on the feed from where it is. An empty store must not read a
+  // feed that starts at genesis, because it would load the full state.
   const { position = 0, sequence = 0 } = identity ? withView(store, (storeView) => storeView) : {}
-  const canRead = position >= first && (identity !== undefined || genesisPath === undefined)
-  const canContinue = stuckSinceMs === undefined && canRead
-  if (identity && canContinue && next - position < RESUME_RECORDS_MAX) return
+  const isNextRecordOnFeed = position >= first
+  const wouldLoadGenesis = identity === undefined && genesisPath !== undefined
+  const canContinue = stuckSinceMs === undefined && isNextRecordOnFeed && !wouldLoadGenesis
 
-  const point = await fetchJoinPoint(Math.max(first, Math.min(position, next)), signal).catch((error) => {
+  const isNearFeedEnd = next - position < RESUME_RECORDS_MAX
+  if (identity && canContinue && isNearFeedEnd) return
+
+  // Fetch a complete replica's head as a join point. It must be on the feed, and not behind the store.
+  const positionMin = Math.max(first, Math.min(position, next))
+  const point = await fetchJoinPoint(positionMin, signal).catch((error) => {
     if (!(error instanceof Fault)) throw error
     if (canContinue) return log.info('reading the feed without a join point', { reason: error.message })
 
-    // Throw, so that the caller retries, unless the feed is untrimmed and no replica has been known for
-    // `PEER_WAIT_MS`. In that case, have the next start build a new store, which can read the whole feed.
-    if (first > 0 || error.detail['tried'] !== 0) throw error
+    // The store cannot continue, so throw, and the caller retries. The alternative is a new store that reads
+    // the whole feed. That needs an untrimmed feed, and is the last resort if no complete replica is known.
+    const isFeedTrimmed = first > 0
+    const isReplicaKnown = error.detail['tried'] !== 0
+    if (isFeedTrimmed || isReplicaKnown) throw error
     if (clock.nowMs() < (stuckSinceMs ?? 0) + PEER_WAIT_MS) throw error
 
     const reason = 'the store cannot continue on the feed, and no complete replica is known'
@@ -94,6 +102,8 @@ export async function joinAtHead(
   log.info('starting at the head of a complete replica', { block: describeBlock(point.header) })
   if (identity === undefined) return store.initialise(point.identity, point)
 
+  // Replace the store's content. If the replica is serving already, report the head's move as a `cut`, which
+  // does not list the blocks in between.
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => writer.replaceWith(point), 'reserve')
   sharedStatus.incrementForksRevision()

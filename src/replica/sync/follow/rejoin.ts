@@ -54,8 +54,9 @@ type Deps = ApplierDeps & { readonly feed: RecordLog; readonly onRecords: () => 
 export async function rejoinFeed(options: Options, deps: Deps, signal: AbortSignal): Promise<void> {
   const { feed, store, sharedStatus } = deps
 
-  // Find the last checkpoint that the feed still has. Prefer one without an unfinished frame, because a checkpoint
-  // does not keep the parts of such a frame. An untrimmed feed can be replayed from its start instead.
+  // Find the last checkpoint that the feed still has. Prefer one without an unfinished frame, because a
+  // checkpoint does not keep the parts of such a frame. If there is none, replay an untrimmed feed from its
+  // start, and for a trimmed feed accept any checkpoint.
   const checkpoints = withView(store, readFeedCheckpoints)
   const isTrimmed = (await feed.bounds()).first > 0
   const whole = checkpoints.filter((one) => machineAt(one).unfinished().size === 0)
@@ -103,22 +104,23 @@ class Replay {
   readonly #frames: UnappliedFrames
   /** Blocks that have a frame in the side-chain store, which the feed may not know. */
   readonly #side: BlockRef[]
+  /** The feed position of the record that last decided the replay's heads. */
   #decidedAt: number
 
   /** The store's blocks from this number on must be applied again, because the feed heals a gap with other frames. */
-  #voidFrom: number | undefined
+  #reapplyFrom: number | undefined
   /** True if the feed and the store have different states at `#floor`, because one of them has that block in a gap. */
-  #hasOtherFloor = false
+  #differsAtFloor = false
   /**
    * True if a master may depend on this store to publish further blocks, so that waiting for finality could deadlock.
    * That holds for a master's local store, and for a store from whose trie a master heals a gap.
    */
-  #isNeeded: boolean
+  #mayBlockMaster: boolean
 
   constructor(options: Options, deps: Deps, from: FeedCheckpoint | undefined) {
     this.#options = options
     this.#deps = deps
-    this.#isNeeded = options.isLocalStore === true
+    this.#mayBlockMaster = options.isLocalStore === true
 
     this.#stored = readStartingPoint(deps.store)
     const { machine, sideChain, heads } = this.#stored
@@ -137,29 +139,45 @@ class Replay {
       for (let index = 0; index < count; index++) sideChain.keepPart(producer, index, new Uint8Array())
   }
 
-  /** Processes the next record. Returns true if the store now continues after it. */
+  /** Processes the next record. Returns true if the store has rejoined the feed, and continues after that record. */
   step(record: LogRecord): boolean {
     const decoded = decodeRecord(record.bytes)
-    this.#isNeeded ||= showsHealing(decoded.body) && this.#deps.store.keepsTrie()
+    this.#mayBlockMaster ||= showsHealing(decoded.body) && this.#deps.store.keepsTrie()
 
     for (const effect of this.#machine.step(record.position, decoded)) {
       if (effect.kind === 'adopted' && !this.#isOwn(effect))
         throw replaced('belongs to another cluster or chain')
 
+      // If the record gives the feed a new start block, the store may have to start over at that block.
       const start = startOf(effect)
       if (start && this.#resetTo(start, record)) return true
+
       if (start || effect.kind === 'headMoved' || effect.kind === 'finalityMoved')
         this.#decidedAt = record.position
       this.#collect(effect, decoded.body)
     }
 
-    const { head, finalized } = this.#machine.heads() as FeedHeads
-    if (this.#hasOtherFloor) return this.#resetAfterGap(head, record)
+    return this.#tryToRejoin(record)
+  }
 
-    // Wait until the feed's head is as high as the store's, and for some more blocks if its finality is still lower.
-    const lead = head.number - this.#stored.heads.head.number
-    const awaitsFinality = finalized.number < this.#stored.heads.finalized.number && !this.#isNeeded
-    if (lead < (awaitsFinality ? FINALITY_WAIT_BLOCKS : 0)) return false
+  /**
+   * Moves the store to the feed's head once the feed is far enough, and returns whether it has done so. That takes
+   * an ordinary head change, or a reset if the two differ at a block that the store cannot undo.
+   *
+   * @throws Fault feed/replaced if the head change still fails when the feed is `RETAINED_BLOCKS` ahead
+   */
+  #tryToRejoin(record: LogRecord): boolean {
+    const feedHeads = this.#machine.heads() as FeedHeads
+    const storeHeads = this.#stored.heads
+    if (this.#differsAtFloor) return this.#resetAfterGap(feedHeads.head, record)
+
+    // Wait until the feed's head is as high as the store's.
+    const lead = feedHeads.head.number - storeHeads.head.number
+    if (lead < 0) return false
+
+    // Wait for some more blocks if the feed's finalized block is still lower than the store's.
+    const isFinalityBehind = feedHeads.finalized.number < storeHeads.finalized.number
+    if (isFinalityBehind && !this.#mayBlockMaster && lead < FINALITY_WAIT_BLOCKS) return false
 
     if (this.#commit(record)) return true
     if (lead > RETAINED_BLOCKS) throw replaced('has a chain that this store cannot follow')
@@ -222,7 +240,7 @@ class Replay {
 
   /** Returns true if the store has this block, with the same state as the feed. */
   #has({ number, hash }: BlockRef): boolean {
-    return this.#storedChain.has(hash) && number < (this.#voidFrom ?? Infinity)
+    return this.#storedChain.has(hash) && number < (this.#reapplyFrom ?? Infinity)
   }
 
   /** Keeps the parts and frames that a decision of fork choice delivers. */
@@ -246,25 +264,32 @@ class Replay {
     const { sideChain } = this.#stored
     const { block, producer, level } = frame
 
-    // Treat a stored block as missing if the feed's frame for it leads to another state.
+    // Treat a stored block as missing if the feed's frame for it leads to another state. Above the floor, the
+    // store can undo the block and apply it again. At the floor it cannot, and will need a reset.
     if (this.#has(block) && !this.#hasStateAfter(frame)) {
       this.#storedChain.delete(block.hash)
-      if (block.number > this.#floor) this.#voidFrom = block.number
-      this.#hasOtherFloor ||= block.number === this.#floor
+      if (block.number > this.#floor) this.#reapplyFrom = block.number
+      else if (block.number === this.#floor) this.#differsAtFloor = true
     }
 
-    if (this.#hasOtherFloor && level === 'healing') return sideChain.dropParts(producer)
-    if (block.number <= this.#floor || this.#has(block)) return sideChain.dropParts(producer)
+    // Drop a frame that the store will not apply: one in a gap that the reset will skip, one for a block that
+    // the store cannot undo, or one for a block that it has.
+    const isSkippedByReset = this.#differsAtFloor && level === 'healing'
+    if (isSkippedByReset || block.number <= this.#floor || this.#has(block))
+      return sideChain.dropParts(producer)
 
+    // If an earlier frame of this block was rejected, discard it, so that this one is tried.
     if (sideChain.rejectionReason(block.hash) !== undefined) sideChain.discard(block.hash)
     this.#frames.add(frame)
     this.#side.push(block)
   }
 
   /**
-   * Returns true if the store has the state to which the feed's frame of a stored block leads. Within a gap,
-   * two frames of one block lead to the same state only if they make the same changes to the same parent
-   * state.
+   * Returns true if the store has the state to which the feed's frame of a stored block leads. A frame of the
+   * level `healing` is within a gap, and leads to only a part of its block's state. So there are three cases:
+   * - If neither the stored frame nor the feed's is within a gap, the states are the same.
+   * - If only one is, they differ.
+   * - If both are, they are the same only if the frames make the same changes to the same parent state.
    */
   #hasStateAfter({ block, parent, level, deltaHash }: CompleteFrame): boolean {
     return withView(this.#deps.store, (view) => {
@@ -295,7 +320,7 @@ class Replay {
     // Drop the side-chain frames that the feed's fork choice does not know.
     const needed = new Set([...added, ...machine.side().map(({ block }) => block)].map(({ hash }) => hash))
     const change = new PendingHeadChange()
-    change.move(removed, added, this.#voidFrom)
+    change.move(removed, added, this.#reapplyFrom)
     change.drop([...this.#side, ...removed].filter(({ hash }) => !needed.has(hash)))
 
     const writer = new CommitWriter(
