@@ -16,6 +16,7 @@ import { reportFatal } from '#service/runtime/output/fatal.ts'
  */
 const PARENT_GRACE_MS = 1_500
 
+/** Returns the exit code for a Fault. `maintain/rejected` means that a node cannot go into maintenance right now. */
 function exitCodeOf({ code }: Fault): number {
   if (code.startsWith('options/')) return 2
   if (code === 'maintain/rejected') return 75 // EX_TEMPFAIL in sysexits.h

@@ -86,6 +86,7 @@ export type Environment = GatewayDeps & Monitoring
 export interface GroupConfig {
   readonly settings: Omit<GroupSettings, 'id' | 'secret'>
   readonly control: GroupStore
+  /** The file that keeps the state of the coordinator's election across restarts. */
   readonly hardState?: GatewayGroupDeps['hardState']
   /** Replaces the cluster's secret on the connections within the group. */
   readonly secret?: string

@@ -20,8 +20,10 @@ const POOLED_BYTES_MAX = 16 * 1024 * 1024
 export type Members = ReturnType<typeof createMembers>
 
 /**
- * Creates the links and the parts that track the members. No connection is opened until `followMembers` is
- * called.
+ * Creates the links and the parts that track the members. Among those, `coverage` detects calls that no
+ * member can serve, `silentLoad` tells busy replicas from stalled ones, and `endpointSettings` has the
+ * strictest limits that the replicas report. No connection is opened until `followMembers` (member-events.ts)
+ * is called.
  */
 export function createMembers(
   { id, secret, preconfirmations }: GatewaySettings,

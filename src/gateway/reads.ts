@@ -31,6 +31,7 @@ export function createReads(options: GatewaySettings, deps: Deps) {
   const { links, masters, coverage, standIn, silentLoad, settings } = members
   const { preconfirmations } = options
 
+  /** Creates the endpoints outside the cluster: the upstreams, or the relays for private transactions. */
   const createEndpoints = (kind: 'upstream' | 'relay'): Endpoint[] => {
     if (outside === undefined) return []
 
@@ -49,6 +50,12 @@ export function createReads(options: GatewaySettings, deps: Deps) {
   const loop = new RouteLoop({ clock, watchNodes: masters.watch })
   const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce, preconfirmations })
 
+  /**
+   * Creates one set: the router to the replicas, the reader for the gateway's own reads, and `openHold`, which
+   * delays a node's response until `head` has caught up with that node.
+   *
+   * @param earlier lets replicas serve calls about their own blocks while `head` is a node head above them
+   */
   const createReadersAt = (head: HeadView, earlier?: EarlierHead) => {
     const router = new Router({
       links,

@@ -24,8 +24,9 @@ const NONCE_BYTES = 4
 
 /**
  * Starts the served head, and the control of how often the members send the status messages from which it is
- * derived. The returned `newHeads` reports each served head. `feedMoves` reports the blocks that each head on
- * the served feed removes and adds.
+ * derived. The returned `newHeads` reports each served head, and `feedMoves` the blocks that each head on the
+ * served feed removes and adds. `load` estimates what the recent calls would cost a node if it had to serve
+ * them.
  */
 export function startHead(
   options: GatewaySettings,
@@ -46,6 +47,7 @@ export function startHead(
       head.lagMs() < HEALTHY_LAG_MS_MAX &&
       masters.refresh().every(({ state }) => state === 'ready') &&
       links.all('replica').every(isReplicaHealthy),
+    // Once a replica has been asked for faster statuses, tell the head that its next one is due earlier.
     onFast(link) {
       if (link.member.role === 'replica' && link.lastStatus())
         head.take({ kind: 'due', id: link.address, dueMs: statusDueMs(link) }, feedOf(link.member))
@@ -64,8 +66,9 @@ export function startHead(
     load: () => load.sample(clock.nowMs()),
     requestFeedEnd(address, requested) {
       links.get(address)?.requestFeedEnd(requested)
-      // Speed up the statuses, because the head now waits for the replica's position. Do so in a microtask,
-      // because `onFast` would otherwise re-enter the head's state machine in the middle of a step.
+      // The head has asked the replica where the feed ends, and waits for its status, so speed up the
+      // statuses. Do so in a microtask, because `onFast` would otherwise re-enter the head's state machine in
+      // the middle of a step.
       void Promise.resolve().then(() => statuses.speedUp())
     },
     giveUp: (address) => silentLoad.abandon(links.get(address)),

@@ -100,7 +100,10 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
    * True if the feed may continue at a newer block after a gap. A feed that starts at the genesis may not.
    */
   readonly canSkip?: boolean
-  /** Heads that the node announced while this master was busy. */
+  /**
+   * The heads that the node announced while this master was busy. `consume` returns whether a block is one of
+   * them, and forgets it.
+   */
   readonly announced?: { consume(hash: BlockHash): boolean }
   /** Called with the former local head when a reorg on the node has dropped it. */
   readonly onReorg?: (dropped: BlockHash) => Promise<void>
@@ -414,8 +417,8 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
 
   /**
    * Applies blocks from the feed and returns whether there were any. It stops one block below the target, so
-   * that the master reaches the node's head only by proving it. A master that cannot do so must not report
-   * that it is `serving`.
+   * that the master reaches the node's head only by proving it. Reaching that head makes a master report that
+   * it is `serving`, which one that cannot prove blocks must not do.
    */
   async #applyFromFeed(target: BlockRef): Promise<boolean> {
     const before = this.#localHead

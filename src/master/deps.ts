@@ -28,7 +28,10 @@ export interface FollowerOptions extends MasterOptions {
   readonly heartbeatMs: number
   /** Identifies the node. All masters of one node share it, and it differs between nodes. */
   readonly clientId: string
-  /** Set if the master goes on forwarding for a while when it can no longer publish (pipeline-failure.ts). */
+  /**
+   * Set if the master goes on forwarding calls to its node for a while when it can no longer publish blocks
+   * (pipeline-failure.ts).
+   */
   readonly outlivesPipeline?: boolean
   /** Maximum frame bytes per record. Defaults to the wire format's limit. */
   readonly partBytesMax?: number

@@ -128,12 +128,19 @@ class HeadLoop {
     recentBlocks.onHead(head, clock.wallMs())
     statusChanged()
 
-    // Leave the phase `serving` if the node lacks the methods that the master needs to prove blocks. The
-    // block is still attempted, because a change source may prove it.
+    // Leave the phase `serving` if the node lacks the methods that the master needs to prove blocks. Still
+    // attempt the block, because a change source may prove it.
     if (conditions.has('master/client-unsupported') && !profile.isSufficient()) this.#stopServing()
   }
 
-  /** Updates the retries, the conditions and the phase after an attempt to advance to `head`. */
+  /**
+   * Updates the retries, the conditions and the phase after an attempt to advance to `head`. Unless the
+   * walker has `reached` it, the outcome says why not:
+   * - `left`: the node no longer has that branch.
+   * - `gap`: the node no longer has the next block, or its parent's state.
+   * - `rejected`: a block is invalid, or cannot be proven.
+   * - `tooDeep`: the branch forks below the oldest block that can be undone.
+   */
   #onOutcome(head: BlockRef, outcome: AdvanceResult, failingSinceMs: number | undefined): void {
     const { nodeHead, reported, conditions } = this.#parts
 

@@ -90,11 +90,16 @@ function createWalker({ deps, node, feed, nodeHead }: FollowerParts): Walker {
   const { chain, client, prover } = node
   const { readBack, publisher, localHead } = feed
 
-  /** Moves the local head along the blocks that other masters have proven, up to `upTo`, and returns it. */
+  /**
+   * Moves the master's head from `own` along the blocks that other masters have proven, up to `upTo`, and
+   * returns it. `readBack` is this master's view of the feed.
+   */
   const fromFeed = async (own: BlockRef, upTo: number): Promise<BlockRef> => {
     const blocks = readBack.canonical().filter(({ number }) => number > own.number && number <= upTo)
     if (blocks.length === 0) return own
 
+    // If the feed has crossed a gap, tell the prover. A skipped block that it has failed to prove then counts
+    // as evidence that its rules are wrong.
     const crossesGap = blocks.some(({ hash }) => readBack.firstFrame(hash)?.level === 'healed')
     if (crossesGap) prover.onSkip(own.number)
 
@@ -107,6 +112,7 @@ function createWalker({ deps, node, feed, nodeHead }: FollowerParts): Walker {
     ...deps,
     client,
     announced: nodeHead.announced,
+    // Only the feed of an attached cluster may continue at a newer block after a gap.
     canSkip: readBack.base().startBlock !== undefined,
     onReorg: (dropped) => chain.profile.observeReorg(dropped),
     onProving: (head) => publisher.expectFrame(head),
@@ -133,7 +139,11 @@ function withGapCrossing({ options, deps, node, feed }: FollowerParts, walker: W
   return crossGaps(walker, { ...deps, chain, readBack, publisher, onSkip, createHealer }, options)
 }
 
-/** Returns how far this master is behind its node and the feed, and the method with which to prefetch witnesses. */
+/**
+ * Returns how far this master is behind its node and the feed, as the numbers of its own head, the feed's and
+ * the node's. If it proves blocks with witnesses and has a rule set, the result also names the node's method
+ * that returns them.
+ */
 function backlogOf({ node, feed, nodeHead }: FollowerParts, provenHead: BlockRef): Backlog {
   const { chain, prover } = node
   const { witness } = chain.profile.now()

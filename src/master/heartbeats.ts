@@ -66,6 +66,8 @@ export function buildHeartbeat(parts: HeartbeatParts): Heartbeat {
   const settings = node.settings?.now() ?? {}
   const suggestedTip = node.settings?.suggestedTip(head)
 
+  // `usesClaims` announces that this master claims the blocks that it is about to publish, and waits for
+  // those that another master has claimed.
   const heartbeat: Writable<Heartbeat> = { kind: 'heartbeat', phase, head, client, usesClaims: true }
   if (follower?.isHealing()) heartbeat.healing = true
   if (forks.length > 0) heartbeat.forks = forks

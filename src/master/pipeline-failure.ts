@@ -49,7 +49,8 @@ export function planRestart(
   const code = faultCode(error)
   const isTruncated = code === 'feed/truncated'
 
-  // Back off if the fault has kept this run from reaching the node's head, because a restart is unlikely to cure it.
+  // Back off if this run has never finished with a head of the node (`processed`), because the fault is then
+  // likely to recur after a restart. A replaced or truncated feed is exempt.
   const mayRecur = nodeHead.processed === undefined && code !== 'feed/replaced' && !isTruncated
   const minMs = mayRecur ? masterLimits.restartBackoffMs.value : 0
 

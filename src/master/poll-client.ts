@@ -30,7 +30,10 @@ export interface PollParts {
   readonly blockTime: BlockTime
   readonly statusSource: Pick<StatusTracker, 'changed' | 'finality'>
   readonly safeReports: SafeReports
-  /** Returns the current stage. Polls begin before the feed is joined, and go on after the pipeline has failed. */
+  /**
+   * Returns the master's current stage, such as `following` the node or `forwardingOnly`. Polls run in every
+   * stage: before the master has joined the feed, and after it has stopped proving blocks.
+   */
   readonly stage: () => Stage
 }
 
@@ -68,7 +71,7 @@ export async function pollClient(parts: PollParts, signal: AbortSignal): Promise
       ])
       if (readsFinality) lastFinalityPoll = start
 
-      // Wake `followHeads` unless it is already done with this head.
+      // Wake `followHeads`, the loop that proves each new head, unless it is already done with this one.
       nodeHead.setPolledNumber(head?.number, start.latest)
       if (head === undefined || head.hash !== nodeHead.processed?.hash) nodeHead.changed.notify()
 
@@ -77,6 +80,7 @@ export async function pollClient(parts: PollParts, signal: AbortSignal): Promise
       if (readsFinality && (!isDevNode || isBeyondRevertDepth(finalized, head))) {
         finality = { safe, finalized }
         if (start.stage.kind === 'following') {
+          // Withhold an outdated safe block from a node that has just restarted.
           const publishedSafe = safeReports.filter(safe, client.connection?.().id, head?.number)
           start.stage.feed.publisher.setFinality(publishedSafe, finalized)
         }
@@ -89,6 +93,8 @@ export async function pollClient(parts: PollParts, signal: AbortSignal): Promise
       log.debug('cannot poll node', { reason: messageOf(error) })
 
       // After a timeout, wake `followHeads` so that it notices the failure: a hung node announces no heads.
+      // After any other failure the node may have restarted, so have its next safe block checked as on a new
+      // connection.
       if (isTimeout(error)) nodeHead.changed.notify()
       else safeReports.interrupt()
     }
@@ -110,7 +116,10 @@ function isFinalityDue(poll: PollStart, last: PollStart | undefined): boolean {
   return kind !== last.stage.kind && (kind === 'following' || kind === 'forwardingOnly')
 }
 
-/** Fetches the blocks that lead to a polled head, records them, and pushes the status to gateways if the head is new. */
+/**
+ * Fetches the blocks that lead to a polled head and records them in the master's status. Pushes that status
+ * to gateways if the head is new.
+ */
 async function reportChain(
   { deps, nodeHead, blockTime, statusSource }: PollParts,
   head: ClientHead | undefined,

@@ -4,7 +4,10 @@ import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { TrackedStatus } from './forwarding/status-tracker.ts'
 import type { Master } from './master.ts'
 
-/** Returns a master's report. `master` is undefined while the process starts. */
+/**
+ * Returns a master's report, in which `head` is the number of its node's head. `master` is undefined while
+ * the process starts.
+ */
 export function describeMaster(master: Master | undefined) {
   if (master === undefined) return { notReadyReason: 'this master is starting' }
 
@@ -25,7 +28,7 @@ export function describeMaster(master: Master | undefined) {
 function isFeedNew(status: TrackedStatus | undefined, conditions: readonly ConditionCode[]): boolean {
   if (status !== undefined) return (status.chain?.head.number ?? 0) <= (status.chain?.startBlockNumber ?? 0)
 
-  // The master has not joined yet, so infer it: a master waits for its node to sync only if it is about to
-  // begin a feed.
+  // The master has no status because it has not joined the feed yet, so infer the result from its conditions:
+  // a master waits for its node to sync only if it is about to begin a feed.
   return conditions.includes('master/client-syncing') && !conditions.includes('feed/unreachable')
 }

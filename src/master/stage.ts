@@ -16,7 +16,7 @@ interface Connecting {
   readonly kind: 'connecting'
 }
 
-/** The master knows the node's chain, and is asking for its settings. */
+/** The master knows the node's chain, and is asking the node for its settings. */
 interface Identified {
   readonly kind: 'identified'
   readonly node: WatchedNode
@@ -40,7 +40,7 @@ interface Joined {
   readonly feed: JoinedFeed
 }
 
-/** The master proves and publishes the node's blocks. */
+/** The master proves and publishes the node's blocks, which is the work of its `follower`. */
 interface Following {
   readonly kind: 'following'
   readonly node: WatchedNode

@@ -101,7 +101,10 @@ export async function watchNode(
   if (settings !== undefined) await followSettings(settings, scope)
 }
 
-/** Learns the node's settings, so that the first heartbeat has them, and keeps them current. */
+/**
+ * Learns the node's settings, so that the master's first heartbeat on the feed announces them, and keeps them
+ * current.
+ */
 async function followSettings(settings: SettingsTracker, scope: Scope): Promise<void> {
   await settings.probe()
   scope.spawn('follow settings', (until) => settings.followSettings(until))
@@ -123,6 +126,8 @@ export function keepLocalStore(
   signal: AbortSignal,
 ): Promise<void> | undefined {
   const { chain, isDevNode } = node
+
+  // Called when the master starts or stops proving blocks on the store.
   const onSwitch = (): void => {
     statusSource.changed()
     nodeHead.changed.notify() // a block may be waiting for the store

@@ -205,7 +205,10 @@ function failingJobsIn(metrics: MetricsSnapshot): string[] {
   return [...new Set(failing.map(({ labels }) => String(labels['task'])))]
 }
 
-/** Describes the shortage if the disk has less than `--min-free-disk` free, and otherwise returns undefined. */
+/**
+ * Describes the shortage if the disk has less than `--min-free-disk` free, and otherwise returns undefined.
+ * `isFull` means that it is also below the lower limit at which new blocks are no longer written.
+ */
 function findLowDisk(disk: DataDirectory): MemberReport['lowDisk'] {
   const freeBytes = freeDiskBytes(disk.dataPath)
   if (freeBytes >= disk.freeDiskBytesMin) return undefined

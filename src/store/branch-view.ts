@@ -99,6 +99,8 @@ export function branchView(storeView: StoreView, frames: readonly Frame[], pace:
       const later = frames.slice(framesTo(number).length)
       return storeView.valueAt(Math.min(number, from - 1), tagged) ?? valueBefore(later, tagged)
     },
+    // Both methods concern unhashed slot keys (preimages). The first lists the known ones. The second reports
+    // whether that list may be incomplete for an account, as when a delta has its slots only as hashes.
     plainSlots: (range) =>
       firstSlots(
         [...storeView.plainSlots(range), ...frames.flatMap(({ delta }) => plainSlotsIn(delta))],
@@ -130,6 +132,7 @@ export function branchView(storeView: StoreView, frames: readonly Frame[], pace:
       const found = storeView.transaction(hash)
       return found !== undefined && found.number < from ? found : undefined
     },
+    // The last block in the log index, which does not cover the branch's own blocks.
     indexed: Math.min(storeView.indexed, from - 1),
   }
 }
@@ -187,6 +190,7 @@ function blockReaders(storeView: StoreView, at: ReadAt) {
         number,
         ({ block: { transactions, senders } }) =>
           transactions.forEach(({ raw }, i) =>
+            // Pass `sender ‖ transaction`, with the offset of the transaction and that of the sender.
             visit(concatBytes(senders[i] as Address, raw), ADDRESS_BYTES, 0),
           ),
         (n) => storeView.visitTransactions(n, visit),

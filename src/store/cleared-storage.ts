@@ -38,6 +38,7 @@ export function clearedAt(
   { lastClearedAt }: Pick<Status, 'lastClearedAt'>,
   account: Uint8Array,
 ): number | undefined {
+  // Skip the lookup if no block has set a marker. `lastClearedAt` is an upper bound on the blocks that have.
   const row = lastClearedAt === 0 ? undefined : tx.get('cleared', account)
   return row && getU32(row, 0)
 }

@@ -84,6 +84,7 @@ export function statePosition(
 ): StatePosition {
   return {
     number,
+    // A merge in progress has already written some changes of the blocks up to `to`.
     head: status.diffLayers.merge?.to ?? mergedTo(status),
     widening: status.widening,
     lastClearedAt: status.lastClearedAt,
@@ -218,10 +219,17 @@ function readLocal(tx: Reads, position: StatePosition, probe: Probe): Uint8Array
   // If the key has no row, use the previous value that the diff layer of a later block may have recorded.
   const mayChangeLater = (diffLayers.at(-1)?.number ?? 0) > number
   const value = row ?? (mayChangeLater ? valueBeforeLayers(diffLayers, probe.tagged) : undefined)
+
+  // When a slot of cleared storage is first written, history records a placeholder as its previous value
+  // (`isNoRow`). That only says that the slot had no row, so the base state must decide.
   return value && isNoRow(probe.tagged, value) ? undefined : value
 }
 
-/** Reads a key from the base state. A slot is absent if a block has cleared its account's storage since. */
+/**
+ * Reads a key from the base state. A slot is absent if its account's storage was cleared at or before the
+ * position. If it was cleared later, a copy of the state from after that block lacks the old value, and is
+ * skipped.
+ */
 function readBase(
   tx: Reads,
   position: StatePosition,

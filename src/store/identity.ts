@@ -59,11 +59,13 @@ export interface FeedCursor {
   readonly finality: Pick<Heads, 'safe' | 'finalized'>
   /** The verified block (see `Heads`). The default is the start block. */
   readonly verified?: BlockRef
-  /** Set if the master had no trusted rules for the start block. */
+  /**
+   * Set if the master had no trusted rules for the start block: none that were known to execute it correctly.
+   */
   readonly isWithoutRules?: boolean
   /** The store's encoded row of forks that masters have reported. */
   readonly forks?: Uint8Array
-  /** All rows of the side-chain table. */
+  /** All rows of the side-chain table, which holds non-canonical frames and the parts of incomplete ones. */
   readonly side: readonly Row[]
 }
 
@@ -74,7 +76,7 @@ export interface Heads {
   readonly finalized: BlockRef
   /**
    * The highest block such that it and all blocks below it, down to the store's start block, are proven at
-   * the cluster's level or above.
+   * least at the level that the cluster requires.
    */
   readonly verified: BlockRef
 }

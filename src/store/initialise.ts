@@ -112,6 +112,7 @@ function putFirstBlock(tx: WriteTx, { header, hashesBelow, joined }: StoreStartB
     if (!isRetained) putHash(tx, number, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
   }
 
+  // Note beside the header if the master had no trusted rules for the start block.
   const annex = joined?.isWithoutRules ? { withoutRules: true, hasUnknownParts: false } : undefined
   putHeader(sinkInto(tx), header, { annex })
 }
@@ -136,6 +137,8 @@ export function restartAt(
   retainBlocks(tx, status, oldestWanted)
 
   forgetState(tx, status, { ...statusAtStartBlock(start), position: status.position })
+
+  // Keep the store from being served until `finishRestart` has run.
   status.catchingUpTo = start.header.number
   putRestart(tx, start)
 }
@@ -144,7 +147,8 @@ export function restartAt(
 export function dropState(tx: WriteTx, status: Status): void {
   const { heads, position, indexed, hasPrunedBlocks, healingTo } = status
 
-  // Make the head the start block, and count the stored blocks up to it as if they had been backfilled.
+  // Make the head the start block, and count the stored blocks up to it as if they had been backfilled. The
+  // oldest stored block, which is `chainFrom - olderBlocks`, thus stays the same.
   const chainFrom = heads.head.number + 1
   const olderBlocks = status.olderBlocks + chainFrom - status.chainFrom
   const kept = { heads, position, indexed, hasPrunedBlocks, healingTo, chainFrom, olderBlocks }
@@ -188,6 +192,8 @@ export function finishRestart(kv: KeyValue, compress: Compressor): void {
   if (start === undefined) return
 
   settleRetained(kv, start, compress)
+
+  // Empty all tables except `meta`. If blocks are kept across the restart, spare their tables too.
   emptyTables(kv, 'meta', reading(kv, readRetained).length > 0 ? CHAIN_TABLES : [])
 
   kv.write((tx) => {
@@ -220,6 +226,7 @@ export function rejoinAt(
   if (status.position >= point.joined.position || status.chainFrom > point.header.number + 1) return false
 
   kv.write((tx) => {
+    // Keep all blocks, unless the store holds only the state.
     restartAt(tx, status, { start: point, blockHistory: holds === 'state' ? 0 : Number.POSITIVE_INFINITY })
     putStatus(tx, status)
   })

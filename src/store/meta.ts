@@ -91,8 +91,8 @@ export interface Status {
 }
 
 /**
- * Describes the diff layers: the newest blocks, which are not fully merged into the state tables
- * (store/diff-layers/README.md).
+ * Describes the diff layers (store/diff-layers/README.md). Each holds the state changes of one of the newest
+ * blocks, until they are fully merged into the state tables.
  */
 export interface DiffLayerStatus {
   /** The number of diff layers. The newest belongs to the head. */

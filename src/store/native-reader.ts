@@ -192,11 +192,15 @@ class NativeReader {
   }
 }
 
-/** Returns true if an older view belongs to this chain, so that the reader's values are valid for it. */
+/**
+ * Returns true if an older view belongs to this chain, so that the reader's values are valid for it. It must
+ * have the chain's revision, and must not predate the chain's first view unless both have the same head.
+ */
 function isOfChain(view: ReaderView, { revision, first }: Chain): boolean {
   return view.revision === revision && (view.order >= first.order || view.head.hash === first.head.hash)
 }
 
+/** Returns the newest block whose changes have been merged into a view's state tables. Each later block has a layer. */
 function mergedToOf({ head, layers }: ReaderView): number {
   return head.number - layers.length
 }

@@ -144,6 +144,9 @@ export function openStore(
     reader: { cachedSlotsMax },
     openedViews: 0,
   }
+
+  // `copy` is the database into which state sync downloads the state. `syncedAt` returns the newest block at
+  // which it has read a part of that state.
   const syncedAt = () => sources.copy && reading(sources.copy, readSyncMarker)?.readAt.number
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
@@ -227,6 +230,7 @@ export function openStore(
     predatesRetention: () => reading(kv, predatesRetention),
     dropAboveHead: () => dropAboveHead(kv, compress),
     bulk(bytesMax = Number.POSITIVE_INFINITY) {
+      // `catchingUpTo` is set while a head change that spans several transactions is unfinished.
       const { heads, catchingUpTo } = reading(kv, readStatus)
       const parts = reading(kv, (tx) => ({ kv, ...writeContext(tx) }))
       return new BulkRun(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
@@ -283,11 +287,14 @@ function bindView(
   const order = ++shared.openedViews
   const { head } = status.heads
 
-  // Read no state from before `repairedAt`, the head at which the state was last found wrong, or right again.
+  // Read no state from before `repairedAt`, the head at which the state was last found to be wrong, or to be
+  // right again. A mismatch with the state root does not show which block caused it, so any older state may
+  // be wrong.
   const historyFrom = Math.max(status.historyFrom, status.repairedAt)
 
-  // `status.chainFrom` is the first full block that the store began with. Backfill and pruning have since moved
-  // the oldest stored block, `chainFrom`, by `olderBlocks`.
+  // `status.chainFrom` is the first full block that the store began with. `olderBlocks` is the number of
+  // blocks that backfill has added below it, or negative after pruning. So `chainFrom` is the oldest stored
+  // block.
   const chainFrom = status.chainFrom - status.olderBlocks
   const hasBlock = (number: number): boolean => number >= chainFrom && number <= head.number
 
@@ -328,6 +335,8 @@ function bindView(
 
   let storedTrie: StoredTrie | undefined
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
+
+  // Returns the oldest block whose trie can be read, or undefined unless the store has a verified trie.
   const trieFrom = (): number | undefined => {
     const found = trie()
     return found.kind === 'verified' ? Math.max(found.from, historyFrom) : undefined
@@ -487,6 +496,10 @@ function once<T>(read: () => T): () => T {
   return () => (known ??= { value: read() }).value
 }
 
+/**
+ * Returns the most urgent background work for an idle writer, if there is any: pruning the state history, compacting the
+ * log index (`joinPostings`), compacting the state history (`widen`), or merging diff layers into the state tables.
+ */
 function selectMaintenanceTask(
   tx: ReadTx,
   status: Readonly<Status>,

@@ -23,7 +23,7 @@ interface Parts {
   readonly store: ReaderSettings
   readonly order: number
   readonly diffLayers: () => DiffLayers
-  /** Undefined if the store has the full state. */
+  /** Returns the base state. Undefined if the store's own rows hold the full state. */
   readonly baseLayers: (() => BaseLayers) | undefined
   readonly hashAt: (number: number) => BlockHash | undefined
 }
@@ -36,6 +36,9 @@ export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts)
   const { addressOf } = tx
   if (addressOf === undefined || status.catchingUpTo !== undefined) return undefined
 
+  // Offer the store's own accounts and slots, and the list of accounts whose storage has been cleared, if
+  // there are any. Add the state that state sync has downloaded (`PACKS`, with their `INDEX`) once it is
+  // complete and trusted.
   const base = parts.baseLayers?.()
   const synced = base?.completeCopy?.addressOf
   const tables = [
@@ -64,6 +67,8 @@ export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts)
  * of the store at a newer block, a state that is found to be wrong or is repaired, or a new base state.
  */
 function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | undefined): string {
+  // The repair fields change when a wrong state root is found, and as the state is replaced to correct it. `undone`
+  // counts the blocks that the store has undone, and the base marker identifies the snapshot that is the base state.
   const { verdict, attempts, copyNumberMin } = readRepairMarker(tx)
   const repair = [verdict, attempts, copyNumberMin, status.repairedAt]
   return [status.diffLayers.undone, ...repair, identifyCopy(base?.syncMarker), readBaseMarker(tx)?.id].join()
@@ -71,7 +76,8 @@ function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | und
 
 /**
  * Returns a text that identifies the copy of the state that state sync is downloading or has completed. It
- * leaves out the progress of an unfinished copy, because that only adds keys and changes no value.
+ * leaves out the progress of an unfinished copy, because that only adds keys and changes no value. A copy is
+ * complete once `next`, its first missing key, is at the end of the key space.
  */
 function identifyCopy(marker: StateSyncMarker | undefined): string {
   if (marker === undefined) return ''

@@ -52,7 +52,8 @@ export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted
   // If an interrupted reset is being repeated, its first attempt has already retained the blocks.
   if (readRestart(tx) !== undefined) return
 
-  // Include the whole blocks that an interrupted catch-up batch may have left above the head.
+  // Include any blocks above the head. A store that catches up writes a batch of blocks in several
+  // transactions, and may have been interrupted before it moved the head.
   let to = status.heads.head.number
   while (readBlockHash(tx, to + 1) !== undefined) to++
   if (to + 1 < oldestWanted) return forgetRetained(tx)
@@ -61,6 +62,7 @@ export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted
   const bodiless = status.olderBlocks === 0 ? readHeader(tx, status.chainFrom - 1) : undefined
   if (bodiless !== undefined) removeBlock(tx, bodiless, [])
 
+  // The range begins at the oldest stored block. `olderBlocks` counts the stored blocks below `chainFrom`.
   const from = status.chainFrom - status.olderBlocks
   putRetained(tx, [{ from, to, indexed: status.indexed }, ...readRetained(tx)])
 }

@@ -109,7 +109,11 @@ export class StoreState implements StateView {
     return this.#flat.blockHash(number, out)
   }
 
-  /** Reads into `accountValue`. */
+  /**
+   * Reads an account into `accountValue`. If the native reader cannot read it, takes it from the flat state,
+   * and adds it to the reader's cache unless the store lacks it (`missing`). In the reader's buffer, the byte
+   * after the account says whether it exists.
+   */
   #readAccount(address: Address): Lookup {
     const id = this.select()
     if (nativeReader.read(id, address)) return nativeReader.value[ACCOUNT_BYTES] as Lookup
@@ -120,7 +124,9 @@ export class StoreState implements StateView {
     return found
   }
 
-  /** Reads into `slotValue`. */
+  /**
+   * Reads a slot into `slotValue`, from the native reader or else from the flat state, like `#readAccount`.
+   */
   #readSlot(address: Address, slot: Hash32): Lookup {
     const id = this.select()
     if (nativeReader.read(id, address, slot)) return isZero(slotValue) ? Lookup.absent : Lookup.found
@@ -130,7 +136,10 @@ export class StoreState implements StateView {
     return found
   }
 
-  /** Writes a guess to `out` if `error` reports a cold page, and rethrows any other error. */
+  /**
+   * Writes a guess to `out` if `error` reports a cold page, and rethrows any other error. `limitGuessing`
+   * throws instead, which ends the trial, if it has guessed too often or for too long.
+   */
   #guess(error: unknown, guess: Uint8Array, out: Uint8Array): Lookup {
     if (error !== WOULD_BLOCK) throw error
     this.#source.pageCache.limitGuessing()

@@ -59,8 +59,9 @@ export interface StoreView {
   /** The oldest block to which the store can be undone. */
   readonly prunedTo: number
   /**
-   * The head's number when the state was last found to be wrong or to be right again, or 0 if that never
-   * happened. The state of older blocks may be wrong.
+   * The head's number when the state was last found to mismatch its state root, or to match it again, or 0 if
+   * that never happened. A mismatch does not show which block caused it, so the state of any older block may
+   * be wrong.
    */
   readonly repairedAt: number
   /** Returns the most urgent task for an idle writer, apart from indexing new blocks. */
@@ -135,7 +136,7 @@ export interface StoreView {
   isInGap(number: number): boolean
   /** Describes how the frame of a stored block was derived and verified. */
   provenance(number: number): Provenance | undefined
-  /** Estimates how many history seeks it may take to read one key at block `number`. */
+  /** Estimates how many database seeks in the state history it may take to read one key at block `number`. */
   seeksAt(number: number): number
   /** Lists the state keys that block `number` changed. The block must be above `historyFrom`. */
   changedBy(number: number): ChangedKeys
@@ -329,7 +330,7 @@ export interface LogContext {
   readonly number: number
   /** Unix time in seconds. */
   readonly timestamp: number
-  /** How the node's logs differ from Drover's, in a block without rules. */
+  /** How the JSON of the node's logs differs from Drover's, in a block without trusted rules. */
   readonly changes?: LogChanges | undefined
   transactionHash(index: number): Hash32 | undefined
 }

@@ -6,7 +6,7 @@
  * A *partial-state* store started at a recent block without that block's state. It has its own (*local*) rows
  * only for the keys that blocks have changed, and reads the others from its base state. *Diff layers* hold
  * the newest blocks' changes until they are merged into the state tables. The store's *identity* names its
- * cluster, chain and feed.
+ * cluster, chain and feed. `historyFrom` is the oldest block whose state can be read.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
@@ -180,6 +180,7 @@ export interface StoreWriter {
   setBaseSnapshot(snapshot: { readonly id: string; readonly block: BlockRef }): void
   /**
    * Deletes local rows whose values the base snapshot also has, for as long as `shouldContinue` returns true.
+   * `chunks` returns the function that reads a key from the snapshot with this id.
    */
   sweep(chunks: (id: string) => ReadKey, shouldContinue: () => boolean): void
   /**
@@ -188,7 +189,7 @@ export interface StoreWriter {
    */
   repair(change: Partial<RepairMarker>): void
 
-  /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
+  /** Sets the safe, finalized and verified blocks (see `Heads`). Only `apply` and `undo` move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void
   /** Returns the next feed position to read, including this transaction's changes. */
   position(): number
@@ -196,9 +197,10 @@ export interface StoreWriter {
   setMachine(position: number, state: Uint8Array): void
 
   /**
-   * Restarts the store at a newer block, without a state. All its state becomes invalid, and its blocks are
-   * dropped or hidden (retained-blocks.ts). The identity, the heads from `setFinality` and the fork-choice
-   * state are kept. The store must not be used before `finishRestart`.
+   * Restarts the store at a newer block, without a state. All its state becomes invalid. Its blocks are
+   * dropped, or hidden until the blocks between them and `start` have been fetched (retained-blocks.ts). The
+   * identity, the heads from `setFinality` and the fork-choice state are kept. The store must not be used
+   * before `finishRestart`.
    */
   restartAt(start: StoreStartBlock): void
   /**

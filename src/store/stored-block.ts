@@ -140,7 +140,10 @@ export function readStoredReceipt(
   return { ...receipt, ...(contractAddress && { contractAddress }), ...(extra && { extra }) }
 }
 
-/** Rebuilds the frame of a stored block. `delta` is called last, after the block's rows have been read. */
+/**
+ * Rebuilds the frame of a stored block that is being undone. `delta` supplies its state changes, and is
+ * called last, after the block's rows have been read.
+ */
 export function readFrame(
   tx: Reads,
   number: number,
@@ -152,7 +155,10 @@ export function readFrame(
   return { ...found.frame, ...delta(), ...found.provenance }
 }
 
-/** Reads all of a stored block's frame except its state changes. */
+/**
+ * Reads all of a stored block's frame except its state changes. `provenance` has the frame's remaining
+ * metadata, such as its source and level.
+ */
 export function readBlockFrame(
   tx: Reads,
   number: number,

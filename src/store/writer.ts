@@ -48,6 +48,8 @@ export interface WriteContext extends MergeContext, BlockPruningContext {
 export function storeWriter(tx: WriteTx, status: Status, context: WriteContext): StoreWriter {
   const { compress, hasPartialState, cache, policy } = context
 
+  // Stores a block from *backfill*, which fetches older blocks, below the oldest stored one, which is
+  // `chainFrom - olderBlocks`. Returns the number of the oldest stored block afterwards.
   const prependRows = ({ block, parent, packed }: OlderRows): number => {
     assert(
       block.number === status.chainFrom - status.olderBlocks - 1,
@@ -78,6 +80,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
         'a gap must be healed before a block is applied',
       )
 
+      // A `healing` frame's block lies in a gap. `healingTo` is an upper bound on such blocks.
       if (frame.level === 'healing') status.healingTo = header.number
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
       followBlock(tx, status, frame, context)
@@ -100,6 +103,9 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       const parent = readHeader(tx, head.number - 1)
       assertStored(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
       status.heads = { ...status.heads, head: refOf(parent) }
+
+      // State from before block `repairedAt` is not read, because it may be wrong. Keep that bound at or
+      // below the head, so that the head stays readable.
       status.repairedAt = Math.min(status.repairedAt, parent.number)
 
       // Revert the trie from the trie nodes that the block saved or, if it saved none, from the restored
@@ -164,7 +170,9 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       const widening = wideningOf(status)
 
       // Trie history is written block by block. Before it can be compacted with the state history, it must be
-      // converted to one row for each changed trie node.
+      // converted to one row for each changed trie node. `keyed` is the block below which that is done, and
+      // `keyedTo` the block that the conversion must reach. After that, move rows into wider segments, until
+      // `moving` is 0.
       if (widening.keyed < keyedTo(widening))
         status.widening = { ...widening, keyed: keyChangeSets(tx, widening, rowsMax) }
       else if (widening.moving > 0) status.widening = widen(tx, widening, rowsMax)
@@ -176,8 +184,9 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
 }
 
 /**
- * Encodes a side-chain key after a length byte. A long value takes several rows with numbers after this
- * prefix, and the length keeps those from colliding with another key's rows.
+ * Encodes a key of the table `side`, which holds blocks that are off the canonical chain, after a length
+ * byte. A long value takes several rows with numbers after this prefix, and the length keeps those from
+ * colliding with another key's rows.
  */
 export function sidePrefix(key: Uint8Array): Uint8Array {
   assert(key.length > 0 && key.length <= SIDE_KEY_BYTES_MAX, 'a side-chain key must have 1 to 64 bytes')

@@ -270,6 +270,9 @@ fn run<DB: Database>(
     on_success: impl FnOnce(&mut Evm<DB>),
 ) -> Option<Progress> {
     reset_execution();
+
+    // A portable call may run only the opcodes that the node has confirmed. The *fast path*, an optimised interpreter loop,
+    // skips that check, so disable it unless all opcodes that it runs are confirmed.
     if evm.ctx.chain.rules.confirmed.is_some_and(|opcodes| !opcodes.allow_fast_path) {
         disable_fast_path();
     }
@@ -286,6 +289,7 @@ fn run<DB: Database>(
         Err(_) => drop(evm.finalize()),
     }
 
+    // Record where the execution halted. A direct call to a precompile has no frame from which to read that.
     let halt_context = match &result {
         Ok(ExecutionResult::Halt { reason, .. }) if evm.ctx.chain.has_frame => halt_context(evm, depends_on_operands(reason)),
         _ => HaltContext::default(),
@@ -312,6 +316,7 @@ fn run_traced<DB: Database>(
     resumed: Option<Progress>,
     options: TraceOptions,
 ) -> Result<Run, EVMError<DB::Error>> {
+    // A tracer that watches single instructions would miss those that the fast path runs.
     if options.kinds & (STEPS | OPERATIONS | GETH_OPERATIONS | OPCODES | PREIMAGES) != 0 {
         disable_fast_path();
     }

@@ -85,7 +85,8 @@ impl GethVmTrace {
         let halt = result.filter(|result| result.is_halt());
 
         // Calculate the cost in regular gas and in state gas (EIP-8037). State gas that has "spilled" was paid out of the
-        // regular gas, and does not count as regular cost. geth does not list an invalid instruction.
+        // regular gas, and does not count as regular cost. An instruction that halts costs what geth would have charged before
+        // failing it: nothing if it fails while its gas is charged (`Unpaid`). geth does not list an invalid one.
         let regular = |gas: &Gas| gas.remaining().wrapping_add(gas.state_gas_spilled());
         let (cost, state_cost) = match halt.map(|halt| instruction.failure(halt, context)) {
             None => (regular(&before).wrapping_sub(regular(&after)), after.state_gas_spent() - before.state_gas_spent()),
@@ -131,6 +132,7 @@ impl Frame {
             write_text(out, format_args!(",\"stateUsed\":{}", interpreter.gas.reservoir()));
         }
 
+        // As `push`, list the top of the stack, down to the deepest item that the instruction has reached.
         out.extend_from_slice(b",\"push\":[");
         let untouched = instruction.stack_items.saturating_sub(instruction.stack_depth());
         put_list(out, interpreter.stack.data().iter().skip(untouched), |out, word| put_quantity(out, *word));

@@ -44,6 +44,7 @@ pub struct Instance {
     pub(crate) input: Field<Vec<u8>>,
     pub(crate) output: Field<Vec<u8>>,
     pub(crate) codes: Field<CodeCache>,
+    /// Which code is translated into *superblocks*, straight paths of operations that run faster than its bytecode.
     pub(crate) superblocks: Field<Mode>,
 
     pub(crate) environment: Field<Option<Environment>>,
@@ -70,8 +71,9 @@ pub struct Instance {
     /// The error of the last precompile that failed. revm keeps it only for the outermost call, but traces report it for
     /// every frame.
     pub(crate) precompile_error: Field<String>,
-    /// True if geth's error for the last instruction is a plain "out of gas", whatever its operands. operands.rs must then not
-    /// look for them above the top of the stack, because an instruction that cannot pay its static cost has not popped them.
+    /// True if geth's error for the last instruction is a plain "out of gas", whatever its operands. For other errors,
+    /// operands.rs recovers the popped operands from above the top of the stack. It must not do so here, because an instruction
+    /// that cannot pay its static cost has not popped them.
     pub(crate) is_plain_out_of_gas: Field<bool>,
 }
 

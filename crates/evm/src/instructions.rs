@@ -229,14 +229,15 @@ fn call_before_prague<const OPCODE: u8, DB: Database>(operands: usize, op: OpCon
     let result = contract::call::<OPCODE, _, _>(InstructionContext { interpreter: &mut *interpreter, host: &mut *host });
     let Err(halt @ (OutOfGas | MemoryOOG | CallNotAllowedInsideStatic)) = result else { return result };
 
-    // Repeat geth's gas checks. If revm has already warmed the callee, the gas covered that access, and it counts as 0.
+    // Repeat geth's gas checks, and record whether its error is a plain "out of gas", which needs no operands to be reported.
+    // If revm has already warmed the callee, the gas covered that access, and it counts as 0.
     call.cold_cost = cold_account_cost(call.operands[1], host);
     let error = call.check_gas(host).err();
     *instance().is_plain_out_of_gas.get() = error.as_ref().is_none_or(|error| error == OUT_OF_GAS);
 
     // Report a forbidden value transfer as out of gas if geth runs out of gas before it checks for a static call.
     if halt == CallNotAllowedInsideStatic && error.is_some_and(|error| error == DYNAMIC_OUT_OF_GAS) {
-        // Pop the operands, because operands.rs expects that a failed instruction has popped all of them.
+        // Pop the operands, because operands.rs recovers those of a failed instruction from above the top of the stack.
         interpreter.stack.data_mut().truncate(call.stack_items - operands);
         return Err(OutOfGas);
     }
@@ -351,6 +352,7 @@ pub fn instructions<DB: Database>(spec: SpecId, rules: &ChainRules) -> Instructi
         }
     }
 
+    // Only the rules for a portable call have `confirmed`, the opcodes that the node has confirmed.
     if let Some(confirmed) = &rules.confirmed {
         add_guard(&mut table, confirmed, &gas);
     }

@@ -158,8 +158,8 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
             }
         };
 
-        // Poll the host soon, unless the precompile was cheap. A result without gas does not count as cheap, because it
-        // means that the host has refused to run the precompile.
+        // Poll the host soon (`exhaust_fuel`), unless the precompile was cheap. A result without gas does not count as cheap,
+        // because it means that the host has refused to run the precompile.
         let was_cheap = output.is_success() && (1..=UNPOLLED_GAS_MAX).contains(&output.gas_used);
         if !was_cheap {
             exhaust_fuel();

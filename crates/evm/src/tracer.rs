@@ -428,6 +428,8 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             return;
         }
 
+        // Note whether the instruction cannot pay its static cost. It then pops no operands, so operands.rs must not look for
+        // them above the top of the stack.
         let static_gas = self.struct_logger.costs[interpreter.bytecode.opcode() as usize].into();
         *instance().is_plain_out_of_gas.get() = interpreter.gas.remaining() < static_gas;
 

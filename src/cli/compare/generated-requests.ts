@@ -69,6 +69,8 @@ export function* generateRequests({ blocks, recent }: Sample, prng: Prng): Gener
   const all = METHOD_NAMES.flatMap((method) => examples(method, recent[0]))
   for (const call of all) yield { isBatch: false, calls: [call] }
 
+  // Draw light requests from the methods that read the chain, and on whose results two correct servers must
+  // agree (which `isUnpinnable` calls need not).
   const light = all
     .filter(({ method }) => method in METHODS && methodOf(method)?.data !== 'server')
     .filter((call) => !isHeavy(call) && !isUnpinnable(call))

@@ -234,8 +234,9 @@ function sectionsOf(
       ...given('replica'),
       rethDatadir: values.rethDataPath && resolve(values.rethDataPath),
       ...(isOnDemand && { state: 'on-demand' }),
-      // List the masters of a dev node, because discovery skips them. This is safe with a genesis, where the
-      // replica has all state and needs the masters only for traces beyond its state history.
+      // List the masters of a dev node, which a replica ignores in gossip so that it never stores state that
+      // may change without a block. Listing them is safe with a genesis, where the replica has all state and
+      // needs the masters only for traces beyond its state history.
       ...(isDev &&
         genesisPath !== undefined && {
           genesis: genesisPath,

@@ -240,6 +240,7 @@ async function startRoles(
   deps: DevDeps,
 ) {
   const { scope, step } = deps
+  // Lower the default of `--min-free-disk` for a dev node, since no real node's database then shares the disk.
   const hasLowFloor = node.isDev && !values.given.includes('freeDiskBytesMin')
   const written = hasLowFloor ? { ...values, freeDiskBytesMin: LOW_FLOOR_BYTES } : values
 
@@ -373,7 +374,9 @@ async function checkClient(clientUrl: string, values: DevOptions): Promise<Exami
     clientTimeoutMs: CLIENT_TIMEOUT_MS,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
     expected: readExpectedChain(values),
-    isThorough: false, // the master and the replica that syncs the state report on their own sources later
+    // Skip the slow checks, such as proving a block and testing state sync. The master and the replica that
+    // syncs the state do that work anyway.
+    isThorough: false,
   })
 
   // Ignore the failures that only prevent a first start. If the feed exists, a master continues it even if

@@ -53,10 +53,12 @@ export function prepareOnDemandReplica(
  * flags, they keep secrets off the command line. An undefined value removes an inherited variable.
  */
 function variablesOf(model: Process): Record<string, string | undefined> {
+  // If the environment already has a secret, the replica inherits it, so do not pass the model's as well.
   const hasOwnSecret = ['secret', 'secret-file'].some((flag) => environmentName(flag) in process.env)
   const shared = Object.entries(pick(model.options, SHARED_FLAGS))
     .filter(([flag]) => !(hasOwnSecret && flag.startsWith('secret')))
     .map(([flag, { text }]) => [environmentName(flag), text])
 
+  // Hide the variables with the node's URL, which may contain an API key, unless the model needs them.
   return Object.fromEntries([...withheldVariables(model).map((name) => [name, undefined]), ...shared])
 }

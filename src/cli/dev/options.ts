@@ -160,6 +160,9 @@ export function completeOptions({ values, origins }: ParsedOptions<typeof devOpt
   // Default to one master and one gateway beside a real node. A second master would double the load on the node, and
   // may keep another copy of its state.
   const redundancy = values.clientUrl === undefined ? 2 : 1
+
+  // Lower the default of `--min-free-disk` if the node is known to have disk space of its own, which Drover
+  // cannot fill.
   const freeDiskBytesMin =
     origins.freeDiskBytesMin === 'default' && values.clientUrl !== undefined
       ? defaultFloorBeside(values.clientUrl, values.dataPath ?? tmpdir(), values.freeDiskBytesMin)

@@ -126,6 +126,7 @@ export const doctorCommand: Command = {
 
 /** Examines only the node at `url`, and prints the report. */
 async function reportClient(url: string, values: Values, native: readonly Finding[]): Promise<void> {
+  // Plan disk space for one replica's copy of the node's state, unless the cluster starts from a genesis file.
   const copies = values.genesisPath === undefined ? 1 : 0
   const examining = examine(url, values, { disk: { ...values, path: resolve(values.dataPath), copies } })
   const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)

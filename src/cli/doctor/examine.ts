@@ -120,7 +120,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const [client, heavy] = await Promise.all([connect(), connect()])
     await requireMethods(client, clock)
 
-    // Find out which methods, history and settings the node has.
+    // Find out which methods, history and settings the node has. With a genesis file, a master would build a
+    // local store of the state, and prove blocks on that.
     const hasProvenStore = (): boolean => genesis !== undefined
     const profiles = await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log: silent })
     const profile = profiles.now()
@@ -155,6 +156,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
 
     // Try to subscribe to the notifications in which the node pushes each new block's state changes.
+    // `refusal` is the reason if that fails.
     const notifications = new ChainNotifications(url, deps)
     const refusal = sources && (await notifications.subscribe())
     notifications.close()
@@ -254,7 +256,8 @@ async function checkRules(
     const limited = (why: string, remedy?: string) =>
       ({ topic, status: 'limited', text: `${text}; ${why}`, remedy, subject }) as const
 
-    // Report only the most serious limit of these rules.
+    // Report only the most serious limit of these rules. A chain whose rules end for good at a fork that it
+    // has passed is `ok`, although it has no rules.
     if (chosen.config.noRules !== undefined || chosen.confirmedBy === 'nothing') {
       const { text: why, remedy } = await describeMissingRules(client, chosen)
       return { ...limited(why, remedy), hasRules: false }

@@ -40,6 +40,8 @@ function describeCost(genesisHash: string): string {
 function describeGain(profile: ClientProfile, hasRules: boolean): string {
   if (!hasRules)
     return 'Without rules it cannot execute blocks on that copy. It proves there the changes that a node lists, as reth does, which spares the node a witness, and uses it to heal a gap in the feed'
+
+  // `canStart` is true if a master can also start beside this node without a store, from witnesses or proofs.
   if (canStart(profile))
     return 'It then needs no witnesses or proofs, so new heads arrive sooner, and the node saves the work of about two imports per block'
   return 'It can then follow this node as it is, but only on a feed that another master has started'

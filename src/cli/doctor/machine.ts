@@ -97,6 +97,8 @@ async function checkFiles(machine: Machine): Promise<Finding[]> {
 async function checkDisks({ processes }: Machine, { chain }: ClusterFile): Promise<Finding[]> {
   const outputs = processes.flatMap((owner) =>
     outputsOf(owner).map(({ path, isOwn }): Output => {
+      // Check the files inside too, unless other programs share the directory. Under root, also check the access of the
+      // user who owns it.
       const error = whyUnwritable(path, isOwn ? { user: otherOwnerOf(path) } : { contents: 'none' })
       return { owner, path, error, existing: nearestExisting(path) }
     }),
@@ -136,7 +138,9 @@ async function checkVolume(group: readonly Output[], chain: ClusterFile['chain']
     .map(({ owner }) => parseBytes(textOf(owner, flag) ?? usual) ?? 0)
   if (floors.length === 0) return { topic, status: 'ok', text }
 
-  // Estimate how much a replica's copy of the state and a master's local store have yet to write.
+  // Estimate how much a replica's copy of the state and a master's local store have yet to write. `bytes` is
+  // the size of the state with its trie, and `stateBytes` without it. Both are 0 for a chain of unknown size,
+  // whose copy therefore always counts as unfinished.
   const replica = group.find(({ owner }) => isReplicaWithFullState(owner))
   const master = group.find(({ owner }) => isMasterThatCopiesState(owner))
   const { bytes, stateBytes } = estimateStore(chain === '1' ? 'mainnet' : chain.toLowerCase())

@@ -27,6 +27,9 @@ export async function describeMissingRules(
     }
 
   const text = `${noRules ?? describeRejections(verdict)}, ${EFFECT}`
+
+  // Offer no remedy for another chain without a rule set. If the node's own config was rejected, ask for a
+  // complete one.
   if (otherChain(json) !== undefined) return { text }
   if (isOwnConfigRejected(verdict)) return { text, remedy: COMPLETE_CONFIG_REMEDY }
   return {

@@ -12,6 +12,8 @@ import type { Finding } from '#master/profile/findings.ts'
 /** Loads the modules as a replica would, and returns a finding in place of each warning that it would log. */
 export function checkNativeModules(): Finding[] {
   logFallbacksTo(silent)
+
+  // Despite its name, this also loads the native addon for the EVM.
   installPrebuiltWasm()
   loadNative('lmdb')
 

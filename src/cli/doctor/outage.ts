@@ -66,6 +66,7 @@ function provableDepth(profile: ClientProfile, hasRules: boolean): number {
   // values.
   if (witness.kind === 'offered' && witness.hasKeys) return Number.POSITIVE_INFINITY
 
+  // Find out how a master would get the state on which it executes a block: from witnesses or from proofs.
   const source = hasRules ? stateSourceOf(profile) : undefined
   if (source === undefined) return TRIE_DEPTH_BLOCKS
 

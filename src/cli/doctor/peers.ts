@@ -263,6 +263,7 @@ export async function identifyServer(address: string): Promise<'internal' | 'htt
   const port = await identifyPort(parseSocketAddress(address), { tryTls: false })
   if (port === undefined) return undefined
 
+  // Recognise the internal port by the option that sets it, `--listen`.
   const isInternal = port.kind !== undefined && PORTS[port.kind].flags[0] === 'listen'
   return isInternal ? 'internal' : 'http'
 }

@@ -69,6 +69,9 @@ export async function checkPortableCalls(
 function keptCalls({ block, unconfirmed, environment }: CallProfile): string[] {
   // `unconfirmed` mixes opcodes (upper case), addresses of precompiles, and other features (lower case).
   const opcodes = new Set(unconfirmed.filter((name) => /^[A-Z]/.test(name)))
+
+  // If NUMBER returns another chain's block number, BLOCKHASH refers to that chain too, whose hashes replicas
+  // do not have.
   if (Number(environment.NUMBER) !== block.number) opcodes.add('BLOCKHASH')
   const precompiles = unconfirmed.filter((name) => name.startsWith('0x'))
 

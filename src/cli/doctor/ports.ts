@@ -54,6 +54,8 @@ export async function checkOwnProcess(
     if (local instanceof Fault) {
       if (isStarting(local)) return [{ topic, status: 'unknown', text: `starting or stopping at ${listen}` }]
 
+      // A handshake that fails on the secret or on TLS indicates a Drover process with other credentials,
+      // unless the port turns out to serve HTTP.
       const hasOtherCredentials =
         /^handshake\/(secret|tls)$/.test(local.code) &&
         (await identifyServer(localAddressOf(listen))) !== 'http'

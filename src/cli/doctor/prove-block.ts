@@ -40,7 +40,8 @@ export async function checkBlockProof(client: ExecutionClient, deps: Deps): Prom
 
   // Report a failure as `unknown` in three cases where a master might still succeed. A development node's
   // state may have been edited without a block. A master with --genesis proves blocks on its local store,
-  // which this check lacks. And if the node is at its peer limit, a master can add itself as a trusted peer.
+  // which this check lacks. And if the node's P2P port is at its peer limit, a master can add itself as a
+  // trusted peer. That case is recognized by the method's name in the failure's text.
   const mayWork = isDev || given?.source === '--genesis' || found.text.includes('admin_addTrustedPeer')
   if (found.status !== 'failed' || !mayWork) return found
   return { ...found, status: 'unknown', text: `a master may have other means, but here ${found.text}` }
@@ -56,6 +57,8 @@ async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scop
   const trialDeps = { ...deps, bestEffortCalls, executor: startExecutor(deps, scope), signal: scope.signal }
   const tryOne = createTrials(client, trialDeps)
 
+  // Choose a block above the oldest one whose state the node still serves, because a proof reads the parent's
+  // state.
   const retention = new StateRetention(client, profile, clock)
   const block = await chooseBlock(client, (await retention.oldest()).withValues)
   if (block === undefined) return unknown('the node has no block yet whose parent state it serves')

@@ -23,6 +23,8 @@ export async function checkStateSync(
   const valuesOf = (flag: string): string[] =>
     replicas?.flatMap(({ options }) => options[flag]?.text || []) ?? []
 
+  // Look for reth's database with the replicas' options from the cluster file. One that is found but cannot
+  // be used has a `fault`.
   const [rethDataPath] = valuesOf('reth-datadir')
   const files = createRethFiles({ rethDataPath, stateSyncEnodes: valuesOf('state-sync-enode') })
   const found = genesisHash && findDatabase(files, { genesisHash, hashAt: () => undefined })

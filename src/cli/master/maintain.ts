@@ -132,6 +132,7 @@ function requireOwnMaster({ file, machine }: ClusterContext): void {
   )
 }
 
+/** Formats the open leases, the state of each master's node, and the state of the upkeep tasks for this master's node. */
 function renderStatus({ open, masters, clientCare }: MaintenanceStatus): string {
   const leases = open.map(
     ({ lease, holder, client, reason, tooFewClients }) =>

@@ -145,7 +145,8 @@ export function renderReads(reads: Reads | null): readonly string[] {
 
 /**
  * Renders how many responses were compared with the node's, and the differences that were found. It omits a
- * difference whose advice is already in the verdict at the top of the output.
+ * difference whose advice is already in the `verdict`, the summary of the cluster's health at the top of the
+ * output.
  */
 export function renderSelfCheck({ selfCheck, verdict }: ClusterStatus): readonly string[] {
   if (!selfCheck?.checked) return []

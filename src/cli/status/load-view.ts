@@ -12,6 +12,8 @@ import { count, percent } from './cluster-view.ts'
 export function renderLoad({ load, reads }: ClusterStatus, rowsMax: number): readonly string[] {
   if (load === null) return []
 
+  // `consumers`, the causes of the node's load, is null if the status came through a gateway's public port.
+  // If calls are being forwarded, say where to find them.
   const isForwarding = (reads?.forwarded.length ?? 0) > 0
   const hint =
     "The contracts, functions and keys that load the node are listed through --join with --secret-file, or a gateway's --admin-port."

@@ -95,7 +95,11 @@ export const statusCommand = defineCommand({
   },
 })
 
-/** Collects the status once, prints it as text or JSON, and sets the exit code. */
+/**
+ * Collects the status once, prints it as text or JSON, and sets the exit code. `isFromFile` is true if the
+ * cluster file supplied the members' addresses. `hasFile` is true if there is such a file at all, in which
+ * case the output also names its keys for the flags that the advice mentions.
+ */
 async function printStatus(
   values: OptionValues<typeof options> & ClusterSettings,
   { isFromFile, hasFile }: Record<'isFromFile' | 'hasFile', boolean>,

@@ -75,12 +75,15 @@ function connectToFirst([first = '', ...others]: readonly string[], links: Links
 
 /** Builds the report from one member's table and settings, and from the members' responses to a query. */
 function reportOf(copy: Result<'fullSync'>, responses: QueryResponses) {
-  // Merge the copy at time 0, so that `-lastSeenMs` is the time for which a member has been silent.
+  // Merge the copy at time 0. A member's `lastSeenMs` then lies before 0 by the time for which it has been
+  // silent.
   const table = new Table()
   const settings = new Settings()
   for (const entry of copy.entries) table.merge(entry, 0)
   for (const setting of copy.settings) settings.merge(setting)
 
+  // Judge each member's health. Members vote against those that seem to be down, and the `votes` setting is the
+  // number of such `reporters` that marks a member as failing.
   const known = assessHealth(table.rows, Number(settings.get('votes')), 0)
   const replicas = known.filter(({ record }) => record.role === 'replica')
   return {

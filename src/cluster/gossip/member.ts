@@ -101,6 +101,7 @@ export async function startMember(
     ...deps,
     logger: deps.log,
     take(connection, caller) {
+      // Keep the connection as a gossip link, unless it only serves to check that an address is reachable.
       if (member === undefined || member.dialBack.accept(connection, caller)) return
       member.links.add(connection, caller, 'accepted')
     },
@@ -121,10 +122,13 @@ export class Member {
   readonly membership: MembershipView
   readonly links: Links
   readonly taskDeps: TaskDeps
+  /** Probes peers, and votes against those that it cannot reach. */
   readonly failureDetector: FailureDetector
+  /** Asks peers to dial this member, to check that its advertised address is reachable. */
   readonly dialBack: DialBack
 
   readonly #conditions: Conditions<(typeof GOSSIP_CONDITIONS)[number]>
+  /** Regularly exchanges facts with a neighbour, which makes up for missed broadcasts. */
   readonly #antiEntropy: AntiEntropy
   readonly #requests: ReturnType<typeof createRequestTracker>
   readonly #queries: ReturnType<typeof createQueries>

@@ -139,6 +139,7 @@ export class LinkCaller {
   #onMessage(message: ToServer): void {
     switch (message.kind) {
       case 'request':
+        // A request for a replica names the head at which to serve it. One without a head is for a master's node.
         if (message.head === undefined) return this.#run(message, undefined, this.#deps.forward)
         return this.#run(message, message.head, this.#deps.handle)
       case 'cancel':

@@ -69,7 +69,10 @@ export interface Link {
 
   inFlight(): number
   readonly request: SendRequest
-  /** Requests the end of the feed from a replica. The response arrives at `onFeedEnd`, with the same `nonce`. */
+  /**
+   * Asks a replica for the position after the feed's last record. The response arrives at `onFeedEnd`, with
+   * the same `nonce`.
+   */
   requestFeedEnd(nonce: number): void
   /**
    * Subscribes to a master's pending transactions, switches between hashes and full transactions, or
@@ -176,6 +179,9 @@ export function createLink(
       fastSinceMs = pace === 'fast' ? deps.clock.nowMs() - waitedMs : Infinity
       connection.send(encodeToServer({ kind: 'setPace', pace }))
     },
+
+    // Count the time from the last status until the fast pace began, up to the difference between the two
+    // paces.
     extensionMs: () => Math.min(Math.max(0, fastSinceMs - (lastStatus?.atMs ?? 0)), EXTENSION_MS_MAX),
     silentMs: () => (connection.isSilent() ? connection.silentMs() : 0),
     inFlight: () => requests.count(),

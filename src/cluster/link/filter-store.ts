@@ -79,6 +79,7 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
       return true
     }
 
+    // Compare the records by `reads`, a count that rises with every poll and every response.
     const isNewer = known.record !== undefined && known.record.reads < record.reads
     put(id, isNewer ? { ...fresh, callerKey: known.callerKey } : known)
     return true

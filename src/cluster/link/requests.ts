@@ -281,6 +281,8 @@ export class PendingRequests {
 
   /** Handles a message from the member that concerns one request. */
   onMessage(message: Extract<ToCaller, { kind: 'piece' | 'notHeld' | 'rejected' | 'fetching' }>): void {
+    // `fetching` reports that the replica fetches state for the request, which costs the caller further
+    // units.
     if (message.kind === 'fetching') return this.#pending.get(message.id)?.caller.surcharge?.(message.units)
     if (this.#streams.deliver(message)) return
 

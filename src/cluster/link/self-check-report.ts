@@ -38,8 +38,8 @@ export function sumSelfChecks(
 ): SelfCheckReport {
   const reports = statuses.flatMap(({ selfCheck }) => selfCheck ?? [])
 
-  // Keep one difference for each remedy. Several gateways may report the same one, because a former coordinator
-  // keeps its findings for a while.
+  // Keep one difference for each remedy. Several gateways may report the same one: only the coordinator runs
+  // the self-check, but a former coordinator keeps its findings for a while.
   const all = reports.flatMap(({ differences }) => differences)
   const byRemedy = new Map(all.map((difference) => [difference.remedy, difference]))
 

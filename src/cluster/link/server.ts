@@ -140,6 +140,8 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     logger: deps.log,
     take,
   })
+
+  // If only the feed position has changed, the slow callers learn of it with their next heartbeat.
   const stopWatching = deps.onChange((change) =>
     pushStatus(change === 'position' ? fastCallers() : undefined),
   )

@@ -40,7 +40,8 @@ export function createRequestGuard(secret: string | undefined, random: Random): 
   return (request) => {
     if (secret === undefined) return undefined
 
-    // Consume the nonce whether or not the MAC is right, so that each nonce allows one attempt.
+    // Consume the nonce whether or not the MAC is right, so that each nonce allows one attempt. While the
+    // secret is being rotated it has several lines, and a MAC with any of them is accepted.
     const [scheme, nonce = '', mac = ''] = (request.headers['authorization'] ?? '').split(' ')
     const hasValidNonce = scheme === SCHEME && issued.delete(nonce)
     const proof = tryFromHex(mac)

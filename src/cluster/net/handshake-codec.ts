@@ -133,6 +133,8 @@ function helloFrom(fields: Fields): Hello {
  * prevents reflecting a proof back to its sender. The transcript contains both nonces, so a proof cannot be
  * replayed in another session.
  *
+ * @param side who proves it: the handshake's caller, its server (`host`), or an operator who signs an HTTP
+ * request
  * @param transcript all messages before this proof, then the fields that it authenticates
  */
 export function proofOf(

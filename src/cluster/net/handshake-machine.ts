@@ -258,7 +258,12 @@ function newestCommon({ service, name, versions }: Hello, ours: Versions, ourNam
   )
 }
 
-/** Returns the server's secret that the caller has proven. @throws Fault handshake/secret */
+/**
+ * Returns the secret that the caller has proven. During a rotation, the server's `secret` has several, one on
+ * each line.
+ *
+ * @throws Fault handshake/secret
+ */
 function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: string | undefined): string {
   const proven = secretsIn(secret).find((one) => isSameProof(mac, proofOf('caller', one, transcript)))
   if (proven !== undefined) return proven

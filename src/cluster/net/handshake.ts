@@ -75,6 +75,7 @@ function runHandshake<Other, T>(
   }: { readonly clock: Clock; readonly port: PortKind; readonly take: (other: Other) => T },
 ): Promise<T> {
   const { promise, resolve, reject } = Promise.withResolvers<T>()
+  // Only the caller has an opening message.
   const isCaller = machine.first !== undefined
   let isDone = false
   /**

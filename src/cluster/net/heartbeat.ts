@@ -177,8 +177,8 @@ export function startHeartbeats(
     const steadyIntervalMs = isInUse ? STEADY_PING_INTERVAL_MS.inUse : STEADY_PING_INTERVAL_MS.idle
     if (roundTrip.isSteady() && ageMs + HEARTBEAT_INTERVAL_MS < steadyIntervalMs) return
 
-    // Use a separate timer. All periodic work runs at the same shared ticks, so a ping sent at a tick would
-    // include that work of both ends in its round trip.
+    // Use a separate timer. A process runs all of its periodic work together at shared *ticks*, so a ping
+    // that is sent at a tick would include that work in its round trip.
     answeredPingMs = undefined
     pingTimer = clock.after(HEARTBEAT_INTERVAL_MS - (ageMs % HEARTBEAT_INTERVAL_MS), ping)
   }
@@ -238,6 +238,7 @@ export function startHeartbeats(
     send,
     roundTrip,
     silentMs: () => (received() === receivedAtTick ? silentIntervals * HEARTBEAT_INTERVAL_MS : 0),
+    // Allow one interval for the peer's next heartbeat, and twice the timeout that its round trips suggest.
     isSilent: () => connection.silentMs() >= HEARTBEAT_INTERVAL_MS + 2 * roundTrip.timeoutMs(),
     onMessage(handler, bytes, bytesMax) {
       const onMessage = (message: Uint8Array): void => {

@@ -313,12 +313,15 @@ export interface NodeLoad {
 export interface ReplicaLoad {
   /** The names of the replicas, joined as in `r1 and r2`. */
   readonly replicas: string
+  /** How much state the replica has. An `index` replica has none, and stores only transactions, receipts and logs. */
   readonly kind: 'complete' | 'syncing' | 'on demand' | 'index' | 'unknown'
   readonly callsPerSecond: number
   readonly cores: number
   /** Heavy calls that are waiting for a compute thread. */
   readonly queuedCalls: number
-  /** The share of its calls for which it lacked no state. Null with the full state, or without calls. */
+  /**
+   * The share of its calls that needed no state to be fetched. Null with the full state, or without calls.
+   */
   readonly hitRatio: number | null
   /** The share of the last 10 s for which its busiest kind of thread was busy. */
   readonly saturation: number | null

@@ -84,7 +84,8 @@ export function followCluster(
   }
 
   scope.spawn('collect reports', async (signal) => {
-    // The members' addresses as of the last collection in which a gateway responded.
+    // The members' addresses as of the last collection in which a gateway responded (`view.report`). They
+    // serve as further seeds when this process collects the reports itself.
     let known: readonly string[] = []
 
     for (;;) {

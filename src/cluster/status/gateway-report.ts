@@ -115,6 +115,8 @@ export function hasPartialState({ replicas }: Pick<GatewayReport, 'replicas'>): 
 
 /** Returns true for a replica that a gateway reaches, and that has the full state. */
 export function isComplete(replica: ReplicaReport): boolean {
+  // A replica that has not reported `hasPartialState` is not known to be complete. One that holds only the
+  // `index` (transactions, receipts and logs) has no state at all.
   const isKnown = replica.phase !== 'unreachable' && replica.hasPartialState !== undefined
   return isKnown && replica.holds !== 'index' && !lacksState(replica)
 }

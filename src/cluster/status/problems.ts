@@ -43,7 +43,9 @@ interface ProblemValues {
   readonly isDev: boolean
   /** The disagreement between two masters about a block, if a master has reported one. */
   readonly mismatch?: string | undefined
+  /** A confirmed difference between a replica's response and a node's, if a gateway has found one. */
   readonly difference?: DifferenceReport | undefined
+  /** Why the rules are not trusted and how blocks are proven meanwhile, if that has been reported. */
   readonly rules?: RulesReport | undefined
   /** What callers get at each gateway: `g2 refuses reads. g1 and g3 are serving.` */
   readonly callers: string
@@ -51,7 +53,10 @@ interface ProblemValues {
   readonly outcome: string
   /** True if a load balancer has a gateway to send callers to. */
   readonly isAnyReady: boolean
-  /** True if the head follows the node, and no gateway that is ready fails its callers. */
+  /**
+   * True if the served head comes from a node instead of the feed, and no gateway that is ready fails its
+   * callers.
+   */
   readonly isServedByNode: boolean
   /**
    * Sentences on the first few unreachable hosts or paths or, if there are none, the reason that a gateway

@@ -373,7 +373,10 @@ function findRoleWhereAll(
   return roles.map(notDown).find((running) => running?.every(test))
 }
 
-/** Problems that are detected from conditions, so member states do not show when they started. */
+/**
+ * The problems that are detected from conditions. Their start time is unknown, because a member's `since` is
+ * only that of its state.
+ */
 const BY_CONDITION: readonly Problem[] = [
   'mastersDiffer',
   'feedStalled',
@@ -400,6 +403,9 @@ function worstOf({ conditions }: MemberSummary): Condition | undefined {
 /**
  * Finds the most severe condition that any running member has, among those whose impact is one of `impacts`,
  * and returns the members that have it.
+ *
+ * An impact says what a condition does: `callers` see failures or delays, the `member` does not do its work,
+ * it is `waiting` for another, the `node` does more work, or the harm is still `latent`.
  */
 function mostAffected({ members }: Facts, impacts: readonly Impact[]): readonly MemberSummary[] | undefined {
   const running = notDown(members) ?? []
@@ -414,7 +420,8 @@ function isFaulty(member: MemberSummary): boolean {
 }
 
 /**
- * Returns true for a member that is catching up, and has no condition that would prevent it from doing so.
+ * Returns true for a member that is catching up, and has no condition that affects callers, stops its work or
+ * makes it wait for another member.
  */
 function isOnlyBehind({ state, conditions }: MemberSummary): boolean {
   return state === 'catching up' && worstCondition(conditions, ['callers', 'member', 'waiting']) === undefined
@@ -511,7 +518,10 @@ function describeLocalFaults(network: NetworkFacts): string[] {
   ]
 }
 
-/** The problems that affect callers although every gateway serves its node's head, and so reports no failure. */
+/**
+ * The problems that harm callers although no gateway reports a failure, because its head is as new as its
+ * node's.
+ */
 const UNSEEN_BY_GATEWAYS: readonly Problem[] = [
   'mastersDiffer',
   'replicaDiffers',

@@ -35,6 +35,7 @@ const ETH_VERSIONS = [
   { version: 68, codes: 17 },
 ] as const
 type EthVersion = (typeof ETH_VERSIONS)[number]
+/** The codes of snap's requests, relative to its first code. */
 export const SNAP_REQUESTS = { accounts: 0, slots: 2, codes: 4, nodes: 6 } as const
 
 const P2P_VERSION = 5

@@ -139,7 +139,8 @@ function feesOf(
 /**
  * Converts a message to an EVM transaction of a type that supports all of its fields.
  *
- * @param nonce the nonce to run with, as returned by `creatorNonce`
+ * @param nonce the nonce to run with. It is 0, except that a contract creation from Amsterdam on needs the
+ * sender's real one (`creatorNonce`).
  */
 export function transactionFrom(
   message: Message,

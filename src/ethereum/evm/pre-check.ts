@@ -240,6 +240,9 @@ function checkGasFor(
   const short = (reason: string): CallRejection =>
     rejectCall(`insufficient gas for floor data gas cost: ${reason}`, 'floorGas')
   if (message.gas < floor) return short(`have ${message.gas}, want ${floor}`)
+
+  // Under EIP-8037, only `executionGasMax` of the gas limit is for execution, so both costs must also fit in
+  // that.
   if (executionGasMax !== undefined && (least > executionGasMax || floor > executionGasMax))
     return short(`intrinsic cost ${least}, floor: ${floor}`)
   return undefined

@@ -29,6 +29,10 @@ const TRANSACTION_MEMORY_BYTES = 2n ** 32n - 1n
 /**
  * The bit flags of three layouts. `call` to `guard` belong to an environment, `hasTo` to `surcharge` to a
  * transaction, and `exists` to `changed` to a changed account.
+ *
+ * Two of them serve portable calls. `prices` means that the node charges extra gas for some operations, and
+ * `guard` makes the EVM reject a run that is not portable, such as one with an opcode that the node has not
+ * confirmed.
  */
 const FLAG = {
   call: 1,

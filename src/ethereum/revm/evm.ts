@@ -70,7 +70,8 @@ export interface Evm {
     watcher?: RunWatcher,
   ): Steps<EvmOutcome>
   /**
-   * Like `bind` and `callInSteps`, for the text of an `eth_call` request that `scanCalls` has found.
+   * Like `bind` and `callInSteps`, but takes the JSON text of an `eth_call` request, which native code
+   * decodes.
    *
    * @param host is read whenever the run continues, so its fields may be replaced while it is suspended
    */
@@ -192,6 +193,9 @@ export function createEvm(): Evm {
         instance.input(request)
         return instance.exports.call_json(limits.gasMax, flagsOf(limits), id)
       }
+
+      // A portable call is *guarded*: it may run only the opcodes that the node has confirmed. Its outcome is
+      // decoded in full, whereas any other successful call needs only its output.
       const isGuarded = limits.environment.confirmedOpcodes !== undefined
       return wasm.inSteps(host, start, isGuarded ? decodeJsonOutcome : decodeOutputOrOutcome)
     },

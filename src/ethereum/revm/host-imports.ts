@@ -20,7 +20,9 @@ const MISSING_KEYS_MAX = 16
 export interface Host {
   readonly imports: WasmImports
   state: HostState | undefined
-  /** A cancellation point, which throws if the run must end. It gets `long` before a slow precompile. */
+  /**
+   * A cancellation point, which throws if the run must end. Before a slow precompile, its argument is `long`.
+   */
   pace: Pace
   /** Returns true once the run's time slice has ended. It is present only if the run may be suspended. */
   isSliceOver: (() => boolean) | undefined
@@ -115,6 +117,7 @@ export function createHost(getInstance: () => EvmInstance): Host {
         }
         return nativeCode()?.precompile(spec, address, gas, input, bytes(out, capacity)) ?? 0
       },
+      // Tell the native build which state it may read directly from the store. 0 means none.
       select() {
         try {
           return host.state?.select?.() ?? 0

@@ -59,14 +59,15 @@ export interface WasmExports extends EvmExports {
 }
 
 /**
- * The imports of `crates/evm/src/wasm.rs`. A pointer is an argument for {@link EvmInstance.view}. A negative
- * result ends the run.
+ * The imports of `crates/evm/src/wasm.rs`. A pointer is an argument for {@link EvmInstance.view}. The first
+ * four read state, and end the run by returning a negative number.
  */
 export interface WasmImports {
   account(address: number, out: number): number
   storage(address: number, slot: number, out: number): number
   code(hash: number, outPointer: number): number
   block_hash(low: number, high: number, out: number): number
+  /** Runs a precompile natively. Returns the number of bytes written, or 0 if the module must run it itself. */
   precompile(
     spec: number,
     address: number,
@@ -76,7 +77,9 @@ export interface WasmImports {
     out: number,
     capacity: number,
   ): number
+  /** Called periodically during a run. Returns 0 to continue it, 1 to abort it and 2 to suspend it. */
   tick(): number
+  /** Receives a batch of trace events. Any result but 0 aborts the run. */
   record(events: number, length: number): number
   /**
    * Tells the addon's store reader (`StateAddon`) which state the run reads, and returns that state's id, or
@@ -174,7 +177,10 @@ export class WasmInstance implements EvmInstance {
   }
 }
 
-/** The imports of an instance that runs no EVM code. Each reports a failure. */
+/**
+ * The imports of an instance that runs no EVM code. `precompile` leaves the work to the module, and each of
+ * the others aborts the run.
+ */
 const unreachableImports: WasmImports = {
   account: () => -1,
   storage: () => -1,

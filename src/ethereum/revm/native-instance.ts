@@ -156,6 +156,7 @@ export class NativeInstance implements EvmInstance {
     return this.#enter(index, a, b, c)
   }
 
+  /** Tells native code which state it may read directly from the store (see `SELECTION`). */
   #select(): void {
     this.#numbers[SELECTION] = this.#imports.select?.() ?? 0
   }

@@ -31,7 +31,7 @@ export function hashApiKey(key: string): string {
 
 /** Looks up accounts by API key, or by address for callers without a key. */
 export class Accounts {
-  /** The origins of all keys together. */
+  /** The web origins that any of the keys allows. */
   origins = new OriginList([])
 
   #keys: ApiKeys = new Map()

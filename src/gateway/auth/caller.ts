@@ -103,10 +103,12 @@ export class AdmittedRequest implements HttpRequest {
     return this.#request.signal
   }
 
+  /** The key's limits on the calls in a batch and on the blocks in a range. */
   get sizes(): Caller['sizes'] {
     return this.caller.account?.terms
   }
 
+  /** The key's own lists of the methods that may and may not be forwarded to a node. */
   get forwardLists(): ForwardLists | undefined {
     return this.caller.account?.terms
   }
@@ -115,6 +117,7 @@ export class AdmittedRequest implements HttpRequest {
     return this.#request.waitedMs
   }
 
+  /** True if the key's transactions go only to private relays, and not to the public pool. */
   get isPrivate(): boolean {
     return this.caller.account?.terms.lane === 'private'
   }

@@ -188,6 +188,8 @@ export class Guard {
           return undefined
         }
 
+        // Pass the request on with its API key as `remote`, so that `inner` counts all addresses of one key
+        // as one caller.
         const innerHead = { method, target: '/', headers, remote: remoteOf(head, account) }
         const decision = inner.enter(innerHead)
         if (decision === undefined || decision instanceof Promise) innerHeads.set(head, innerHead)
@@ -412,6 +414,8 @@ export class Guard {
     inner: HttpHandler<HandlerResponse>,
   ): HandlerResponse | Promise<HandlerResponse> {
     const { path, address } = caller
+
+    // Serve the path of `--rpc-prefix` like `/`, to which `AdmittedRequest` rewrites the target.
     if (request.target === this.#options.rpcPrefix && !offersUpgrade(request, 'websocket'))
       return inner(new AdmittedRequest(request, caller, undefined))
     if (HEALTH_PATHS.includes(path)) return inner(request)
@@ -474,7 +478,8 @@ export class Guard {
 
   /**
    * Adds a final cost to the usage counters and to the gateway group's bucket. Neither can be decreased
-   * later, so call this only after any confirmation.
+   * later, so call this only after any confirmation. The cost of a rejected request is also recorded for the
+   * primary process, to which no confirmation has charged it.
    */
   #settle(account: Account, cost: RequestCost): RequestCost {
     account.usage.units += cost.units
@@ -486,7 +491,8 @@ export class Guard {
 
   /** Charges for work that has already been done. If the bucket has too few tokens, it goes negative. */
   #surcharge(account: Account, units: number): void {
-    // Refill the bucket first. A later refill would offset this cost with idle time from before it.
+    // Refill the bucket first, which `waitMs` does as a side effect. A later refill would offset this cost
+    // with idle time from before it.
     account.waitMs(0, this.#deps.clock.nowMs())
     account.pay(units)
 
@@ -519,6 +525,7 @@ export class Guard {
     return checkRateLimit(units, account, { nowMs: clock.nowMs(), groupLimits })
   }
 
+  /** Checks a request's origin against its key's origins, with the gateway's as the default. */
   #checkOrigin(head: HttpHead, account: Account): Rejection | undefined {
     const { origin } = head.headers
     const { origins, socketOrigins } = this.#options

@@ -61,8 +61,8 @@ export function limitRanges(
 
 /**
  * Returns the blocks that a query spans. The `drover_` queries return their results in pages, and a request
- * for a further page has a cursor. Its range starts after that cursor, or at the `fromBlock` of a
- * `drover_getLogs` if that is a later number.
+ * for a further page has a cursor, which marks where the last page ended. Its range starts after the oldest
+ * block that the cursor names, or at the `fromBlock` of a `drover_getLogs` if that is a later number.
  */
 function rangeOf(call: Call, head: HeadContext): BlockRange {
   const range = queriedRange(call, head)

@@ -30,7 +30,7 @@ export interface Spending extends AccountId {
   readonly sockets: number
 }
 
-/** A worker's request to the primary to confirm the cost of a body, or of a new WebSocket. */
+/** A worker's request to the primary to confirm the cost of a JSON-RPC request, or of a new WebSocket. */
 export interface Claim {
   readonly units: number
   readonly isSocket: boolean

@@ -63,8 +63,8 @@ export class ResponseCache {
 
   /**
    * Serves a call from the cache or from an identical call in flight, and otherwise passes it to
-   * `Router.route`. Batches always go to the router. So do reads of state while that is *suspect*, which
-   * means that the masters disagree about it.
+   * `Router.route`. Batches always go to the router, as do calls for which no head can be bound at once. So
+   * do reads of state while that is *suspect*, which means that the masters disagree about it.
    *
    * @param scan the request's bytes, and the method names that were found in them without parsing
    */
@@ -134,6 +134,7 @@ export class ResponseCache {
     { call, body, head }: { call: KeyedCall; body: Uint8Array; head: HeadContext },
     options: RouteOptions,
   ): Promise<RouteResult> {
+    // The result is `left` if this caller is aborted while it waits.
     const shared = await flight.join(options.caller)
     if (shared === 'left') return { kind: 'late' }
     if (shared === undefined || !isSameHead(shared.head, head)) return this.#deps.router.route(body, options)
@@ -148,6 +149,7 @@ export class ResponseCache {
    */
   #find(key: string): SharedResponse | undefined {
     const cached = this.#responses.get(key)
+    // Only a replica's response has `rest`, its text after the id. The cache also has entries of another kind.
     if (cached === undefined || !('rest' in cached) || !isCurrent(cached)) return undefined
     return this.#deps.head.holders().includes(cached.from.address) ? cached : undefined
   }

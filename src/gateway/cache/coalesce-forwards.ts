@@ -38,6 +38,8 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
   ): ForwardResponse | undefined => {
     if (!isCacheable && blockKey === undefined) return undefined
 
+    // If this call's head is newer than the cache's, advance the cache first, so that the responses for the
+    // old head are not used.
     const newest = responses.head
     if (head !== undefined && (newest === undefined || compareHeads(head, newest) > 0)) responses.moveTo(head)
 
@@ -101,6 +103,8 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
  */
 function sharedKeyOf(call: ForwardRequest): string | undefined {
   const { method, params, at, held, blockKey, isTrusted, traceFormat } = call
+  // A call is tied to a block by its cache key (`blockKey`), by a block that must be on the node's chain (`at`),
+  // or by naming a served block's hash (`held`). `reportHeadFrom` is set if it may read a block that is not served.
   const isPinned = (blockKey ?? at ?? held) !== undefined && call.reportHeadFrom === undefined
   // Never share a read of the transaction pool, because a later read must see later transactions.
   if (!isPinned || hasTrait(method, 'readsPool')) return undefined
@@ -109,8 +113,9 @@ function sharedKeyOf(call: ForwardRequest): string | undefined {
 }
 
 /**
- * Adapts the reply of a flight for a caller that has joined it. If the reply says that the node has left the
- * call's chain in a reorg, `left` is set to this caller's own head.
+ * Adapts the reply of a flight for a caller that has joined it. The response is marked as shared, unless it
+ * is from the gateway or a replica (`isOwn`). If the reply says that the node has left the call's chain in a
+ * reorg, `left` is set to this caller's own head.
  *
  * Failures are shared too, because each caller would otherwise repeat the call at a source that is already in
  * trouble.
@@ -138,9 +143,11 @@ function isStreamed(reply: Reply<ForwardResponse> | undefined): boolean {
  * undefined.
  */
 function scopeOf(call: ForwardRequest, response: ForwardResponse): 'head' | 'block' | undefined {
+  // Cache only a node's buffered response. `isOwn` marks one from the gateway or a replica.
   if (response.isUpstream || response.isOwn || response.streamed) return undefined
 
-  // Leave finalized blocks to the master's cache, so that a scan of the history does not evict the recent ones.
+  // Leave finalized blocks (`isHistory`) to the master's cache, so that a scan of the history does not evict
+  // the recent ones.
   if (call.blockKey !== undefined && !response.isHistory) return 'block'
   return call.isCacheable ? 'head' : undefined
 }

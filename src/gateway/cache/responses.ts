@@ -90,6 +90,7 @@ export function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean 
  * Estimates the memory of an entry. A string counts two bytes per character, unless it is known to be ASCII.
  */
 function bytesOf(entry: Entry): number {
+  // Only a replica's response has `rest`, which is its JSON after the id.
   if ('rest' in entry) return (typeof entry.rest === 'string' ? 2 : 1) * entry.rest.length
 
   const { json } = entry.response

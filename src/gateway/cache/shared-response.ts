@@ -104,9 +104,9 @@ export function toSharedResponse(
   const code = errorCodeIn(short)
   if (TRANSIENT.includes(code)) return undefined
 
-  // Do not cache null, which may be the result for the next block. As soon as a master announces that block,
-  // a request for it must wait for it instead, although the head has not moved yet. Null for a receipt is
-  // cached.
+  // Of the errors, cache only a revert. Do not cache null, because the call may be for the next block. Once a
+  // master announces that block, such a call must wait for it, although the served head is still the same.
+  // Null for a receipt is cached.
   const mayAppear = hasNullResult(short) && method !== 'eth_getTransactionReceipt'
   const isCacheable = code === undefined ? !mayAppear : code === CODE.reverted
 
@@ -133,10 +133,12 @@ function restOf(text: string | ByteParts, start: string): string | Uint8Array {
 
 /** Returns the response object of an item, or undefined if the item must not be shared. */
 function sharedText(item: ResponseItem): string | ByteParts | undefined {
-  // Do not share a portable call. A replica must see each one, because it compares a sample of them with the
-  // node's results in proportion to their use, and stops serving those that differ.
+  // Do not share a portable call. The replica has a sample of these calls compared with the node's results,
+  // and stops serving those that differ. It samples in proportion to use, so it must see each one.
   if (item.isPortable) return undefined
 
+  // If the replica asks for the call to be forwarded because it has no trusted rules, share `otherwise`, the
+  // response to use if no node serves the call.
   if (item.kind === 'forward') return item.reason === 'no_rules' ? item.otherwise : undefined
   if (item.kind === 'responded') return item.json
   return item.kind === 'encoded' ? item.parts : undefined

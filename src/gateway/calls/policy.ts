@@ -130,7 +130,8 @@ function tracerError(name: string, lists: readonly ForwardLists[]): RpcError | u
   if (hasName && isDenied(name, lists)) return denied(`the tracer ${name} is`)
   if (isNative) return undefined
 
-  // Allow a JavaScript tracer only if the lists enable all of them, or this one by its name.
+  // Allow a JavaScript tracer only if the lists enable all of them, or this one by its name. A rejected name
+  // that is empty or mistyped, and not a script, gets geth's own error from `unknownTracerError`.
   if (isDenied(JS_TRACERS, lists)) return unknownTracerError(name) ?? denied('JavaScript tracers are')
   if (isNamed(JS_TRACERS, lists) || (hasName && isNamed(name, lists))) return undefined
 

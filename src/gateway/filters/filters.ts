@@ -138,6 +138,7 @@ export class Filters {
     const { known, records } = this.#deps
     const [id] = readParams(params, subscriptionId)
 
+    // Delete the record. Only for a filter that is not cached, wait for a stalled replica until `untilMs`.
     const isKnown = known.get(id) !== undefined
     known.drop(id)
     const ended = ID.test(id) && (await records.end(id, caller, isKnown ? 0 : untilMs))
@@ -190,7 +191,8 @@ export class Filters {
     const changes = await this.#read(start, at, limits)
     if (changes === undefined) throw await this.#unreadable(id, filter, limits.caller)
 
-    // Prepare the filter's next state. `reads` counts both the beginning of this poll and its response.
+    // Prepare the filter's next state. `reads` is the filter's version, which grows by one when a poll
+    // begins, and by one more when its response is sent.
     const { stuckAtMs: _, ...before } = start.cursor
     const cursor = { ...before, ...changes.pending, from: changes.end, atMs: clock.nowMs() }
     const end = { ...filter, reads: (earlier?.end ?? filter).reads + 2, cursor }
@@ -237,8 +239,8 @@ export class Filters {
   }
 
   /**
-   * Updates a cached filter from a newer record. It keeps `stuckAtMs` only if the cursor is still at the same
-   * block.
+   * Updates a cached filter from a newer record. It keeps `stuckAtMs`, the time since which the next block
+   * has been unreadable, only if the cursor is still at the same block.
    */
   #adopt(filter: CachedFilter, record: FilterRecord): void {
     const isSameBlock = record.from.head.hash === filter.cursor.from.head.hash
@@ -282,8 +284,8 @@ export class Filters {
    * Returns the error for a poll that needs a block which no reachable member has.
    *
    * The error is retryable at first, because an unreachable member may have the block. But the block may also
-   * be lost for good, as after a rebase, and callers create a new filter only after `filter not found`. So
-   * the filter is removed after `STALLED_TIMEOUT_MS`.
+   * be lost for good, as when the feed has skipped a gap, and callers create a new filter only after `filter
+   * not found`. So the filter is removed after `STALLED_TIMEOUT_MS`.
    */
   async #unreadable(id: string, { cursor }: CachedFilter, caller: Caller): Promise<Error> {
     const { known, records, clock } = this.#deps
@@ -319,6 +321,7 @@ export class Filters {
     // another gateway has already reported could appear to be new.
     if (pending.isBehind(offsets)) return { texts: [], end: from }
 
+    // `transaction` is the index in this gateway's buffer of pending transactions at which the search starts.
     const buffered = pending.from(transaction)
     const unreported = unreportedAt(cursor, buffered)
     const bufferEnd = pending.end()

@@ -112,7 +112,7 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
 
   /**
    * Returns false for a replica that has been down for longer than the filter timeout, whose records have all
-   * expired.
+   * expired. One that has never connected counts as down since this gateway started.
    */
   const mayHoldRecords = (group: string): boolean =>
     times.isResponsive(group) ||
@@ -222,7 +222,10 @@ function newestOf(replies: readonly (FilterStatus | undefined)[]): FilterStatus 
   )
 }
 
-/** Returns the version of the record in a reply, or -1 if the reply has no record. */
+/**
+ * Returns the version of the record in a reply, or -1 if it has none. The version, `reads`, grows with each
+ * poll.
+ */
 function readsOf(reply: FilterStatus | undefined): number {
   return typeof reply === 'object' && reply !== null ? reply.reads : -1
 }

@@ -36,6 +36,8 @@ export function blockKeyOf(
   { head, known, callGasMax }: Context,
 ): string | undefined {
   const { method, params } = request
+
+  // Cache no call that reads the transaction pool, or whose result may differ later for the same block.
   if (!Array.isArray(params) || hasTrait(method, 'readsPool') || isImpermanent({ method, params }))
     return undefined
 
@@ -43,12 +45,18 @@ export function blockKeyOf(
   const hash = newestHash(need, known)
   if (hash === undefined) return undefined
 
-  // Use the options as a master sends them, but without the timeout, which has no effect on a complete trace.
+  // Build the key from the trace options as a master sends them, but without the timeout, which has no effect
+  // on a complete trace. If the call names its block by hash (`named`), pass that block's number, so that the
+  // call shares its key with the variant by number.
   const sent = traceOptionsOf(request) ? withTraceOptions(request, { timeout: undefined }) : params
   return `${hash} ${callGasMax} ${keyOf({ method, params: sent }, need.named && need.range?.to)}`
 }
 
-/** Returns the hash of the newest block that a call reads, which determines all the earlier ones. */
+/**
+ * Returns the hash of the newest block that a call reads, which determines all the earlier ones. Returns
+ * undefined if that hash is unknown, or unless the call names each of its blocks by number or hash
+ * (`isExplicit`).
+ */
 function newestHash(need: Need, known: KnownBlocks): BlockHash | undefined {
   const { range } = need
   if (range === undefined || !isExplicit(need)) return undefined

@@ -124,14 +124,16 @@ export function unknownBlockResponse(
   if (method === 'eth_feeHistory') {
     const [count, newest] = feeHistoryParams(params)
     if (count === 0) return toForwardResponse({ result: EMPTY_FEE_HISTORY })
+
+    // Quote the requested number. `exact` has it if it is too large for a JavaScript number.
     const requested = (newest.kind === 'number' && newest.exact) || number
     return error(`request beyond head block: requested ${requested}, head ${head.number}`)
   }
 
   if (method === 'debug_getRawReceipts') return toForwardResponse({ result: isByNumber ? null : [] })
 
-  // The remaining methods that return raw bytes respond with none. Those with the trait `everyBlock` fail for
-  // an unknown hash instead.
+  // The remaining methods that return raw bytes respond with none. Those that have a result for every
+  // existing block (`everyBlock`) fail for an unknown hash instead.
   if (hasTrait(method, 'raw')) {
     if (isByNumber || !hasTrait(method, 'everyBlock')) return toForwardResponse({ result: '0x' })
     // Print the hash as geth does here: as a list of decimal bytes.

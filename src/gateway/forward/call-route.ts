@@ -141,6 +141,7 @@ export interface CallContext {
   readonly mayRevert?: boolean
   /** Set for the gateway's own reads, which may ask for blocks that a reorg has removed. */
   readonly isInternal?: true
+  /** Set if the operator wants receipts as soon as a node has them, even from a block after the head. */
   readonly preconfirmations?: boolean | undefined
 }
 
@@ -236,7 +237,8 @@ export class CallRoute {
   }
 
   /**
-   * The range of blocks that a replica has searched for the call. It is empty if no replica has checked the
+   * The blocks in which a replica has looked for what the call names, such as a transaction: from that
+   * replica's oldest block (`chainFrom`) up to the head. The range is empty if no replica has checked the
    * call.
    */
   get searched(): SearchedRange {
@@ -274,13 +276,19 @@ export class CallRoute {
     return error === undefined ? gatewayResult(result) : gatewayError(error)
   }
 
-  /** Returns true if a replica that may have the looked-up transaction has not responded. */
+  /**
+   * Returns true if a replica that may have the looked-up transaction has not responded. If none has checked
+   * the call, that is assumed whenever the nodes may have pruned their transaction index for blocks that
+   * replicas have.
+   */
   hasUnansweredReplica(): boolean {
     return this.lack === undefined ? this.#deps.standIn.mayLack('tx') : this.#replicaSources().length > 0
   }
 
   /** Returns the oldest block whose logs a replica near the head has. */
   oldestLogs(): number {
+    // A replica is near if it can serve the head now (`holder`), or lags so little that calls wait for it, in
+    // which case its `sinceMs` is finite.
     const near = this.#replicas
       .list(this.head, 'index')
       .filter((one) => one.holder || (one.state === 'behind' && one.sinceMs > -Infinity))
@@ -351,6 +359,8 @@ export class CallRoute {
     const call = { ...this.call, params }
     const pinned = pin(call, this.searched, this.lack?.blocks ?? [])
     const isOptional = this.#isOptional()
+
+    // A node may also serve a `constant` method, such as `net_version`, because its result never changes.
     const mayForward = methodOf(method)?.forwarded === true || hasTrait(method, 'constant')
 
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
@@ -391,6 +401,8 @@ export class CallRoute {
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
     const sources = () => forwarder.sourcesFor<Served>({ ...pinned, isOptional: true }, this.#attempts, send)
     const served = answerOf(await this.#run(() => sources().filter(({ tier }) => tier === 'node')))
+
+    // Reject a response that the gateway has made itself (`isOwn`), and one that shows a limit of the node.
     const isFromNode = served !== undefined && isForwarded(served) && !served.isOwn
     if (!isFromNode) return undefined
     if (served.errorKind === 'tooLarge' || served.errorKind === 'timeout') return undefined
@@ -577,7 +589,8 @@ export class CallRoute {
     const { budget, mayRevert, isPassedOn } = this.#context
 
     // Build `send`, which applies the body's budget and, for an unchecked call, tracks whether the node has
-    // the head.
+    // the head. `isCacheable` lets the gateway cache the response until the head moves. `isTrusted` says that
+    // the operator allows this caller work whose time or output cannot be limited.
     const isCacheable = isForLackOfRules(lack?.reason) && !mayRevert
     const isTrusted = allowsUnbounded([options, this.#context.limits.caller.forwardLists ?? {}]) || undefined
     const direct = (request: ForwardRequest) =>
@@ -628,6 +641,8 @@ export class CallRoute {
   async #sendPinned(limited: Call, send: (request: ForwardRequest) => ReturnType<Ask>): ReturnType<Ask> {
     const { head, lack } = this
     if (lack === undefined) {
+      // The gateway's own reads name blocks that were once served, so `serveAgain` sends them without first
+      // checking that those are on the head's chain.
       const serve = this.#context.isInternal && isNodeHead(head) ? 'serveAgain' : 'serve'
       const reply = await this.#deps.standIn[serve](limited, head, send)
 
@@ -674,6 +689,7 @@ export class CallRoute {
     pinned: ForwardRequest,
     send: (request: ForwardRequest) => ReturnType<Ask>,
   ) {
+    // Empty `leftIf`, so that an error about a missing block is returned here, and not taken for a reorg.
     const reply = await send({ ...pinned, leftIf: [] })
     if (!isMissingData(reply.value?.errorKind)) return reply
 
@@ -721,6 +737,8 @@ export class CallRoute {
     if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional())
       return this.#temporaryError() ?? refusal
 
+    // `missing` means that no source has the data, and `rebind` that a source has left the head, which has
+    // since moved.
     switch (end.kind) {
       case 'respond':
         return answerOf(end) as Served
@@ -868,6 +886,8 @@ export class CallRoute {
     // state, and the node can give those confirmations even if it has pruned this block's state.
     if (isForLackOfEvidence(reason)) return isMissingData(errorKind)
 
+    // A fetch may still succeed if the node only lacks the method, or lacks data of a block that is known to
+    // be served (`held`).
     const mayFetch = errorKind === 'unsupported' || (this.pinned.held === true && isMissingData(errorKind))
     return mayFetch && this.#deps.masters.alive().some(suppliesState)
   }

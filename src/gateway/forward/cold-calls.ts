@@ -45,6 +45,8 @@ interface ColdCallContext {
  * @returns undefined for any other call, or if no replica serves it
  */
 export async function traceWithFetchedState(route: CallRoute): Promise<Served | undefined> {
+  // `lack` is a replica's report of why it has passed the call on, and `usedClient` means that it has turned
+  // to a node for the state. `hasLostNode` means that a call of this request may have crashed a node.
   const { call, lack } = route
   const wasHandedOver = lack?.reason === 'missing_state' && !lack.usedClient && !route.hasLostNode
   if (!wasHandedOver || !call.method.startsWith('debug_trace')) return undefined
@@ -67,6 +69,10 @@ export async function asIfWarm(
 ): Promise<Served> {
   const { call, head } = route
   const { limits, forwarder, masters, clock, mayRepeat } = context
+
+  // Keep the response unless a replica lacked the state and a node has responded. Also keep it if the request
+  // may have crashed a node (`hasLostNode`), if the replica's own response (`fallback`) was not an error that
+  // asks for a retry, or if the call's block is not known to be on the served chain (`held`).
   const isFromNode = !response.isOwn || response.errorKind !== undefined
   const isColdCall = route.lack?.reason === 'missing_state' && isFromNode
   if (!isColdCall || route.hasLostNode || !route.fallback?.isRetryable || !route.pinned.held) return response

@@ -141,8 +141,9 @@ export function createDevNodeOverride(deps: {
       const pinned = pinnedTo(head, call)
       let response = await forward.request({ method, params: pinned }, limits)
 
-      // Ask again if the responses differ, because anvil may serve the next block's state while it is mining
-      // (see findings/).
+      // Ask again if the responses differ, because anvil may serve the next block's state while it is mining.
+      // `success` encodes any response, even an error, with the caller's id, so that it is comparable with
+      // `own`.
       if (response !== undefined && mayOverride(response, own) && success(call, response).json !== own)
         response = await forward.request({ method, params: pinned }, limits)
 

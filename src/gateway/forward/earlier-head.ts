@@ -188,7 +188,8 @@ export class EarlierHead {
 
 /**
  * Returns true if the replica at `link` is worth trying after an attempt at the replica `from`. If `from`
- * lacked the data, it is if it may store more. If `from` has not responded, any other replica is.
+ * lacked the data, only a replica that may store more is. If `from` has not responded, any other replica is.
+ * Links with the same `group` lead to threads of one replica.
  */
 function isWorthTrying(
   link: Link,
@@ -276,6 +277,7 @@ function pageAtLaterHead(
   const hasCoveredRange = Math.min(toBlock, head.head.number) <= at.head.number
   if (!isLastPage || hasCoveredRange) return item
 
+  // The page has made no progress if its cursor was already past all logs of the replica's head.
   const cursor = cursorOf(call)
   const beganAtEnd = cursor?.block.hash === at.head.hash && cursor.logIndex === AFTER_ALL_LOGS
   if (beganAtEnd) return undefined

@@ -248,7 +248,8 @@ export class Forwarder {
     attempts: readonly Sent<unknown>[],
   ): ForwardRequest['cause'] {
     // Count the preparatory lookup as the extra request, rather than the call that follows it. Extra requests
-    // may have to wait, and identical lookups then share one response.
+    // may have to wait, and identical lookups then share one response. A fee method is exempt, because its
+    // result is derived from calls of other methods, which take its place.
     if (request.method !== call.method && !hasTrait(call.method, 'fee')) return 'check'
 
     // Count a call as a hedge while it is in flight at two nodes that are up, because a slow node is often a
@@ -289,7 +290,8 @@ export class Forwarder {
       return hasHeadStart ? slowAfterMs([link]) : 0
     }
 
-    // Skip a node that has pruned as much as one whose response may already be incomplete because of pruning.
+    // Skip a node that has pruned as much as one that has already given a `partial` response, because it
+    // lacks the same blocks.
     const isPartial = ({ id }: Source) =>
       attempts.some((one) => one.source.id === id && one.outcome.kind === 'partial')
     const hasNoMore = (link: Link): boolean =>
@@ -371,11 +373,16 @@ export class Forwarder {
 
     if (response === undefined)
       return kind === 'left' ? offChainReply(link, head, retryError('client_on_other_chain')) : { kind }
+
+    // Try again later if the node has rewound below the head that the call needs.
     if (hasRewound(link, response, floor)) return { kind: 'deferred' }
 
     // Turn null into "unknown block" if the block is known to exist (`held`). reth and Besu return null for a
     // block that they lack.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
+
+    // Check for the errors which mean that a reorg has removed the call's block from the node's chain, or
+    // that the node has moved past it (`leftIf`).
     const hasLeftBlock = call.leftIf?.includes(value.errorKind)
     if (hasLeftBlock) return offChainReply(link, head, retryError('client_left_block'))
     return { kind: outcomeOf(call, value), value }
@@ -443,8 +450,9 @@ function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['ki
   const { method } = call
   const { errorKind } = response
 
-  // Count a failed lookup of a transaction as partial, because only the other nodes can tell whether it
-  // exists.
+  // Try the next source if this node does not support the method, or if its master has refused the call
+  // because the node cannot limit its work (`unbounded`). Count a failed lookup of a transaction as partial,
+  // because only the other nodes can tell whether it exists.
   const lacks = hasTrait(method, 'lookup') ? 'partial' : 'lacks'
   if (errorKind === 'unsupported' || errorKind === 'unbounded') return lacks
 
@@ -455,13 +463,15 @@ function outcomeOf(call: ForwardRequest, response: ForwardResponse): Outcome['ki
   if (isMissingData(errorKind)) return lacks
   if (hasTrait(method, 'lookup')) return isAbsent(response) ? 'tentative' : 'answer'
 
-  // "Not found" is final if the block is known to exist (`held`), or if no blocks are older than those that a
-  // replica has searched, which begin at `chainFrom`.
+  // Accept any other response, unless it is a "not found" for something that may be older than the replicas'
+  // blocks. `chainFrom` is the oldest block that a replica has searched in vain for the call's hash, so
+  // nothing is older if it is 0. `held` means that the call names a block of the served chain.
   const mayBeOlder = !call.held && (call.chainFrom ?? 0) > 0 && isNotFound(method, response)
   if (!mayBeOlder) return 'answer'
 
-  // For a hash it is otherwise tentative, because the node may no longer index that transaction, or may have
-  // pruned that block. The exception is a block hash whose response is known to be about finalized blocks.
+  // If the call names a hash, that "not found" is tentative, because the node may no longer index that
+  // transaction, or may have pruned that block. The exception is a block hash whose response is known to be
+  // about finalized blocks (`isHistory`).
   const { named } = needOf(call)
   if (named === undefined) return 'answer'
   return named.by === 'transaction' || !response.isHistory ? 'tentative' : 'answer'
@@ -490,8 +500,8 @@ function checkLaggingReply(
 /**
  * Returns true if the response of a lagging node does not depend on the blocks that it lacks. That holds for
  * a refusal of the method, and for an answer about blocks that the call names. It does not hold for a
- * response that depends on the node's head. "Not found" for a hash counts only if the node has every block
- * that no replica has searched.
+ * response that depends on the node's head. "Not found" for a hash counts only if the node and a replica
+ * together have searched the whole chain for it.
  */
 function couldKnow(
   client: ClientStatus | undefined,
@@ -517,8 +527,9 @@ function couldKnow(
   const isDenial = isInPool || kind === 'tentative' || errorKind === 'unknownBlock'
   if (!isDenial || read.named === undefined || blockNumber !== undefined) return false
 
-  // A replica has searched the blocks from `chainFrom` on, so the node must have searched all earlier ones,
-  // back to genesis. Only its finalized blocks count, because it may be on another branch above them.
+  // A replica has searched the blocks from `chainFrom` on for the hash, so the node must have searched all
+  // earlier ones, back to genesis. Only the finalized blocks that it has reached count, because it may be on
+  // another branch above them.
   const lastFinalized = Math.min(client?.number ?? 0, head?.finalized.number ?? 0)
   return lastFinalized + 1 >= chainFrom && oldestAt(client, lookupOf(read)) === 0
 }

@@ -41,13 +41,16 @@ export function orderForHistory(masters: readonly Link[], read: History): readon
   const from = read.range?.from ?? 0
   const best = Math.min(...masters.map((link) => oldestAt(clientOf(link), read)))
 
-  // Give the rank 0 to the nodes that have the read's first block or, if none has, about as much as the best node.
-  // Rank the others by their oldest block.
+  // Give the rank 0 to the nodes that have the read's first block or, if none has, about as much as the best
+  // node. Rank the others by their oldest block. `SKEW_BLOCKS` is the tolerance: two nodes may be that far
+  // apart although they follow the same chain and keep equally long histories.
   const sufficient = best <= from ? from : best + SKEW_BLOCKS
   const historyRank = (link: Link): number => {
     const oldest = oldestAt(clientOf(link), read)
     return oldest <= sufficient ? 0 : Math.min(oldest, Number.MAX_SAFE_INTEGER)
   }
+
+  // Rank a node lower if it lags the served head, or may disagree about the finalized block.
   const chainRank = (link: Link): number => {
     const isBehind = (clientOf(link)?.number ?? 0) + SKEW_BLOCKS < read.head.head.number
     return isBehind || finalizedFor(link, read) === 0 ? 1 : 0

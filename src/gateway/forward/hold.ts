@@ -103,6 +103,8 @@ export class Hold implements HoldBudget {
     const { head, loop, isOnChain } = this.#deps
     let last = first
 
+    // Wrap a response for the routing loop (see below). `reveals` is the number of the node's head that came
+    // with it.
     const replyWith = (value: Settled): Reply<Settled> => {
       const reveals = value.clientHead?.number
       if ((reveals ?? 0) > (head.served()?.head.number ?? 0))
@@ -126,16 +128,17 @@ export class Hold implements HoldBudget {
       this.#lacksReplica = isServed === undefined
 
       // Repeat the call at once after the first mismatch. If the node is still on another branch then, the
-      // served chain has yet to follow a reorg, so wait for the head to move.
+      // served chain has yet to follow a reorg. Name the served head in `left`, which makes the loop wait for
+      // another one.
       if (!isServed) return { kind: 'left', left: value === first ? undefined : headId(served) }
 
       this.releasedAt = served
       return { kind: 'answer', value }
     }
 
-    // Let the routing loop do the waiting, as if `first` were the answer of an attempt at a single node. The
-    // loop waits until the served head is as high as `reveals`, then calls `confirm`, and calls `send` if
-    // that fails.
+    // Leave the waiting to the gateway's routing loop, which sends and retries requests, and present `first`
+    // to it as the answer of an attempt at a single node. The loop waits until the served head is as high as
+    // `reveals`, then calls `confirm`, and calls `send` if that fails.
     const source = { id: 'node', tier: 'node', state: 'ready', sinceMs: 0, send } as const
     const attempts = [{ source, sentMs: 0, endedMs: 0, outcome: replyWith(first) }]
     const view = () => ({ sources: [source] })

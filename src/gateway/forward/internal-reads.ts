@@ -106,6 +106,10 @@ export class InternalReader {
 
       const json = success(call, served).json as string | ByteStream
       if (typeof json !== 'string') return { kind: 'streamed', stream: json }
+
+      // If the gateway has made the response itself (`isOwn`), no source has served the call, so ask for a
+      // retry, unless the response says that none has the data (`isMissing`). The cause is `left` if the
+      // sources are no longer on the head's chain, as after a reorg.
       const cause = route.isStale ? 'left' : 'deferred'
       return served.isOwn && !served.isMissing ? { kind: 'retry', cause, json } : { kind: 'responded', json }
     })

@@ -13,8 +13,9 @@ import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './
 const LOG_CHARACTERS_MIN = 256
 
 /**
- * Returns the response to a forwarded call, or the error that a replica would return for so many logs. The error for
- * a result that was too large to be received suggests half of the range.
+ * Returns the response to a forwarded call, or the error that a replica would return for more than `logsMax`
+ * logs. That error suggests a shorter range: up to the last block whose logs all fit, or the first half if
+ * the logs cannot be counted. The limit applies only to an `eth_getLogs` over several blocks.
  */
 export function withinLogLimits(
   request: ForwardRequest,

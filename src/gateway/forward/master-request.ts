@@ -47,8 +47,8 @@ export interface ForwardRequest {
    */
   readonly leftIf?: readonly (ErrorKind | undefined)[] | undefined
   /**
-   * The oldest block that a replica has searched, without success, for the hash that the call names. Only a
-   * node that has all blocks before this one can confirm that the hash does not exist.
+   * Set if a replica has looked for the hash that the call names, and has not found it in any block from this
+   * number on. Only a node that has all earlier blocks can confirm that the hash does not exist.
    */
   readonly chainFrom?: number
   /**
@@ -165,6 +165,8 @@ export async function requestMaster(
 
   const text = responseText(outcome.response)
   if (text === undefined) {
+    // The master has not served the call, and names the cause. `stalled` (its node is silent) and `early`
+    // (the call needs a later head) both mean that the call has not run, and may be sent again later.
     const cause = item?.kind === 'retry' ? item.cause : 'lost'
     return { kind: cause === 'stalled' || cause === 'early' ? 'deferred' : cause }
   }

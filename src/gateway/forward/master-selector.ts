@@ -297,6 +297,8 @@ export class MasterSelector {
     if (link?.member.isDevNode || (head && hasHead(client, head)))
       return { ...source, state: 'ready', sinceMs: node.sinceMs }
 
+    // Date the lag from the latest of three times: when the node became available, when it stopped being
+    // ready, and, for a request with a head, when the first head that it still lacks was served.
     const sinceMs = Math.max(node.sinceMs, unreadySinceMs, head ? this.#firstLackedMs(client) : -Infinity)
 
     // A node that had the served head and now lacks it has moved to a shorter branch, unless it is below the
@@ -358,6 +360,8 @@ export class MasterSelector {
     const sinceMs = Math.max(...(available.length > 0 ? available : nodes).map((node) => node.sinceMs))
     const outage = nodes.some(({ state }) => state === 'silent') ? 'silent' : 'down'
 
+    // Delay the call while the usual node for `pending` is catching up. If no node is ready, delay it until
+    // the last one that fell behind or failed has had time to reach the head.
     const notBeforeMs = nodes.some(({ state }) => state === 'ready')
       ? this.#pendingWaitUntilMs()
       : Math.max(...nodes.map((node) => node.unreadySinceMs)) + gatewayLimits.headWaitMaxMs.value

@@ -9,7 +9,11 @@ import { type ForwardResponse, gatewayResult } from './master-request.ts'
 import { forwardingError } from '#gateway/calls/policy.ts'
 
 /**
- * Returns the replicas' namespaces, plus those of the node's `rpc_modules` response that the caller can use.
+ * Returns the replicas' namespaces (`MODULES`), plus those of the node that the caller can use. A namespace
+ * is usable if one of its methods may be forwarded, by default (`PASS_THROUGH`) or because a list names it.
+ *
+ * @param client the node's response to `rpc_modules`
+ * @param lists the lists that decide which methods are forwarded for this caller
  */
 export function clusterModules(
   client: ForwardResponse | undefined,

@@ -42,7 +42,11 @@ const REQUEST = encodeCall(CLIENT_HEAD, [])
 /** What a response has not found: the block with this number, or a hash, which any later block may have. */
 export type Denied = number | 'hash'
 
-/** Returns true if a response has one of the forms of "not found". It is cheap enough to run on every response. */
+/**
+ * Returns true if a response has one of the forms of "not found": null, an empty result of a method that
+ * returns RLP (`raw`), or any error but a revert, a limit or a timeout. It is cheap enough to run on every
+ * response.
+ */
 export function mayDeny(method: string, json: ResponseText | undefined): boolean {
   if (typeof json !== 'string') return false
 
@@ -69,6 +73,7 @@ export function deniedBy(call: Call, json: ResponseText | undefined, head: HeadC
   const newest = Math.max(...blocks.map(({ number = 0 }) => number))
   if (newest > head.head.number) return newest
 
+  // A block is `named` if the call selects it by a hash.
   const isOtherError = errorCodeIn(json) !== undefined && !/not found|unknown block/.test(json)
   return !isOtherError && blocks.some(({ named }) => named) ? 'hash' : undefined
 }
@@ -111,6 +116,9 @@ export class NodeHead {
   async waitUnlessStalled(block: BlockRef, { untilMs, caller }: CallLimits): Promise<boolean> {
     const { head, clock } = this.#deps
     const from = head.served()?.head
+
+    // The wait also ends if the head moves to a competing block at that height. `head.wait` takes undefined
+    // for "not yet".
     const isReached = (now = head.served()?.head) =>
       !isAheadOf(now, block) || (now?.number === block.number && now.hash !== from?.hash) || undefined
 
@@ -118,7 +126,8 @@ export class NodeHead {
     if (this.#missed !== undefined && isAheadOf(from, this.#missed) && this.#missed.number <= block.number)
       return isReached() === true
 
-    // Use at most half of the remaining time, and leave the other half for the read itself.
+    // A healthy cluster serves a block within `SETTLE_MS`, of which `lagMs` has already passed. Use at most
+    // half of the request's remaining time, and leave the other half for the read itself.
     const waitMs = Math.min(SETTLE_MS - head.lagMs(), (untilMs - clock.nowMs()) / 2)
     const isServed = await head.wait(isReached, clock.nowMs() + waitMs, caller.signal)
 

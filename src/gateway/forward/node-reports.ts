@@ -57,7 +57,11 @@ function headPositionOf({ head, applied }: MasterStatus): number {
   return head?.position ?? applied - 1
 }
 
-/** Returns the number of the newest head that a master has read, or 0 if it is unknown. */
+/**
+ * Returns the number of the newest head that a master has read, or 0 if it is unknown. If the status lacks
+ * that head, it follows from the node's head and from `behind`, the blocks by which the node lags the feed. A
+ * lag of 0 reveals nothing, because the node may also be ahead.
+ */
 function headNumberOf({ head, client }: MasterStatus): number {
   if (head !== undefined) return head.head.number
   return client.behind === 0 ? 0 : client.number + client.behind

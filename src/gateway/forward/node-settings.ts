@@ -24,8 +24,9 @@ interface Context {
 }
 
 /**
- * Rewrites a call so that a node applies the endpoint's settings. That may first take the node's suggested
- * tip, or the head's gas limit. Returns undefined if reading one of those fails.
+ * Rewrites a call so that a node applies the endpoint's settings. To do so, it may first read the node's
+ * suggested tip, or the head's gas limit if the endpoint's gas cap is lower than the node's
+ * (`isGasCapLowered`). Returns undefined if such a read fails.
  */
 export async function withinSettings(call: Call, context: Context): Promise<Call | undefined> {
   const { settings, head } = context

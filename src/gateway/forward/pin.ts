@@ -22,7 +22,10 @@ export type KnownBlocks = readonly ({ readonly number: number; readonly hash?: B
 
 type Unpinned = Pick<ForwardRequest, 'method' | 'params'>
 
-/** Describes what a call reads at a head, with its hashes resolved as far as they are known. */
+/**
+ * Returns a call's `Need`, which lists the blocks that it reads at a head. Block and transaction hashes are
+ * resolved to numbers as far as `known` has them.
+ */
 export function needAt(call: Unpinned, head: HeadContext, known: KnownBlocks): Need {
   const { blocks } = needOf(call, { head })
   const numberOf = ({ hash }: NamedHash) =>
@@ -34,10 +37,11 @@ export function needAt(call: Unpinned, head: HeadContext, known: KnownBlocks): N
  * Pins a call, and returns the request to send to a node or an upstream. The first case that applies decides:
  *
  * 1. The method accepts a block hash, and the hash of its served block is known: the call names that hash.
- * 2. The call itself names a hash that is in a served block: that block must be canonical at the server.
- * 3. Otherwise the call keeps its numbers, and a block that descends from them must be canonical (`at`).
+ * 2. The call itself names the hash of a served block, or of a transaction in one: that block is `at`.
+ * 3. Otherwise the call keeps its numbers, and `at` is a block that descends from them.
  *
- * @param searched the head, and the first block that a replica has searched
+ * @param searched the served head, and the blocks in which a replica has looked in vain for a hash that the
+ * call names: those from `chainFrom` up to that head
  * @param known what is known of the blocks that the call selects
  */
 export function pin(call: Unpinned, searched: SearchedRange, known: KnownBlocks): ForwardRequest {
@@ -92,9 +96,13 @@ export function toCheck({ number, hash }: BlockRef): NonNullable<ForwardRequest[
 }
 
 /**
- * Returns the number of the first block that a response must not reveal unchecked. If the response may depend
- * on that block or a later one, the server must report its head with it. Returns undefined if the call reads
- * only served blocks, or looks up a transaction, whose response is rewritten instead (transaction-lookup.ts).
+ * Returns the block number from which on a response may contradict the served chain. If the response may
+ * depend on that block or a later one, the server reports its head with it, and the gateway waits until it
+ * serves that head. Returns undefined if the call reads only served blocks, or looks up a transaction, whose
+ * response is rewritten instead (transaction-lookup.ts).
+ *
+ * @param need the blocks that the call reads. `isOpen` means that it may read others too, such as `pending`.
+ * @param searched as in `pin`, or undefined if no head is served yet, so that every block counts
  */
 export function reportHeadFrom(
   method: string,
@@ -106,7 +114,9 @@ export function reportHeadFrom(
   if (isPinned || hasTrait(method, 'lookup')) return undefined
   if (searched === undefined) return 0
 
-  // Skip the blocks before `chainFrom`, which no replica has searched, and the finalized ones, which no reorg reaches.
+  // The exact number matters only if the call names a hash, and the server finds it. A block needs no check
+  // if it is finalized, because all branches share it. Nor does one below `chainFrom`, the replica's oldest
+  // block, because that replica cannot contradict it. A block after the served head (`newest`) always does.
   return Math.max(Math.min(searched.chainFrom, newest + 1), searched.head.finalized.number + 1)
 }
 

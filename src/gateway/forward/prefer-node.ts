@@ -47,6 +47,8 @@ export function entryFor(call: NodeCall): string {
  * `--forward-methods unboundedCalls`, unless they have a low gas limit.
  */
 export function mayBeUnbounded({ method, params }: NodeCall): boolean {
+  // Blank the traced call, so that its own gas limit cannot make it bounded. The 0 stands for a node without
+  // a gas cap.
   const withoutGas = method === 'debug_traceCall' ? (params as unknown[]).with(0, {}) : params
   return boundOf({ method, params: withoutGas }, 0).kind === 'unbounded'
 }

@@ -48,8 +48,9 @@ export class ResponseBudget {
 
   /**
    * Wraps `ask`, which sends calls to one node or upstream, so that its responses count against the budget,
-   * and calls fail once that is spent. While the gateway is low on memory, a call is deferred, or fails if
-   * the body already holds more than `WAITING_BYTES_MAX`.
+   * and calls fail once that is spent. While the gateway is low on memory, a call is `deferred`, which means
+   * that it is retried later, or fails if the body already holds more than `WAITING_BYTES_MAX`. A reply of
+   * the kind `answer` is final, even if it is an error.
    */
   within(ask: Ask): Ask {
     return async (call, limits) => {
@@ -62,8 +63,8 @@ export class ResponseBudget {
       if (reply.value?.streamed) this.admit(reply.value.streamed.stream)
       if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
 
-      // If a read got no response while memory is low, report the lack of memory, because the gateway may
-      // have dropped the response itself.
+      // If a read (a `repeatable` method) got no response while memory is low, report the lack of memory,
+      // because the gateway may have dropped the response itself.
       const isLost = reply.kind === 'lost' || reply.value === HEAVY_CALL_LOST
       const mayBeDropped = isLost && methodOf(call.method)?.repeatable === true
       if (this.#isLowOnMemory(reply.value?.json.length) && mayBeDropped)

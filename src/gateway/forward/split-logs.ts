@@ -16,6 +16,8 @@ import type { CallRoute, Served } from './call-route.ts'
 
 /** Serves a log query that no replica has served, in two parts if replicas have its newer blocks. */
 export async function readSplitLogs(route: CallRoute, logsMax: number, caller: Caller): Promise<Served> {
+  // Split only if a replica has passed the query on (`lack`) because it starts before the stored blocks, and
+  // the rest of its range lies between the replicas' oldest block and the head.
   const { call, head, lack } = route
   const { from = Infinity, to = 0 } = needOf(call, { head }).range ?? {}
   const oldest = route.oldestLogs()
@@ -42,6 +44,7 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
     // Split again if no replica serves it, because the replicas may have pruned further blocks in the
     // meantime.
     const served = (await rest.fromReplicas()) ?? (await readSplitLogs(rest, logsMax, caller))
+    // If a source has left the chain of the request's head, that concerns the whole query.
     route.isStale ||= rest.isStale
     return served.kind === 'responded' ? readResponse(served.json) : (served as ForwardResponse)
   }
@@ -50,8 +53,10 @@ export async function readSplitLogs(route: CallRoute, logsMax: number, caller: C
   const recent = await readRecent(to)
   if (recent.kind === 'result') return joinUpTo(to, recent)
 
-  // If the recent part was too large, suggest a range that starts at the caller's `from`. The older logs
-  // count towards the limit too, so check the replica's suggestion together with them.
+  // The recent part has failed. If it was too large in bytes, suggest the older part as the caller's next
+  // range. If it had too many logs, the replica suggests an earlier last block (`data.to`). The older logs
+  // count towards the limit too, so read up to that block, and pass the suggestion on only if both parts fit
+  // together.
   const { code, data } = JSON.parse(recent.json) as RpcError
   if (code === CODE.tooLarge) return toForwardResponse(logsTooLarge({ from, to: oldest - 1 }))
   const suggested = Number((data as { readonly to?: unknown } | undefined)?.to)

@@ -43,7 +43,10 @@ import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
  * accounts stay hidden.
  */
 const CONSTANTS: Readonly<Record<string, unknown>> = { eth_accounts: [], net_listening: true }
-/** Describes the two values from `parentSelectors` as block parameters, for `needOf`. */
+/**
+ * Describes the two values from `parentSelectors`, which name the parent of a block that is passed to
+ * `debug_traceBlock`, as block parameters for `needOf`.
+ */
 const PARENT = [0, 1].map((index) => ({ index, by: 'block' as const }))
 
 /**
@@ -57,12 +60,16 @@ export function checkCall(
 ): ForwardResponse | undefined {
   const { method, given } = call
   return orFailure(() => {
+    // Nodes have different formats for `trace_*` results, so such a call cannot be checked until the format
+    // is known.
     if (hasTraceFormat(method) && call.traceFormat === undefined)
       return gatewayError(retryError('no_replica'))
 
     checkParams(method, given, call.traceFormat)
     if (Object.hasOwn(CONSTANTS, method)) return toForwardResponse({ result: CONSTANTS[method] })
 
+    // Check the block parameters of a call that replicas normally serve, and that may be forwarded. The
+    // methods in `PASS_THROUGH` belong to the node alone.
     if (methodOf(method)?.forwarded && !PASS_THROUGH.has(method)) checkAtHead(call, head, settings)
     return checkLimits(call, head, settings)
   })
@@ -137,7 +144,10 @@ export class StandIn {
     this.#clock = clock
   }
 
-  /** Remembers what a replica stores, which still matters once it is gone. */
+  /**
+   * Remembers what a replica stores, which still matters once it is gone. A replica may hold only the
+   * `state`, or only the `index` of transactions and receipts, so each counts only for what it holds.
+   */
   onStatus({ member }: Link, status: Status): void {
     if (status.kind !== 'status') return
 
@@ -164,7 +174,8 @@ export class StandIn {
 
   /**
    * Returns true if the nodes may have pruned a kind of data, such as the transaction index, for blocks that
-   * replicas have.
+   * replicas have. That is so if, at every node, this data begins after block 1 and after the replicas'
+   * oldest block.
    */
   mayLack(resource: Resource): boolean {
     const kept = this.#masters.current().map((link) => clientOf(link)?.profile?.oldest[resource] ?? 0)
@@ -172,8 +183,9 @@ export class StandIn {
   }
 
   /**
-   * Returns the oldest block or state that the unavailable replicas have. If none has been seen yet, an
-   * expected one may have everything.
+   * Returns the oldest block that the unavailable replicas have, or the oldest whose state they have. If no
+   * replica has been ready yet, it returns 0 if one is expected, because that may have everything, and
+   * otherwise Infinity.
    */
   #oldestStored(what: 'blocks' | 'state'): number {
     if (this.#replicaHead === undefined) return this.#expectsReplica() ? 0 : Infinity
@@ -233,9 +245,9 @@ export class StandIn {
       return { ...(await send({ method, params, head, at })), isBeyondReplicas: !this.mayLack('tx') }
 
     // Without replicas, the served head moves only if it is a node head. At any other head, nothing may wait
-    // for it to move, because that wait would never end. So do not ask for the node's head, for which the
-    // response would be delayed, and do not take "pruned state" as a reason to repeat the call at the next
-    // head.
+    // for it to move, because that wait would never end. So a call about the server is then not pinned, which
+    // would delay its response until the node's head is served. And of the errors that make a call repeat at
+    // the next head (`leftIf`), only "unknown block" remains, and not "pruned state".
     const isMoving = isNodeHead(head)
     if (methodOf(method)?.data === 'server') {
       const request = isMoving ? pin(call, { head, chainFrom: head.head.number + 1 }, []) : { method, params }
@@ -253,7 +265,8 @@ export class StandIn {
     if (afterHead !== undefined && !isClientOnly(call))
       return deny(call, { block: afterHead, number: numbers[0], head }, send)
 
-    // Pin the call and send it. `debug_traceBlock` has no block parameter to rewrite, so it only carries `at`.
+    // Pin the call and send it. `debug_traceBlock` has no block parameter to rewrite, so it only carries
+    // `at`, the block that the master must find on the node's chain.
     const known = knownBlocksOf(blocks, numbers, head)
     const pinned: ForwardRequest =
       parent && !afterHead ? { method, params, head, at } : pin(call, { head, chainFrom: 0 }, known)
@@ -279,14 +292,15 @@ export class StandIn {
     const isNull = reply.kind === 'answer' && json === 'null' && hasTrait(call.method, 'everyBlock')
     const isOverLimit = errorKind === 'tooLarge' && traceOptionsOf(call) !== undefined
 
-    // A replica can do better at any age if the node lacks the method or refuses a trace_* call, because replicas
-    // can compute trace_* from a node's state. Otherwise it needs the block, or its state.
+    // A replica can do better at any age if the node lacks the method, or if a trace_* call was refused
+    // because the node cannot limit its cost (`unbounded`). Replicas can compute trace_* from a node's state.
+    // In any other case, a replica needs the block, or its state.
     const isAnyAge = errorKind === 'unsupported' || (errorKind === 'unbounded' && hasTraceFormat(call.method))
     const needsState = errorKind === 'prunedState' || errorKind === 'unbounded' || isOverLimit
     const isOlder = !isAnyAge && oldest < this.#oldestStored(needsState ? 'state' : 'blocks')
 
-    // Let the planner try another source if this one has returned null for a block that must exist, or has
-    // found a trace too large.
+    // Let the router try another source if this one has returned null for a block that must exist
+    // (`tentative`), or has found a trace too large (`lacks`).
     let { kind } = reply
     if (isNull) kind = 'tentative'
     else if (isOverLimit) kind = 'lacks'
@@ -367,7 +381,8 @@ async function deny(
   const checked = hasClientParams(call) ? await send({ method: call.method, params: call.params }) : undefined
   if (checked && (checked.kind !== 'answer' || isInvalidParams(checked.value))) return checked
 
-  // Make the denial of a hash tentative, because another node may have kept an older block with that hash.
+  // Make the denial of a hash `tentative`, so that other sources are still tried, because another node may
+  // have kept an older block with that hash.
   const kind = block.named ? 'tentative' : 'answer'
   return { kind, value: unknownBlockResponse(call, block, head), isDenial: true, isBeyondReplicas: true }
 }
@@ -396,7 +411,8 @@ const LOOKUPS = {
 
 /**
  * Returns the outcome of an attempt in which a preparatory call, such as the lookup of a hash, has failed. It
- * drops the node's error, because that is about the preparatory call, and would mislead the caller.
+ * drops the node's error, because that is about the preparatory call, and would mislead the caller. The
+ * gateway's own errors (`isOwn`) and `TOO_LARGE` are kept.
  */
 export function withoutResponse(reply: Reply<ForwardResponse>): Reply<ForwardResponse> {
   const { value } = reply

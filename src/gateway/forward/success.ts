@@ -4,7 +4,10 @@ import type { Call as RpcCall } from '#ethereum/rpc/server/envelope.ts'
 import type { Settled } from '#gateway/calls/calls.ts'
 import type { ForwardResponse } from './master-request.ts'
 
-/** Builds the response to a forwarded call from the master's result and the caller's id. */
+/**
+ * Builds the response to a forwarded call from its result or error and the caller's id. The remaining fields,
+ * which `ForwardResponse` explains, are passed on.
+ */
 export function success(call: RpcCall, response: ForwardResponse): Settled {
   const { stream } = response.streamed ?? {}
   if (call.notification) {
@@ -13,6 +16,8 @@ export function success(call: RpcCall, response: ForwardResponse): Settled {
   }
 
   const { kind, clientHead, wasIncluded, isMissing, isRetryable: retryLater = false } = response
+
+  // `kind` is `result` or `error`. A streamed response brings its own closing brace.
   const start = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":`
   const json = stream ? concatStreams([[start], stream]) : `${start}${response.json}}`
   return { json, clientHead, wasIncluded, isMissing, retryLater }

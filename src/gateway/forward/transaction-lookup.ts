@@ -26,8 +26,10 @@ export function isNotFound(method: string, { kind, json, errorKind }: ForwardRes
 }
 
 /**
- * Rewrites a lookup response as of `head`. The replica has searched every block from `chainFrom` up to the
- * head, so if the node returns a block in that range, it is on another branch.
+ * Rewrites a lookup response as of `head`, so that the transaction is pending unless it is in a served block.
+ * A replica has looked for it in every block from `chainFrom` up to the head, so if the node finds it in that
+ * range, the node is on another branch. A block below that range is accepted, and one after the head is not
+ * served yet.
  *
  * With `preconfirmations`, the operator wants receipts as soon as the node has them, so a response from a
  * later block than `head` stays as it is.

@@ -1,9 +1,10 @@
 /**
- * An upstream: a node or provider outside the cluster, which is the last source for the calls that
- * neither a replica nor a master's node can serve. An upstream must be on the same chain. Unless
- * a call identifies its block by hash, a served block that descends from what it reads must be canonical at the
- * upstream both before and after the call (pin.ts). Upstream responses are unproven, and are
- * marked as such.
+ * An upstream: a node or provider outside the cluster, which is the last source for the calls that neither a
+ * replica nor a master's node can serve. Its responses are unproven, and are marked as such.
+ *
+ * An upstream must be on the same chain, and must not answer from another branch of it. A block hash in the
+ * call ensures the latter. Any other call comes with a served block, `at`, which descends from what the call
+ * reads (pin.ts). That block must be canonical at the upstream both before and after the call.
  */
 import { toJsonInteger } from '#base/lib/json-integer.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -75,7 +76,8 @@ interface Deps {
 /**
  * Limits the work of a call as a master does for its node, because an upstream may be the operator's own
  * archive node. It adds a size limit to an opcode trace (struct logs). Returns the parameters to send, or a
- * description of what cannot be limited.
+ * description of what cannot be limited. A call is left unchanged if the operator lets its caller send
+ * unlimited work (`isTrusted`).
  */
 function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params' | 'mayStream'> | string {
   const bound = boundOf(

@@ -73,8 +73,8 @@ export class GroupConnections {
 
   readonly #inbound = new Map<string, PeerConnection>()
   /**
-   * The outbound connections. They are keyed by durable id, so that a gateway that has restarted is dialled
-   * again.
+   * The outbound connections. They are keyed by durable id, so that an entry still matches its gateway after
+   * that has restarted.
    */
   readonly #outbound = new Map<string, Outbound>()
   #isClosed = false

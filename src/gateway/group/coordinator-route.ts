@@ -160,8 +160,8 @@ export class CoordinatorRoute {
   }
 
   /**
-   * Makes the coordinator dial the gateways that cannot reach it. If that succeeds, it counts as their
-   * supporter, because it could follow one of them.
+   * Dials the gateways that cannot reach this one, which is the coordinator. Each one that it reaches
+   * receives its messages, and so counts it as a supporter.
    */
   dialDoubters({ doubters }: HeadRecord): void {
     this.#choosePeers(doubters)

@@ -5,12 +5,16 @@
  *
  * The coordinator may act only while it has *authority*, which means that every voter has promised not to
  * start another term yet. A term begins with a *takeover*, which finds a head that is no older than any that
- * earlier terms have leased. After that, each *head switch* moves all gateways to the next head. It starts
- * with a `close` message, which makes them stop using their leases.
+ * earlier terms have leased. After that, the head is *open* for leases, and each *head switch* moves all
+ * gateways to the next head. It starts with a `close` message, which makes them stop using their leases. A
+ * *round* names the term and the step of this cycle within it.
  *
  * The *head record* in the control store has the group's members and voters, and the *floor*, a lower bound
- * for the served head. A *feed switch* moves the group to another feed. A head's *index* is its feed
- * position, prefixed with the number of feed switches so far.
+ * for the served head. The state machine's `ledger` is its copy of the members and the floor.
+ *
+ * A *feed switch* moves the group to another feed, on an operator's order or in an automatic *failover*. A
+ * head's *index*, which its `position` field holds, is its feed position prefixed with the number of feed
+ * switches so far.
  */
 import type { SwitchOrder } from './store.ts'
 import {
@@ -58,7 +62,7 @@ export class CoordinatorTerm {
   readonly #ceiling: GroupHead | undefined
   readonly #record: HeadRecord
 
-  /** The voters of the last write, and the step in which they changed. */
+  /** The voters of the last write to the head record, and the step of this term in which they changed. */
   #written: Required<Pick<HeadRecord, 'voters' | 'votersStep'>>
   /**
    * For each gateway by id, how many calls would be in flight at a node if it served that gateway's requests.
@@ -150,6 +154,8 @@ export class CoordinatorTerm {
     this.followers.receive(via, sent)
     if (message.kind === 'promise' || message.kind === 'withdrawal') return this.#updateAuthority()
 
+    // `ready` is the index of the latest head that the sender could serve. Note when this gateway falls
+    // behind it (see `isFit`).
     if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#deps.clock.nowMs() }
 
     // Resign if the sender knows a later term, because it will ignore this one. That happens when the head
@@ -160,9 +166,10 @@ export class CoordinatorTerm {
     this.#switcher.recordFeeds(from, feeds)
     this.#loads.set(from, sent.load ?? 0)
 
-    // `isHeld` means that the sender finds the served head overdue, and has a node to follow instead. If this
-    // gateway's nodes neither rule that out nor offer a later head, it should let another gateway coordinate
-    // (see `isFit`).
+    // `isHeld` means that the sender finds the served head overdue, and has a node to follow instead. Let
+    // another gateway coordinate (see `isFit`) if this one reaches no node with a later block. The exception
+    // is a *veto*, a master's report that such a node's chain has an invalid block, because that chain must
+    // not be followed.
     const { follow } = this.#deps.feeds
     const isCurrent = message.kind === 'request' && compareRounds(message.round, this.state.round) === 0
     if (sent.isHeld && isCurrent && this.state.phase.kind === 'open') {
@@ -186,12 +193,15 @@ export class CoordinatorTerm {
     followers.chooseVoters(graceMs)
     this.#updateAuthority()
 
-    // C8: record the round in which the voters change.
+    // Record the step in which the voters change (C8). `writing` is a new list of voters that the control
+    // store has not confirmed yet.
     const { writing, voters } = followers.authority
     const haveVotersChanged =
       writing !== undefined || JSON.stringify(voters) !== JSON.stringify(this.#written.voters)
     if (haveVotersChanged) this.#written = { voters: writing ?? voters, votersStep: state.round.step }
 
+    // Tell the state machine that the store has been read. It then sets `state.writing` if the members or the
+    // floor must be written.
     const nowMs = this.#deps.clock.nowMs()
     this.step({ kind: 'read', isFloorDue: isCompacted && nowMs >= this.#floorDueMs })
     if (state.writing !== undefined) this.#floorDueMs = nowMs + state.leaseDurationMs
@@ -225,8 +235,8 @@ export class CoordinatorTerm {
   }
 
   /**
-   * Returns true if most gateways keep replying to `close` too late (C7), which points to this gateway's own
-   * network.
+   * Returns true if most gateways are on *probation*, which they enter by repeatedly replying to `close` too
+   * late (C7). That points to a problem with this gateway's own network.
    */
   isSlowForMost(): boolean {
     const nowMs = this.#deps.clock.nowMs()
@@ -255,7 +265,7 @@ export class CoordinatorTerm {
       this.step({ kind: 'ready', head, isEnd, rollbacks: this.#deps.feeds.rollbacksAt(head) })
   }
 
-  /** Returns the load of the whole group. */
+  /** Returns how many calls would be in flight at a node if it served the whole group's requests. */
   load(): number {
     let sum = 0
     for (const [id, load] of this.#loads) {
@@ -328,17 +338,21 @@ export class CoordinatorTerm {
 
     // The first choice is the *ceiling*, the last head that the previous coordinator announced to this
     // gateway. It is better than the end of the feed, because replicas can stay behind that end for long, for
-    // example while they hold back a lower head. Raise the ceiling to the floor, which is later if the
+    // example while they delay a reorg to a lower head. Raise the ceiling to the floor, which is later if the
     // previous term began a feed switch.
     const ceiling = this.#ceiling && raiseTo(this.#ceiling, ledger.floor)
     const isServable = ceiling && (feeds.holders(ceiling).length > 0 || feeds.follow.isPossible())
     const known = lastKnown(this.state)
+
+    // If the ceiling came from a node, raise it to the latest head that is known to have been served.
+    // Otherwise use it only if a replica has it or a node may stand in, and prefer the head of this gateway's
+    // replicas if that may follow it.
     if (ceiling && isNodeHead(ceiling)) return raiseTo(ceiling, known)
     if (ceiling && isServable) return nextAfter(ceiling, this.#own(), feeds.rollbacksAt(this.#own()))
 
-    // Otherwise use the end of the feed and the nodes' heads, but only once the old leases are about to
-    // expire. Until then, this gateway may lack a master's status that the previous coordinator has already
-    // acted on.
+    // Otherwise let `feeds.first` derive a bound from the end of the feed and the nodes' heads. Wait with
+    // that until the leases of earlier terms are about to expire (`inheritedUntilMs`), because until then
+    // this gateway may lack a master's status that the previous coordinator has already acted on.
     if (clock.nowMs() < inheritedUntilMs - this.followers.times.heartbeatMs) return undefined
     return feeds.first(known.feed, known)
   }
@@ -349,7 +363,10 @@ export class CoordinatorTerm {
     return this.#deps.feeds.ready(floor.feed, switchesOf(floor))
   }
 
-  /** Returns the latest head index that this gateway serves or could serve, or -1 if there is none. */
+  /**
+   * Returns the higher of two head indexes: that of the served head, and that of the head which this
+   * gateway's replicas have, or else of the last proposed one. Returns -1 if neither exists.
+   */
   #ownIndex(): number {
     const { phase, ready } = this.state
     return Math.max(

@@ -66,8 +66,9 @@ export class FeedSwitcher {
   /** The feeds that each gateway could serve, by gateway id. */
   readonly #servableByGateway = new Map<string, readonly ServableFeed[]>()
   /**
-   * The control store lease of the last forced order, so that the order is carried out only once. A forced
-   * switch also applies to the served feed, which may have lost its newest records.
+   * Identifies the last forced order by its lease in the control store, so that the order is carried out only
+   * once. Being on the requested feed does not show that it is done, because a forced switch may also target
+   * the served feed, after that has lost its newest records.
    */
   #forced: string | undefined
   /** When the head last paused to let the target feed catch up. */
@@ -83,7 +84,10 @@ export class FeedSwitcher {
     this.#deps = deps
   }
 
-  /** Returns true if another feed is about to take over, which is better than following a node. */
+  /**
+   * Returns true if another feed is about to take over, which is better than following a node. That is so if
+   * one could take over, and the failover is due within two lease durations before or after now.
+   */
   isFailingOver(): boolean {
     const { failoverMs, leaseDurationMs } = this.#settings
     if (!this.#hasAlternative || this.#behind === undefined) return false
@@ -106,10 +110,14 @@ export class FeedSwitcher {
   /**
    * Advances a feed switch or a failover. Call it once per tick.
    *
+   * @param take passes an approved switch to the coordinator's state machine
    * @returns the new response to the operator's order, if there is one
    */
   step(order: SwitchOrder | undefined, take: (input: Switch) => void): string | undefined {
     const { phase, ledger, writing } = this.#state
+
+    // Do nothing while the coordinator is writing to the control store (`writing`). Otherwise pass on an
+    // approved switch. `ledger` is what the coordinator has recorded in that store, including the floor.
     if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
     if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
 
@@ -125,6 +133,7 @@ export class FeedSwitcher {
     const response =
       order === undefined || order.response === SWITCHED ? undefined : this.#executeOrder(order, served)
 
+    // In the phase `open`, the takeover is complete, and the served head is certain.
     if (phase.kind === 'open' && this.#attempt === undefined) this.#rejoin(phase.served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
     return response
@@ -205,7 +214,8 @@ export class FeedSwitcher {
 
   /**
    * Switches from the served feed to itself, if it has lost its newest records and has since regained the
-   * served blocks at an earlier position.
+   * served blocks at an earlier position. The group's position must never fall, and only a switch raises it
+   * above the lost ones (see `#candidates`).
    */
   #rejoin(served: GroupHead): void {
     if (!this.#deps.feeds.hasLost(served)) return

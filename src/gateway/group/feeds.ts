@@ -104,7 +104,11 @@ export class Feeds {
     return { ...next, feed: served.feed, position: indexOf(switchesOf(served), next.position) }
   }
 
-  /** Returns a head that is not older than any that was served from this feed before. See `FollowNode.first`. */
+  /**
+   * Returns the head with which to begin serving a feed, from its replicas or from a node. It is not older
+   * than any that was served from this feed before, such as `known`. Returns undefined if there is no such
+   * head yet.
+   */
   first(feed: string, known: GroupHead | undefined): GroupHead | undefined {
     const head = this.follow.first(
       known && withinFeed(known),
@@ -147,7 +151,10 @@ export class Feeds {
     return state === undefined ? [] : holdersOf(state, withinFeed(head))
   }
 
-  /** Requests the end of each feed again. From now on, `hasReachedEnd` refers to the new responses. */
+  /**
+   * Requests the end of each feed again. From now on, `hasReachedEnd` refers to the new responses, and
+   * `first` waits for the heads that the nodes have now.
+   */
   readEndsAgain(): void {
     this.follow.forgetBound()
     for (const { view } of this.#feeds.values()) view.take({ kind: 'readEnd', nonce: this.#nonce() })

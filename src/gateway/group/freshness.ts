@@ -86,7 +86,8 @@ export class FreshnessChecker {
     const { head, clock } = this.#deps
 
     if (session !== undefined && session.number <= this.highest()) {
-      // Another gateway has served the session's block and a node has it, so wait longer than usual for it.
+      // Wait longer than usual for the session's block, because it is known to exist: a gateway has served
+      // it, and a node has reached its height.
       const isReached = () => (head.served()?.head.number ?? -1) >= session.number || undefined
       await head.wait(isReached, clock.nowMs() + gatewayLimits.outageWaitMaxMs.value, signal)
     }

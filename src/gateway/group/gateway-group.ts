@@ -290,6 +290,7 @@ export class GatewayGroup implements Head {
       name: this.#settings.group,
       coordinator: coordinator?.id ?? null,
       isCoordinator: this.hasAuthority(),
+      // An election starts a whole term, and handing it to another gateway adds a fraction, which is not shown.
       term: Math.floor((this.#route.isReached() ? heartbeat : record)?.term ?? 0) || null,
       voters: record?.voters.map(({ id }) => id) ?? [],
       voterAddresses: record?.voters.map(({ id, address }) => ({ id, address })) ?? [],
@@ -382,8 +383,8 @@ export class GatewayGroup implements Head {
   }
 
   /**
-   * Ends the long pause of a lone gateway as soon as it is no longer idle. In a larger group, the pauses are
-   * short enough for the heartbeats.
+   * Ends the long pause of a lone gateway as soon as it is no longer idle. That pause lasts until its lease
+   * is renewed (`renewMs`). In a larger group, the pauses are short enough for the heartbeats.
    */
   #wakeIfNeeded(): void {
     const { renewMs } = this.#route.times
@@ -414,6 +415,9 @@ export class GatewayGroup implements Head {
       floorAfter: (floor) => this.#floorAfter(floor),
       send: (message) => this.#send(message),
       begin: (record, endedMs, { votingSince, holders, held = this.#lease.heldAt(endedMs) }) => {
+        // Tell the new term what this gateway knows of the previous one, which ended at `endedMs`. `held` is the
+        // head that was still leased then. `ceiling` is an upper bound for all heads that it has leased, which
+        // a gateway can know only if it was a voter from the round `votingSince` until the end.
         const roundTripMs = this.#route.heartbeat?.roundTripMs ?? 0
         const ceiling = votingSince && this.#lease.ceiling(votingSince)
         this.#lease.contact(record.term)
@@ -556,6 +560,7 @@ export class GatewayGroup implements Head {
     if (this.#fitMs === Infinity && this.#isFit()) this.#fitMs = this.#deps.clock.nowMs()
     if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#route.times.tickMs
 
+    // The `doubters` are the gateways that have recorded that they cannot reach the coordinator.
     this.#route.tick(this.#election?.peers ?? [], this.#election?.record?.doubters)
     this.#lease.tick()
     this.#election?.lead?.tick(this.#pauseMs !== undefined)
@@ -694,6 +699,7 @@ export class GatewayGroup implements Head {
     if (groupHead === undefined) return undefined
 
     // The replicas may not have a head that came from a node, so use any head that they do have.
+    // `replicasHead` yields one even while the end of the feed is unknown.
     if (isNodeHead(groupHead))
       return own ?? this.#feeds.ready(groupHead.feed, switchesOf(groupHead), replicasHead) ?? groupHead
 
@@ -702,7 +708,10 @@ export class GatewayGroup implements Head {
     return isOwnNewer ? own : groupHead
   }
 
-  /** Returns the last head of the previous incarnation, unless the group has left its feed. */
+  /**
+   * Returns the last head of the previous incarnation, unless the group has left its feed. By default,
+   * `floor` is that of this gateway's term if it is the coordinator, and otherwise that of the head record.
+   */
   #restored(
     floor = (this.#election?.lead?.state.ledger ?? this.#election?.record)?.floor,
   ): GroupHead | undefined {
@@ -750,6 +759,8 @@ export class GatewayGroup implements Head {
     const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#lease.head()
     if (head === undefined) return false
 
+    // With the first head, schedule a check that the chain still has the finalized block that was served
+    // earlier.
     if (before === undefined) this.#current.finality.expect(this.#restored() ?? this.#election?.record?.floor)
 
     // At the start and after a feed switch, pass on the head moves that were buffered for this feed.
@@ -892,7 +903,8 @@ export class GatewayGroup implements Head {
 
   /**
    * Returns by how much to extend a request's wait that ended at `untilMs`. A wait is extended while the
-   * coordinator is being replaced, or while a head switch waits for a lease to expire.
+   * coordinator is being replaced, or while a head switch waits for a lease to expire. It is extended by one
+   * tick at a time, and by `recoveryMs` in all.
    */
   #graceMs(untilMs: number): number {
     const { tickMs, recoveryMs } = this.#route.times
@@ -901,6 +913,8 @@ export class GatewayGroup implements Head {
     const served = this.#current.head
     if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
 
+    // A lease is about to arrive if none has yet, if one is being requested, or if the replicas have a later
+    // head to which the group can move.
     const isHeadExpected =
       served === undefined || this.#lease.isRequesting() || isLater(this.#nextAfter(served, own), served)
     return isHeadExpected ? tickMs : 0

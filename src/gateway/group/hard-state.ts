@@ -27,6 +27,10 @@ const FILE = 'hard-state'
 const WITHDRAWAL_FILE = 'withdrawal'
 const RANDOM_ID_BYTES = 8
 
+/**
+ * The saved state. `Commitments` adds what later incarnations must respect: the newest known term, an attempt
+ * to start the next one (`claim`), a withdrawal, and a handover to another coordinator (`transferred`).
+ */
 export interface HardState extends Commitments {
   /** The gateways to dial until the control store responds. */
   readonly peers: readonly Peer[]

@@ -179,6 +179,7 @@ export class LeaderElection {
     this.#candidate.liveCoordinator = coordinator.id
     this.#watchedSinceMs = nowMs
     route.receive(via, heartbeat)
+    // `missing` lists voters whose promise the coordinator lacks, so it is empty while it has authority.
     if (missing.length === 0) this.#authoritySeenMs = nowMs
 
     if (coordinator.id === this.self.id || this.isStoreReplaced || this.#hasLeft) return undefined
@@ -200,7 +201,8 @@ export class LeaderElection {
     if (record.holder?.id !== this.self.id) route.follow(record.holder)
     if (!acceptTransfer(this.#candidate, record, nowMs)) return
 
-    // Save the role before using it. Omit the old leases, which will be outdated if the term has to begin later.
+    // Save the term to the hard state before using it. Omit what the transfer says about read leases (`held`
+    // and `holders`), which will be outdated if the term has to begin later.
     const inherited = { ...transfer, held: undefined, holders: undefined }
     this.#inherited = inherited
     await this.#save()
@@ -384,10 +386,13 @@ export class LeaderElection {
     const own = lead.transferable()
     if (own === undefined) return false
 
-    // The successor must be a recorded member with a hard state, which shows in the suffix of its id.
+    // The successor must be a recorded member with a hard state. Only such a gateway has an id with a suffix
+    // that counts its starts, which `durableIdOf` removes.
     const successor = followers.staying().find(({ id }) => durableIdOf(id) !== id && isRecorded(state, id))
     if (successor === undefined) return own.record.voters.length > 1
 
+    // Tell the successor which gateways may still hold a read lease (`holders`), and which head is served
+    // (`held`).
     const record = { ...own.record, ...transferTo(successor, own.record) }
     const nowMs = this.#deps.clock.nowMs()
     const holders = [...state.gateways]
@@ -400,7 +405,8 @@ export class LeaderElection {
       held: state.phase.kind === 'takeover' ? undefined : state.phase.served,
     }
 
-    // A9: erase the role from the hard state before sending the transfer.
+    // Erase the term from the hard state before sending the transfer, so that a restart cannot resume it
+    // (A9).
     this.lead = undefined
     await this.receiveTransfer(transfer)
     await this.#save()
@@ -473,8 +479,10 @@ export class LeaderElection {
   }
 
   /**
-   * Returns the time between two reads of the head record. Even a follower of a working coordinator reads it
-   * now and then, so that it knows its peers if the store and the coordinator fail together.
+   * Returns the time between two reads of the head record. The shortest, one tick, applies to a coordinator
+   * that has a change to write, and to a follower that has just lost its coordinator. Even a follower of a
+   * working coordinator reads the record now and then, so that it knows its peers if the store and the
+   * coordinator fail together.
    */
   #readIntervalMs(): number {
     const { clock, route } = this.#deps
@@ -716,10 +724,11 @@ export class LeaderElection {
       floor,
     }
 
-    // Find the point in the old term since which this gateway has been a voter. A coordinator announces each
-    // head to its voters first, so the last head announced since then bounds all that it has leased (T3). If
-    // the term was transferred after the record was written, each transfer has kept this gateway as a voter
-    // from step 0.
+    // Find the point in the old term since which this gateway has been a voter. The record's `votersStep` is
+    // the step of that term at which its voters last changed. A coordinator announces each head to its voters
+    // first, so it has leased no head above the last one that it announced to this gateway since then (T3).
+    // If the term was transferred after the record was written, each transfer has kept this gateway as a
+    // voter from step 0.
     const { term } = this.#candidate.known
     let votingSince: Round | undefined
     if (old?.votersStep !== undefined && includes(old.voters, self.id)) {

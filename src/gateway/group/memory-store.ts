@@ -7,7 +7,7 @@
 import { byKey, type Item } from '#cluster/control/control.ts'
 import type { GroupStore } from './store.ts'
 
-/** Creates an empty store. It ignores leases, which only `drover switch` uses. */
+/** Creates an empty store. It ignores the leases that let a key expire, which only `drover switch` uses. */
 export function createMemoryStore(): GroupStore {
   const items = new Map<string, Item>()
   let revision = 0

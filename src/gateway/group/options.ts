@@ -62,12 +62,13 @@ export interface GroupSettings extends OptionValues<typeof gatewayGroupOptions> 
 export const LEASE_DURATION_MS = 1_000
 
 /**
- * Derives the group's timers. Each has a floor that suits a LAN with an occasional TCP retransmission, and those that
- * wait for another gateway grow with the round trip. Safety depends only on `promiseMsMax`.
+ * Derives the group's timers. Each has a floor that suits a LAN with an occasional TCP retransmission, and
+ * those that wait for another gateway grow with the round trip. Safety depends only on `promiseMsMax`.
  *
  * @param measuredMs the longest round trip between the coordinator and a voter
  */
 export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
+  // Cap the round trip, so that `promiseMs` never exceeds `promiseMsMax`.
   const roundTripMs = Math.min(measuredMs, 0.45 * leaseDurationMs)
 
   return {
@@ -86,8 +87,8 @@ export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
     /** The duration of a voter's promise not to replace the coordinator. */
     promiseMs: 0.6 * leaseDurationMs + 2 * roundTripMs,
     /**
-     * The longest promise. A restarted gateway waits this long for those that it has forgotten, so no release
-     * may exceed it.
+     * The longest promise. A restarted gateway has forgotten its promises, so it waits this long for them to
+     * expire. No release of Drover may therefore make a longer one.
      */
     promiseMsMax: 1.5 * leaseDurationMs,
     /** How long a gateway may be slow before the others work around it. */

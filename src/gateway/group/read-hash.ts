@@ -13,7 +13,8 @@ import { resultOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 
 /**
  * Returns the hash of block `number` on the chain of `head`, or undefined if no source responds in time. It
- * asks the replica first, and then the nodes that have `head`, because a new feed may start after that block.
+ * asks the replica first. That may lack the block if its feed started later, so it then asks the nodes that
+ * have `head`.
  */
 export async function readHash(
   { replica, masters }: { readonly replica: Link | undefined; readonly masters: readonly Link[] },

@@ -70,6 +70,8 @@ export class ReadLease {
    * share the next lease request.
    */
   bind(arrivedMs: number): GroupHead | undefined {
+    // Check for a suspend first if the wall clock is further ahead of the monotonic one than it was at the
+    // last check.
     if (this.#deps.clock.wallMs() - arrivedMs > this.#wallAheadMs + JUMP_MS) this.checkClock()
 
     const head = bind(this.#holder, arrivedMs)
@@ -123,6 +125,7 @@ export class ReadLease {
     if (reply !== undefined) this.#send(reply)
     if (message.kind === 'close') this.#closedMs ??= nowMs
 
+    // A lease with nonce 0 was not requested. It only announces the head.
     if (message.kind !== 'lease' || message.nonce === 0) return false
 
     // Keep waiting if a later request is outstanding. Otherwise each late lease would trigger another
@@ -142,8 +145,9 @@ export class ReadLease {
     const nowMs = this.#deps.clock.nowMs()
     this.checkClock()
 
-    // Repeat the lease request sooner if one is outstanding and the lease is about to expire, because waiting
-    // calls need a lease that was requested after they arrived.
+    // Renew half a tick early, so that the renewal does not slip to the next tick. Repeat an outstanding
+    // request after only half a tick if the lease is about to expire, because waiting calls need a lease that
+    // was requested after they arrived.
     const isUrgent = this.#isRequesting && nowMs + renewMs >= this.#holder.untilMs
     if (nowMs >= this.#requestedMs + (isUrgent ? tickMs / 2 : renewMs - tickMs / 2)) this.request()
   }

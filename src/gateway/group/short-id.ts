@@ -1,6 +1,7 @@
 /**
- * Shortens gateway ids and keeps them distinct. A gateway takes another with the same id for itself before a
- * restart, and may take its place in an election (rule A6 in `head/leases/README.md`).
+ * Shortens gateway ids and keeps them distinct. That matters because a gateway assumes that another with the
+ * same id is its own earlier run, and may take that one's place in an election (rule A6 in
+ * `head/leases/README.md`).
  */
 import { fnv } from '#base/lib/prng.ts'
 

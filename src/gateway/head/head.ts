@@ -27,7 +27,8 @@ import { objectionByNumbers } from './leases/succession.ts'
 /** The part of the served head's interface that requests use. */
 export interface HeadView {
   /**
-   * Returns the head at which a request may be served, or undefined if the request must `wait`.
+   * Returns the head at which a request may be served, or undefined if the request must `wait`. `bindTo`
+   * explains `minBlock` and `burst`.
    *
    * @param arrivedMs a clock reading taken after the request arrived
    */
@@ -66,7 +67,7 @@ export interface Head extends HeadView {
   /** Recomputes the head from the masters' current reports. */
   refresh(): void
   /**
-   * Handles a status or another input.
+   * Handles an input that may move the head, such as a replica's status report.
    *
    * @param feed the feed of the member that the input concerns
    */
@@ -77,14 +78,15 @@ export interface Head extends HeadView {
 }
 
 /**
- * The masters' reports on their nodes. `feed` names the feed that the masters have read up to
- * `NodesView.read`.
+ * The masters' reports on their nodes. `feed` names the feed that the masters read, to which the position in
+ * `read` refers.
  */
 export type NodeReports = NodesView & { readonly feed: string | undefined }
 
 export interface HeadDeps extends FeedViewDeps, FinalityCheckDeps {
+  /** When the served head may come from a node instead of the replicas (`--follow-node`). */
   readonly followNode: FollowPolicy
-  /** Undefined if the gateway has no directory to write to. */
+  /** Saves each head on disk. Undefined if the gateway has no directory to write to. */
   readonly durableHead?: DurableHead | undefined
   /** Returns the masters' reports, given the served feed. */
   readonly nodes: (feed?: string) => NodeReports
@@ -120,8 +122,9 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
   }
 
   /**
-   * Returns the head that follows `previous`, which may be `previous` itself. `follow` chooses it, except when
-   * the head returns to a feed that had lost its newest records.
+   * Returns the head that follows `previous`, which may be `previous` itself. Normally `follow` chooses
+   * between the replicas' head and a node's. But if the feed has lost the records of `previous`, and has
+   * since reached the same height again, the head returns to that feed.
    */
   const next = (previous: DecidedHead, replicas: ReplicasView): DecidedHead => {
     const feedHead = replicas.head
@@ -253,7 +256,8 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
   }
 
   /**
-   * Updates the head and its holders, and returns whether either changed. Most statuses change nothing.
+   * Updates the head and its holders, and returns whether either changed. It is called after each status
+   * report of a replica, and most of those change nothing.
    */
   set(head: H, streams: readonly Entry[]): boolean {
     const { clock, metrics, log, moved } = this.#deps
@@ -294,6 +298,7 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     const { head, holders } = this
     const fields = { block: head?.head.number }
 
+    // Note when replicas first serve a head beyond which no available node has a block.
     this.#wasCurrent ||=
       head !== undefined && holders.length > 0 && follow.isPossible() && !follow.hasLater(head)
 
@@ -303,6 +308,7 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     if (isFollowing && !this.#wasCurrent) conditions.expect('gateway/following-node', fields)
     else conditions.set('gateway/following-node', isFollowing, fields)
 
+    // Do not blame `--follow-node` while members claim different heads for one feed position (`isDisputed`).
     const isForbidden = followNode === 'never' || (followNode === 'auto' && load > follow.loadMax())
     const isHeld = isForbidden && head !== undefined && !isDisputed && follow.isOverdue(head)
 

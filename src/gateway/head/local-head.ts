@@ -10,10 +10,12 @@ import { Outages } from './outages.ts'
 import { createWaitQueue } from './waits.ts'
 
 /**
- * Creates a `HeadView` of the local head.
+ * Creates a `HeadView` of the local head. That is the interface through which a request gets its head
+ * (`bind`), finds the replicas that have it (`holders`), and waits for either to change.
  *
  * @param served returns the local head
  * @param holdersOf returns the replicas that have a head, with one entry for each of their RPC threads
+ * (*streams*)
  */
 export function createLocalHead<H extends DecidedHead>(
   served: () => H | undefined,

@@ -47,6 +47,8 @@ export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => numb
         else deadline = clock.after(moreMs, expire)
       }
 
+      // `afterGrace` is independent of `graceMs`: it delays the expiry briefly if this process was paused, so
+      // that pending messages can arrive first.
       let deadline = afterGrace(clock, leftMs, expire)
       const unwatch = waiting.add(check)
       signal.addEventListener('abort', stop)

@@ -82,6 +82,8 @@ export function parseCosts(entries: readonly string[], forwardMethods: readonly 
       rules.findLast(({ pattern }) => grants(pattern, name))
     if (rule !== undefined) return rule.units
 
+    // Without a rule of its own, take the highest of the method's default, the `defaults` of the methods that
+    // it can replace, and the costs that rules give those methods (`inherited`).
     const defaults = effectsOf(name).map((effect) => own.get(effect) ?? 0)
     const inherited = rules.filter(({ pattern }) => restricts(pattern, name)).map(({ units }) => units)
     return Math.max(own.get(name) ?? 0, ...defaults, ...inherited)

@@ -94,18 +94,23 @@ export class GroupLimits {
   /** The WebSockets at the other gateways, by account. */
   #sockets: ReadonlyMap<string, number> = new Map()
 
-  /** @param gateway the id of the whole gateway, also in a worker */
+  /** @param gateway the id of the whole gateway, even if this is only one of its processes */
   constructor(gateway: string, clock: Clock) {
     this.#gateway = gateway
     this.#clock = clock
     this.#reply = { coordinator: '', sentMs: -Infinity, clockOffsetMs: -Infinity }
   }
 
-  /** Returns the time until the group's bucket has `units` tokens, by the rules of `Account.waitMs`. */
+  /**
+   * Returns the time until the group's bucket has `units` tokens. A cost above the account's burst size needs
+   * only a full bucket.
+   */
   waitMs(account: Account, units: number, nowMs: number): number {
     const { rate } = account.terms
     if (rate === undefined) return 0
 
+    // The bucket has enough tokens this long before it is full: the time in which it refills those that are
+    // not needed.
     const spareMs = (Math.max(0, account.burst - units) * 1_000) / rate
     return Math.max(0, this.#buckets.fullAtMs(account.id) - nowMs - spareMs)
   }

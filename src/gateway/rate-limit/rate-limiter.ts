@@ -75,7 +75,9 @@ export function charge(bytes: Uint8Array, account: Account | undefined, options:
   const items = body.kind === 'calls' ? body.items : []
   const calls = callsIn(items).map(withCanonicalName)
 
-  // Count one unit for each item, even an invalid one, and then add the rest of each valid call's cost.
+  // Count one unit for each item, even an invalid one, and then add the rest of each valid call's cost. A
+  // cost is listed by method, or as `METHOD:NAME` for one subscription (`ruleNameOf`). An unlisted method
+  // costs more than one unit only if the key names it as one to forward to a node.
   const ofBytes = unitsOfSize(bytes)
   let units = ofBytes + Math.max(1, items.length)
   for (const call of calls) {

@@ -92,7 +92,11 @@ export class Account {
     this.#filledMs = nowMs
   }
 
-  /** Returns true if the key may use a method, or a subscription with a name such as `eth_subscribe:logs`. */
+  /**
+   * Returns true if the key may use a method, or a subscription with a name such as `eth_subscribe:logs`. An
+   * entry of `allow` also grants the variants of its method, and one of `deny` also restricts other methods
+   * with the same effect.
+   */
   allows(name: string): boolean {
     const { allow, deny } = this.terms
     const isAllowed = allow?.some((pattern) => grants(pattern, name)) ?? true

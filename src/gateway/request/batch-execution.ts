@@ -46,10 +46,10 @@ import { nonceRequestOf } from '#gateway/transactions/next-nonce.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
 /**
- * How often a body may be repeated at a newer head because a replica lacked the state for one of its calls.
- * That happens if the node's response is not usable, and the replica cannot fetch the state either, because
- * the node returns proofs only for its own head and has moved on. At the next served head, the fetch can
- * succeed.
+ * How often a body may be repeated at a newer head because a replica lacked the state for one of its calls. A
+ * repeat is needed if the node's response to that call is not usable, and the replica cannot fetch the state
+ * either, because the node returns proofs only for its own head and has moved on. At the next served head,
+ * the fetch can succeed.
  */
 const REFETCHES_MAX = 3
 const NO_REPLICA = retryError('no_replica')
@@ -232,6 +232,7 @@ export class BatchExecution {
     if (head === undefined) return {}
 
     // At a node head, only the blocks that the node's chain has in common with the replicas' can be verified.
+    // So report the lower of the newest such block, and the verified block that a replica has last reported.
     const { earlier, standIn } = this.#deps.sources
     const common = await earlier?.commonBlock(head)
     if (!isNodeHead(head)) return { head }
@@ -330,7 +331,8 @@ export class BatchExecution {
     const route = referrals.get(call) ?? this.#openRoute(call, routed, { item })
     referrals.delete(call)
 
-    // Try the other replicas first, and then the nodes and upstreams.
+    // Try the other replicas first. If a replica lacked the state for a trace, ask one to fetch that state.
+    // Then try the nodes and upstreams, whose responses `compose` combines with a replica's for some methods.
     const { forwarder } = sources
     const masters = sources.masters.current()
     const lists = [options, limits.caller.forwardLists ?? {}]
@@ -355,6 +357,7 @@ export class BatchExecution {
       served = await asIfWarm(route, served, { limits, forwarder, masters, clock, mayRepeat })
     }
 
+    // A route is stale if its sources are no longer on the chain of the body's head.
     if (route.isStale) {
       this.staleHead = routed.head
       this.staleReads.add(call)
@@ -373,6 +376,8 @@ export class BatchExecution {
     if (response?.kind !== 'result') return success(call, { kind: 'result', json: 'null' })
 
     this.#forwards.set(call, originOfForward('unknown_transaction', response))
+
+    // Keep a receipt from a block after `head`. One from a block that was searched comes from another branch.
     const searched = { head, chainFrom: 0, preconfirmations: true }
     return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
   }
@@ -424,7 +429,10 @@ export class BatchExecution {
     return success(call, response)
   }
 
-  /** Forwards a call without pinning it. */
+  /**
+   * Forwards a call without pinning it. If the response may depend on a block that is not served yet, the
+   * master must report its node's head with it (`reportHeadFrom`).
+   */
   #forward(
     { method, params }: Call,
     options: ForwardOptions & { readonly mayStream?: boolean },

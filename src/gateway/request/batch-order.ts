@@ -75,7 +75,11 @@ export async function runInOrder(
   return { settled: items.map((item) => (isSettled(item) ? item : (responses.get(item) as Settled))), head }
 }
 
-/** Consecutive calls that are read at one block. */
+/**
+ * Consecutive calls that are read at one block. A call's `where` is the role that serves it first: a
+ * `replica`, the `gateway`, a `master`, which forwards it to its node, or one of the gateway's polled
+ * `filter`s.
+ */
 class Section {
   readonly #calls: readonly Call[]
   readonly #toReplicas: readonly Call[]
@@ -131,6 +135,9 @@ class Section {
     const routed = this.#toReplicas.length === 0 ? undefined : await route(this.#toReplicas)
     execution.bind(routed, this.#toReplicas)
 
+    // A later read must wait for its turn if an earlier call can change its result. That is so if it reads
+    // the transaction pool, polls for a transaction that this section sends, or is checked against a dev node
+    // such as anvil, which is read at its own head.
     const inStep = new Set(step)
     const polls = pollsAfterSend(this.#calls)
     const dependsOnlyOnHead = (call: Call): boolean =>
@@ -202,8 +209,9 @@ class Section {
   }
 
   /**
-   * Repeats the reads at each new head for as long as some are *stale*: they have failed because the nodes
-   * have moved away from the section's head, as in a reorg.
+   * Repeats the reads at each new head for as long as some are *stale*: they were forwarded, and have failed
+   * because the nodes have moved away from the section's head, as in a reorg. `execution.staleHead` is set
+   * while there are such reads.
    */
   async #holdStaleReads(): Promise<void> {
     const { execution, hold, sources } = this.#context
@@ -246,7 +254,7 @@ class Section {
 
       // If the response cannot be released and the call has had its effect, fail it with a timeout. The
       // hold's own error asks for a retry, and client libraries would then run the call twice. Clear `atMs`,
-      // so that the time in the hold counts towards the call's latency.
+      // the time at which the response was ready, so that the wait counts towards the call's latency.
       const hasRun = call.where === 'master' && this.#tookEffect(call)
       const response = released ?? failure(call, hasRun ? TIMED_OUT : hold.error())
       this.#responses.set(call, { ...response, origin: held.origin, atMs: undefined })

@@ -38,7 +38,10 @@ export interface CompositeContext {
 /** Serves one method. Resolves to undefined if the call needs a node, and none has responded. */
 type Composite = (route: CallRoute, context: CompositeContext) => Promise<Served | undefined>
 
-/** Serves a read that is valid, and that no replica has served. */
+/**
+ * Serves a valid read that no replica has served. Unless its method is in `COMPOSITES`, it goes to the nodes
+ * and upstreams, with a plan for searching their pools if it looks for a pending transaction.
+ */
 export const compose: Composite = (route, context) => {
   const { call } = route
   const { transactions, limits } = context
@@ -66,7 +69,8 @@ const withNextNonce: Composite = async (route, { transactions, limits }) => {
   const served = await route.fromAnySource({ params })
   if (!isForwarded(served) || served.isOwn) return served
 
-  // Report the later of the two nodes' heads, because the response depends on both.
+  // Report the later of the heads of the two nodes that gave the nonce and filled the transaction, because
+  // the response depends on both.
   const isLater = (nonce.clientHead?.number ?? -1) > (served.clientHead?.number ?? -1)
   return isLater ? { ...served, clientHead: nonce.clientHead } : served
 }
@@ -78,6 +82,8 @@ const withNextNonce: Composite = async (route, { transactions, limits }) => {
  * Returns undefined if the replica fails, so that every error comes from the node and has its wording.
  */
 async function fillAtReplica(route: CallRoute, params: unknown): Promise<string | undefined> {
+  // `route.lack` is the reason why a replica has not served the call. Try one again only if it lacked just
+  // the pending nonce.
   if (route.lack?.reason !== 'pending') return undefined
 
   const served = await route.beside(ownCall(route.call.method, params as unknown[])).fromReplicas()
@@ -90,7 +96,8 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
   eth_fillTransaction: withNextNonce,
   eth_getLogs: (route, { logsMax, limits }) => readSplitLogs(route, logsMax, limits.caller),
   async eth_getTransactionReceipt(route, { transactions, limits, preconfirmations }) {
-    // Return null without asking a node if the masters can prove that the transaction is not mined. Skip that
+    // If a replica has not found the receipt, and only lacks older blocks to be sure (`old_block`), return
+    // null without asking a node if the masters can prove that the transaction is in none of those. Skip that
     // with `--preconfirmations`, which returns a node's receipt even if its block is not served yet.
     const isPoll = !preconfirmations && (route.lack?.reason ?? 'old_block') === 'old_block'
     const isUnmined = isPoll && (await transactions.isUnmined(route.call.params, route.searched, limits))

@@ -56,7 +56,8 @@ export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher
     // A dev node such as anvil can change or revert any block, so none is final.
     if (devNodeOverride.isActive()) return undefined
 
-    // Use the older of the two, because the replicas may be behind a head that came from a node.
+    // Use the older of the group's finalized block and that of this gateway's replicas. The group's head may
+    // have come from a node, and the replicas may not have reached its finalized block yet.
     const ofGroup = group.lastKnown()?.finalized
     const ofReplicas = head.local.served()?.finalized
     if (ofReplicas && ofGroup && ofReplicas.number < ofGroup.number) return ofReplicas

@@ -97,7 +97,9 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
         return immediate ?? dispatchCalls(deps, input, { limits })
       }
 
-      // The body was only scanned for its method names. Parse it if any call may need a decision of its own.
+      // The body was only scanned for its method names. Parse it if any call may need a decision of its own:
+      // its method may be denied or listed in `--prefer-node`, a dev node such as anvil may correct its
+      // result, or it may read a part of the chain that no replica stores (`lacksPart`).
       const mayPreferNode = input.methods.some((method) => mayBeListed(method, deps.preferNode()))
       const needsParsing =
         isRestricted || mayPreferNode || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart
@@ -193,6 +195,7 @@ async function dispatchCalls(
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length < calls.items.length) return dispatchEach(deps, calls, { limits })
 
+  // Do not pass the responses through if they must first be compared with those of a dev node.
   const needsDevNode = toReplicas.some(deps.devNodeOverride.isActive)
   const routed = early ?? (await routeCalls(deps, { ...calls, toReplicas }, limits))
   const passed = needsDevNode ? undefined : passThrough(deps, calls, routed)
@@ -260,10 +263,13 @@ function passThrough(
   const jsons: ResponseText[] = []
   const outcomes: Settled[] = []
   for (const item of routed.response.items) {
+    // Give up if a call must be forwarded or retried, or if a node may have a preconfirmed receipt in place
+    // of a null.
     if (item.kind === 'forward' || item.kind === 'retry' || mayBePreconfirmed(item, deps)) return undefined
 
-    // Do not pass "not found" through if a later block may change it. Only the parameters show that, so for a scanned
-    // body, any such response counts. The body is then parsed, and this function is called again.
+    // Do not pass "not found" through if a later block may change it. `mayDeny` recognises such a response by
+    // its form, and `deniedBy` checks the call's parameters. A scanned body has none, so any such response
+    // counts. The body is then parsed, and this function is called again.
     const json = item.kind === 'silent' ? undefined : textOf(item)
     const i = outcomes.length
     const mayChange =
@@ -297,6 +303,7 @@ async function dispatchEach(
   calls: Calls,
   { limits: given, early }: DispatchOptions,
 ): Promise<DispatchResult> {
+  // `OwnCalls` counts the body's requests to each node, because those beyond its number of calls are rate-limited.
   const limits = { ...given, ownCalls: new OwnCalls(calls.items.length) }
   const execution = new BatchExecution(calls, limits, deps)
 
@@ -310,6 +317,8 @@ async function dispatchEach(
   }
 
   const { sources, devNodeOverride, nodeHead } = deps
+
+  // Serve the calls. `released` is set if the last responses were held until a newer head was served.
   const { settled, head: released } = await runInOrder(calls.items, {
     execution,
     limits,

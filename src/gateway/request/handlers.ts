@@ -73,6 +73,8 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     clock,
     onWait(reason) {
       metrics.requestsDelayed.add(1, { reason })
+
+      // Empty the response cache to free memory.
       if (reason === 'memory') responses.clear()
     },
   })

@@ -130,7 +130,8 @@ function readInput(
 ): MethodScan | Calls | string {
   const { batchRequestLimit } = deps.settings()
 
-  // Always parse the body if the API key has size limits, because a crafted body can mislead the scan.
+  // Always parse the body if the API key has size limits. The scan only searches for method names and
+  // validates nothing, so a crafted body could evade them.
   if (ofKey?.batchCalls || ofKey?.rangeBlocks)
     return readCalls(body, lowestLimit([batchRequestLimit, ofKey.batchCalls ?? 0]))
 

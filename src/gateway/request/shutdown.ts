@@ -73,7 +73,10 @@ export class Shutdown {
   }
 }
 
-/** Builds the response that rejects the calls of a body. Only a call that cannot have had an effect may be retried. */
+/**
+ * Builds the response that rejects the calls of a body. The caller is told to retry only a call that is
+ * idempotent (`repeatable`) or has not started.
+ */
 function rejectionOf(body: Uint8Array, state: 'started' | 'unstarted'): DispatchResult | string {
   const calls = readCalls(body)
   if (typeof calls === 'string') return calls
@@ -81,6 +84,7 @@ function rejectionOf(body: Uint8Array, state: 'started' | 'unstarted'): Dispatch
   const error = retryError('shutting_down')
   const responses = calls.items
     .map((item) => {
+      // Keep the response of an item that already has one, such as the error for an invalid call.
       if (isSettled(item)) return item
       const mayRetry = item.repeatable || state === 'unstarted'
       return failure(item, mayRetry ? error : TIMED_OUT)

@@ -7,7 +7,7 @@
  * takes too long, and the first response wins (Dean and Barroso, "The Tail at Scale", 2013). This *hedge* is
  * further delayed by the round trip to the first or the second replica, whichever is longer. Distance alone
  * then does not make a read count as slow, and a read is not sent far while the first replica may still
- * respond sooner.
+ * respond sooner. All other requests are *heavy*, and these two classes are the *lanes*.
  *
  * Hedges have a budget, so that they do not double the load of a cluster that is slow everywhere.
  */
@@ -215,7 +215,8 @@ export class Attempts {
     }
     first.hedge = { attempt, cancel }
 
-    // The hedge wins only if it responds first and has served every call. That counts as a failure of the slow replica.
+    // The hedge wins only if it responds first and has served every call, without asking the gateway to
+    // forward or retry one. A win counts as a failure of the slow replica.
     void Promise.race([first.outcome.then(() => undefined), attempt.outcome]).then((hedged) => {
       if (hedged?.kind !== 'response') return
       if (hedged.response.items.some(({ kind }) => kind === 'forward' || kind === 'retry')) return
@@ -249,7 +250,7 @@ export class Attempts {
   }
 }
 
-/** Returns true for streams of different replicas. */
+/** Returns true for streams of different replicas. A link's `group` is its replica's main address. */
 function isApart(one: Link, other: Link): boolean {
   return one.group !== other.group
 }

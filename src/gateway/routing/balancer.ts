@@ -13,7 +13,8 @@
  * block. It receives others only while the complete replicas are saturated. To even out the load, it gets a
  * larger share of the heavy requests that suit it.
  *
- * A holder with an open circuit breaker receives only probes, and requests that no other holder can serve.
+ * A holder's *circuit breaker* opens when it keeps failing. It then receives only occasional requests that
+ * test whether it has recovered, and those that no other holder can serve.
  */
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Link } from '#cluster/link/client.ts'
@@ -135,7 +136,8 @@ export class Balancer {
   }
 
   #choose(holders: readonly Holder[], needs: Requirements): Holder {
-    // Do not advance the counter for a single candidate, or retries and hedges would skew the round-robin.
+    // Do not advance the counter for a single candidate. That is often all that is left for a request's
+    // second attempt, which would otherwise use up a turn and skew the round-robin.
     if (holders.length === 1) return holders[0] as Holder
 
     this.#turn = (this.#turn + 1) & 0xfffffff
@@ -173,10 +175,13 @@ export class Balancer {
       return onDemand
     }
 
-    // Any other request goes to a complete replica, unless that is saturated and another one may help.
+    // Any other request goes to a complete replica, unless that has much more load than the on-demand one. A
+    // request that `needsComplete` stays with the complete replica however busy it is.
     const excess = loadOf(withState, lane) - loadOf(onDemand, lane)
     if (!needsComplete && excess > routingLimits.completeExcessLoadMax.value) return onDemand
 
+    // In an even spread, the on-demand holders would get this many heavy requests for each one that the
+    // complete holders get. Add them to the deficit.
     const skipped = lane === 'heavy' ? fetching.length / complete.length : 0
     this.#heavyDeficit = Math.min(HEAVY_DEFICIT_MAX, this.#heavyDeficit + skipped)
     return withState
@@ -274,6 +279,7 @@ export function observeResponse(
   lane: Lane,
   { load, tookMs }: { readonly load: number; readonly tookMs: number },
 ): void {
+  // The sample is the response time without the network, divided among this request and those ahead of it.
   const isSlower = (tookMs - distanceMs(link.roundTrip)) / (load + 1) > serviceMs[lane]
   serviceMs[lane] = Math.max(SERVICE_MS_MIN, serviceMs[lane] * (isSlower ? SERVICE_STEP : 1 / SERVICE_STEP))
 }

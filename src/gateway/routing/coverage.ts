@@ -69,8 +69,8 @@ export class Coverage {
   }
 
   /**
-   * Reports a condition if only replicas without the full state are left. It does so only once a complete replica
-   * has been seen, because a cluster's first state sync may take days.
+   * Reports a condition if no complete replica is ready, and a ready one has to fetch state on demand. It
+   * does so only once a complete replica has been seen, because a cluster's first state sync may take days.
    */
   #checkFullState(): void {
     const { links, conditions } = this.#deps
@@ -81,7 +81,10 @@ export class Coverage {
     conditions.set('gateway/no-full-state', this.#hadFullState && !hasComplete && ready.some(fetchesState))
   }
 
-  /** Returns true if the replicas' state at this head may be wrong. */
+  /**
+   * Returns true if the replicas' state at this head may be wrong. If the head names no feed, any suspect
+   * feed counts.
+   */
   isSuspect({ feed }: FeedHead): boolean {
     return feed === undefined ? this.#suspectFeeds.length > 0 : this.#suspectFeeds.includes(feed)
   }

@@ -56,7 +56,8 @@ export class EndpointSettings {
 
   /**
    * Derives the settings from the replicas' reports, which are lists of `name=value`. It takes the lowest of
-   * each limit, and the highest minimum tip.
+   * each limit, and the highest minimum tip. `isGasCapLowered` is set if any replica reports that a node's
+   * gas cap is higher than its own, so that forwarded calls must state the lower one.
    */
   #combine(): void {
     const all = [...this.#reported.values()].map((text) => new Map(text.split(' ').map(toEntry)))

@@ -343,8 +343,8 @@ export class Links {
   }
 
   /**
-   * Returns the identity that all members must share, when the first member connects. With several processes,
-   * the primary chooses it.
+   * Returns the identity that all members must share, when the first member connects. In a gateway with
+   * several worker processes, their parent process (the *primary*) chooses it among their proposals.
    *
    * @throws Fault net/unreachable until the primary has chosen, so that the stream reconnects
    */

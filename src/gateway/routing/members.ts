@@ -26,6 +26,7 @@ export function hasForked(link: Link): boolean {
   if (status?.kind !== 'masterStatus' || link.member.isDevNode) return false
   if (status.conditions?.includes('master/reorg-too-deep')) return true
 
+  // `decided` is the feed's head. A disproved chain is one on which the master has found an invalid block.
   const { chain, number } = status.client
   const decided = status.head?.head
   if (!chain?.isDisproved || decided === undefined) return false
@@ -78,7 +79,10 @@ export function highestKnown(members: readonly Link[], served: FeedHead, clock: 
 /** A head with the name of its feed, which is set only in a gateway group. */
 export type FeedHead = HeadContext & { readonly feed?: string }
 
-/** Returns true for an on-demand replica, and for one that is still copying the state. */
+/**
+ * Returns true for an on-demand replica, and for one that is still copying the state. A replica that holds
+ * only the `index` (transactions, receipts and logs) has no state to fetch.
+ */
 export function fetchesState({ member, lastStatus }: Link): boolean {
   const status = lastStatus()?.status
   return status?.kind === 'status' && member.holds !== 'index' && lacksState(status)
@@ -108,8 +112,9 @@ export function silentSinceMs(link: Link): number {
 }
 
 /**
- * Returns when a member stops receiving requests, unless it sends another status. The timeout includes the
- * network's, because a status that TCP has to retransmit is late by a round trip and 200 ms.
+ * Returns when a member stops receiving requests, unless it sends another status. It is allowed two status
+ * intervals plus the network's timeout, up to a fixed maximum. The network's timeout is included because a
+ * status that TCP has to retransmit is late by a round trip and 200 ms.
  */
 export function statusDueMs(link: Link): number {
   const timeoutMs = 2 * STATUS_INTERVAL_MS.fast + link.roundTrip.timeoutMs()

@@ -96,7 +96,7 @@ export interface Outcome {
     | 'lost'
   /** The number of the source's own head, if an answer depends on it. */
   readonly reveals?: number | undefined
-  /** The `headId` of the head that the source has left. */
+  /** Identifies the head that the source has left, in the form that `headId` returns. */
   readonly left?: number | undefined
 }
 
@@ -352,6 +352,7 @@ function weighAgainstReport<S extends Source>(
   const lacksHead = ['lagging', 'behind'].includes(state)
 
   // A source with more history is still needed, unless it only perhaps has the data and must first catch up.
+  // If it is silent, limit the wait to that for a source that is down.
   if (source.hasMore) {
     if (state === 'silent') return { ...candidate, expectedUntilMs: sinceMs + OUTAGE_MS }
 
@@ -459,8 +460,9 @@ function dueMsOf(candidate: Candidate, all: readonly Candidate[], { isRepeatable
   // Work out until when each candidate holds this one back.
   const rank = all.indexOf(candidate)
   const delays = all.map((other, i) => {
-    // Wait for an attempt in flight that must not be duplicated. That includes any attempt at a replica: if the replica
-    // falls silent, the gateway abandons its requests anyway, and they then count as deferred.
+    // Wait for an attempt in flight that must not be duplicated. That includes any attempt at a replica: if
+    // the replica falls silent, the gateway abandons the attempt anyway, which then ends as `deferred` and
+    // frees the request.
     const sent = other.last?.outcome.kind === 'inFlight' ? other.last : undefined
     if (sent !== undefined && (!isRepeatable || other.source.tier === 'replica')) return Infinity
     if (sent?.source.isExclusive && source.tier !== 'replica') return Infinity

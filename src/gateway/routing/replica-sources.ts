@@ -52,7 +52,10 @@ export interface ReplicaResponse {
 /** A replica's stream that fell silent while it had the request. */
 export interface Silence {
   readonly link: Link
-  /** The last status before the silence. */
+  /**
+   * The last status before the silence. A replica sends a status periodically, and is *silent* once that is
+   * overdue.
+   */
   readonly last: ReturnType<Link['lastStatus']>
 }
 
@@ -96,7 +99,8 @@ export class ReplicaSources {
       const isOtherFeed = at.feed !== undefined && at.feed !== feedOf(member)
       if (!covers(member.holds ?? 'all', part) || isOtherFeed) return []
 
-      // The stream lacks the served head. Its state and `sinceMs` decide how long the request waits for it.
+      // The stream lacks the served head. Its state, and the time at which it last had that head (`sinceMs`),
+      // decide how long the request waits for it.
       const sinceMs = head.outages.lastHeldMs(address)
       const isRecent = clock.nowMs() < sinceMs + routingLimits.completeWaitMaxMs.value
       if (reason === 'missing_state' && isRecent && hasFullState(link)) return { ...source, state: 'busy' }
@@ -118,7 +122,9 @@ export class ReplicaSources {
 
   /**
    * Returns a placeholder source for all replicas of a part while none has the served head, so that the
-   * request waits in case they are restarting. Otherwise the list is empty.
+   * request waits in case they are restarting. Otherwise the list is empty. The placeholder is `busy` instead
+   * of `down` if replicas have just fallen silent with many requests in flight, which suggests load and not a
+   * failure.
    */
   absent(part: NeededPart): Source[] {
     const { balancer, head, silentLoad, clock } = this.#deps
@@ -143,6 +149,8 @@ export class ReplicaSources {
    * @param avoided streams to use only if no other is due
    */
   choose<S extends Source>(due: readonly S[], avoided: readonly Link[] = []): S | undefined {
+    // Request only `headers`, which every replica stores, because `due` is already limited to those with the
+    // right part.
     const needs = { ...this.#needs, part: 'headers' } as const
     const pick = (fits: (link: Link) => boolean): Holder | undefined =>
       this.#deps.balancer.pick(needs, (link) => due.some(({ id }) => id === link) && fits(link))
@@ -152,7 +160,10 @@ export class ReplicaSources {
     return holder && due.find(({ id }) => id === holder.link)
   }
 
-  /** Sends a body to a replica, and resolves to the outcome for the planner. */
+  /**
+   * Sends a body to a replica, and resolves to the outcome for the planner. A `hedged` request may also be
+   * sent to a second replica if the first is slow.
+   */
   send(
     body: Uint8Array,
     { holder, head, how }: Pick<Attempt, 'holder' | 'head'> & { readonly how: 'hedged' | 'unhedged' },
@@ -185,6 +196,9 @@ export class ReplicaSources {
     const second = hedge && (await this.#finish(hedge.attempt))
     if (second?.kind === 'answer') return second
 
+    // Tell the planner that the replica no longer has the request's head (`left`), that the call may have run
+    // (`lost`), or that it had no effect. In the last case the replica may be asked again (`deferred`),
+    // unless it has reported a failure (`refused`).
     if (outcome.kind === 'notHeld') return { kind: 'left', left: headId(head) }
     if (outcome.kind === 'lost') return { kind: 'lost' }
     return { kind: outcome.kind === 'rejected' && outcome.reason === 'failed' ? 'refused' : 'deferred' }

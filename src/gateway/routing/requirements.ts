@@ -25,8 +25,8 @@ export interface Requirements {
 }
 
 /**
- * The methods for which a replica does not return the call to the gateway if it lacks the blocks. It asks a
- * node itself, and treats those blocks as final. These methods therefore go to a complete replica if there
+ * The methods that a replica does not hand back to the gateway for forwarding if it lacks the blocks. It asks
+ * a node itself, and treats those blocks as final. These methods therefore go to a complete replica if there
  * is one.
  */
 const ASKS_NODE = /^(trace_|drover_getLogs$)/

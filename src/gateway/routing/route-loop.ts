@@ -73,8 +73,12 @@ export interface Task<T> {
   readonly view: () => Pick<View<Server<T>>, 'sources' | 'awaited' | 'stalled'>
   /** The attempts so far, to which the loop adds. */
   readonly attempts?: Sent<T>[]
-  /** Default: true. */
+  /** False if the call may have side effects. Default: true. */
   readonly isRepeatable?: boolean
+  /**
+   * Set if all nodes are asked, because only one may have a transaction in its pool: how long the other nodes
+   * may take after the first tentative answer.
+   */
   readonly searchMs?: number | undefined
   readonly head?: Pick<HeadView, 'served' | 'watch'>
   /**
@@ -115,7 +119,13 @@ export class RouteLoop {
     this.#deps = deps
   }
 
-  /** Runs a task until the planner ends it. If the caller disconnects, it times out. */
+  /**
+   * Runs a task until the planner ends it. If the caller disconnects, the task times out.
+   *
+   * Two final steps may continue the loop instead. `rebind` asks for a newer head, which a task with
+   * `followsHead` takes by itself. `respond` is put off for `confirm` if the answer depends on the node's own
+   * head, whose number is then in `reveals`.
+   */
   async run<T>(task: Task<T>): Promise<End<T>> {
     const run = new Run(task, this.#recoverySlots, this.#deps)
     try {
@@ -237,7 +247,8 @@ class Run<T> {
     const { clock, watchNodes } = this.#deps
     const { limits, head, hold } = this.#task
 
-    // The limits on waiting requests do not apply while one of the sources is working on the request, or is only busy.
+    // Shorten the wait if too many requests are waiting. That does not apply to a request that waits for its
+    // `turn`, which means for a response, the end of a backoff or a busy source.
     const endMs = Math.min(untilMs, reasons.includes('turn') ? Infinity : this.#enterQueues(reasons))
     const signals = [limits.caller.signal]
     if (hold && reasons.includes('head')) signals.push(hold.stopping)
@@ -273,7 +284,8 @@ class Run<T> {
     const until = this.#waitsUntilMs
     if (hold !== undefined && reasons.includes('head')) until.head = hold.enter()
 
-    // A call over the limit may wait for a recovery only briefly.
+    // Take a slot to wait for a recovery, or else wait only briefly. Tasks that are whole requests
+    // (`followsHead`) are exempt.
     if (!followsHead && reasons.includes('recovery')) {
       this.#hasRecoverySlot ||= this.#recoverySlots.tryAcquire(limits.caller.callerKey)
       if (this.#hasRecoverySlot) until.recovery = Infinity

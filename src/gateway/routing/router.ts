@@ -49,9 +49,14 @@ export type Routed =
   | {
       readonly kind: 'standIn'
       readonly head: HeadContext
-      /** The replicas that fell silent with the body, which also count for each call. */
+      /**
+       * The replicas that fell silent while they had the body. The routing of each single call takes them
+       * over.
+       */
       readonly silences: readonly Silence[]
-      /** The attempts that replicas have refused or lost, which also count for each call. */
+      /**
+       * The attempts that replicas have refused or lost. They count as earlier attempts of each single call.
+       */
       readonly failures: readonly Sent<never>[]
     }
 
@@ -249,6 +254,8 @@ export class Router {
     const choose = (due: readonly Server<Routed>[]) => replicas.choose(due, options.avoided)
     const end = await loop.run({ limits: options, attempts, head, followsHead: true, view, choose })
 
+    // Count the request as *poison* if so many replicas have stalled on it or lost it that it is probably the
+    // cause.
     if (isPoison({ attempts }, { stalled: replicas.stalled() })) metrics.poisonRequests.add(1)
     const routed = answerOf(end) ?? binding.unfinished
     if (routed?.kind !== 'response')
@@ -289,9 +296,9 @@ export class Router {
   }
 
   /**
-   * Returns the view of a request that cannot be bound to a head, with what it waits for. That decides how
-   * long the planner waits: until the deadline for a `knownBlock`, which is about to be served, and only
-   * briefly for an `unknownBlock`.
+   * Returns the planner's `View` of a request that cannot be bound to a head: no sources, and what the
+   * request waits for. That decides how long the planner waits: until the deadline for a `knownBlock`, which
+   * is about to be served, and only briefly for an `unknownBlock`.
    */
   #withoutHead(minBlock: number, arrivedMs: number): Pick<View<never>, 'sources' | 'awaited'> {
     const { head, links, clock } = this.#deps
@@ -389,7 +396,10 @@ function isRetry(item: ResponseItem): item is RetryItem {
   return item.kind === 'retry'
 }
 
-/** Lets any replica serve the trace of an old block, because such traces are not cached. */
+/**
+ * Lets any replica serve the trace of an old block. Traces otherwise prefer the one replica that may have
+ * cached them, but those of old blocks are not cached.
+ */
 function spreadIfBackfill(
   options: RouteOptions,
   body: Uint8Array,

@@ -11,9 +11,9 @@ import type { SlotUse } from '#ethereum/rpc/server/request-slots.ts'
 
 /** A value for each caller by name, and for all callers together under `undefined`. */
 type ByCaller<T> = ReadonlyMap<string | undefined, T>
-/** The slots that a worker holds and wants. */
+/** The slots that a worker holds (`held`), and its requests that hold a slot or wait for one (`wanted`). */
 export type SlotDemand = ByCaller<SlotUse>
-/** The capacities that exceed a worker's share. */
+/** How many slots a worker may use, for each limit of which it is granted more than its share. */
 export type SlotGrants = ByCaller<number>
 
 /** Returns one worker's share of a limit. */

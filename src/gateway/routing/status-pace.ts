@@ -32,7 +32,10 @@ export class StatusPace {
   }
 
   /**
-   * Requests fast heartbeats from all members. The timeout for their next status counts from `waitedMs` ago.
+   * Requests fast heartbeats from all members.
+   *
+   * @param waitedMs how long the slow request that caused this has already waited. The timeout for each
+   * member's next status counts from the start of that wait.
    */
   speedUp(waitedMs = 0): void {
     const { clock, links, onFast } = this.#deps

@@ -19,8 +19,8 @@ import { feedOf } from './links.ts'
 const PRUNING_SKEW_BLOCKS = 8
 
 /**
- * A replica that could not serve a call, with its reason, and its oldest block at that time if it prunes
- * blocks.
+ * A replica that could not serve a call, with its reason. If it prunes blocks, `prunedBelow` is its oldest
+ * block at that time, which may be newer than the one in its last status.
  */
 interface Lacking {
   readonly from: Link
@@ -40,11 +40,14 @@ export function mayHaveMore(
 ): boolean {
   const other = coverageOf(link)
   const own = coverageOf(lacking, prunedBelow)
+
+  // Links with the same `group` lead to the same replica, which has one link for each RPC thread.
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
 
-  // This kind of call may read a branch that a reorg has removed, which any replica may have. If it has failed for
-  // old state, however, it needs a longer state history, and for an old block the usual rules below apply.
+  // A method with `revertsReorgs` may read a branch that a reorg has removed, which any replica may have. If
+  // the call has failed for old state, however, it needs a longer state history, and for an old block the
+  // usual rules below apply.
   if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block') {
     if (reason === 'old_state') return other.historyFrom < own.historyFrom
     return true
@@ -102,6 +105,8 @@ export function storesMore(link: Link, { from: lacking, prunedBelow }: Lacking):
   const isLonger = (from: 'chainFrom' | 'historyFrom'): boolean =>
     windowOf(link, other[from]) > windowOf(lacking, own[from]) + PRUNING_SKEW_BLOCKS
 
+  // Compare the oldest blocks directly if `lacking` prunes none, because its block history then has no
+  // window.
   const isOtherKind =
     other.holds !== own.holds || other.keepsTrie !== own.keepsTrie || other.isWhole !== own.isWhole
   const hasOlderBlocks = prunedBelow === undefined ? other.chainFrom < own.chainFrom : isLonger('chainFrom')
@@ -131,7 +136,11 @@ export function firstBlockOf({ lastStatus }: Link, prunedBelow = 0): number {
 /**
  * Describes what a replica stores: its part of the chain (`holds`), whether it has a trie and the full state
  * (`isWhole`), and the oldest blocks of its state history (`historyFrom`) and of its block history
- * (`chainFrom`).
+ * (`chainFrom`). Infinity stands for a history that is absent or unknown.
+ *
+ * For the block history, `prunedBelow` from the replica's reply comes first, because it is more recent than
+ * the status. Next comes `backfilledFrom`, the oldest block that the replica has downloaded from before the
+ * feed began, which the status's own `chainFrom` does not include.
  */
 function coverageOf(
   { member: { holds = 'all', keepsTrie = false }, lastStatus }: Link,

@@ -19,8 +19,8 @@ export class UsageSampler {
   #counts: UsageCounts = { methods: new Map(), contracts: new Map() }
   #samples = 0
   /**
-   * How many requests the next sample represents, and how many remain until it is taken. Nothing is sampled
-   * at 0.
+   * How many requests the next sample represents, and how many remain until it is taken. Both are 0 until the
+   * first call of `take`, so nothing is sampled before it.
    */
   #stride = 0
   #left = 0

@@ -60,8 +60,8 @@ export class Findings {
   }
 
   /**
-   * Lists one report for each remedy that is suggested to the operator: the one with the shortest request.
-   * Reports that name particular replicas come first.
+   * Lists one report for each remedy that is suggested to the operator: the one with the shortest request,
+   * with the names of the other affected calls in `others`. Reports that name particular replicas come first.
    */
   reports(): DifferenceReport[] {
     const all = this.#all.map(({ report }) => report).sort((a, b) => a.request.length - b.request.length)
@@ -76,6 +76,8 @@ export class Findings {
   #update(all: readonly Finding[]): void {
     this.#all = all
 
+    // A report lists replicas only if the fault is theirs alone. Otherwise the whole cluster differs from the
+    // node.
     const ofCluster = all.find(({ report }) => report.replicas.length === 0)?.report
     const ofReplica = all.find(({ report }) => report.replicas.length > 0)?.report
     this.#conditions.set('gateway/differs-from-node', ofCluster !== undefined, { ...ofCluster })

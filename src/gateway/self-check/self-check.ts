@@ -86,6 +86,7 @@ const CLIENT_SPECIFIC = [
 const AT_DEV_NODE = ['eth_getRawTransaction*', 'eth_getBlockTransactionCount*']
 
 interface Deps {
+  /** Returns the methods that the node should serve (`preferNode`), and those exempt from the self-check. */
   readonly lists: () => MethodLists
   readonly policy: ForwardLists
   /** False if another gateway of the group runs the self-check. */
@@ -223,6 +224,8 @@ class SelfCheck {
     if (master?.member.isDevNode && !isListed(example, AT_DEV_NODE)) return false
     if (clientOf(master)?.profile?.isOtherClient && isListed(example, CLIENT_SPECIFIC)) return false
 
+    // Skip a method in `preferNode`, because its callers get the node's answer. Replicas still serve it if
+    // the node cannot limit the call's work, and `policy` does not allow forwarding such calls.
     const mayGoToNode = !mayBeUnbounded(example) || allowsUnbounded([policy])
     return !(mayGoToNode && isListed(example, preferNode))
   }
@@ -288,6 +291,8 @@ class SelfCheck {
       round.tries = tries + 1
     }
 
+    // Repeat the call that has differed before, if there is one. The outcome `moved` means that the head may
+    // have moved between the replies, so that their difference proves nothing.
     const finding = this.#findings.get(master.address, example)
     const earlier = suspect ?? finding
     const { sample, outcome } = await this.#observe(example, earlier, check)

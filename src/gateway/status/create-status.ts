@@ -19,8 +19,8 @@ interface Deps
 }
 
 /**
- * Returns the checker for the request headers `X-Session` and `X-Max-Lag` (`pins`), the health checks, and
- * the function that builds the `/status` response.
+ * Creates the health checks, the function that builds the `/status` response, and `pins`, which checks that
+ * the served head is as new as a request demands with the headers `X-Session` and `X-Max-Lag`.
  */
 export function createStatus(
   { id, maxLag }: { readonly id: string; readonly maxLag?: MaxLag | undefined },

@@ -58,6 +58,7 @@ export interface HealthDeps {
   readonly head: Pick<Head, 'served' | 'isReady'>
   readonly standIn: Pick<StandIn, 'isAvailable' | 'leftForMs'>
   readonly links: LinksView
+  /** Provides the highest block of any node, and the timestamp of a head. */
   readonly pins: Pick<FreshnessChecker, 'highest' | 'timestampOf'>
   readonly times: Pick<StatusTimestamps, 'isResponsive'>
   readonly conditions: GatewayConditions
@@ -127,6 +128,7 @@ export class Health {
     const readiness = { notReadyReason, isDraining: this.#isDraining }
 
     if (unable !== undefined) {
+      // Without a read lease, replicas can still serve finalized blocks. A head with `isOwn` needs no lease.
       const lacksLease = served !== undefined && !('isOwn' in served) && conditions.has('gateway/no-lease')
       const hasFinalized = lacksLease && this.#responsive('replica').length > 0
       return { service: hasFinalized ? 'finalized blocks only' : 'refusing', ...readiness }
@@ -192,6 +194,8 @@ export class Health {
     if (served.head.number === 0 && identity !== undefined && publicBlockTimeMs(identity) !== undefined)
       return 'the head is the genesis block of a public chain: the node has not synced yet'
 
+    // Check whether a replica can serve the head. That takes a read lease, unless the gateway has taken the
+    // head from its own replicas (`isOwn`), as `--consistency session` allows.
     if (head.isReady()) return undefined
     if (conditions.has('gateway/no-lease') && !('isOwn' in served))
       return `this gateway has no read lease from the coordinator of its group: it serves only blocks up to finalized block ${served.finalized.number}, by number or hash`
@@ -301,7 +305,7 @@ export class Health {
 
   /**
    * Updates the condition for members that share an id. A replica has a link for each RPC thread, and only
-   * its first counts.
+   * the one to its main address (`group`) counts.
    */
   #reportDuplicateIds(): void {
     const members = [...this.#responsive('replica'), ...this.#responsive('master')]

@@ -50,6 +50,9 @@ export class NodeConsumers {
     const { counters } = this.#slotAt(endMs)
     for (const [i, call] of calls.items.entries()) {
       const origin = outcomes[i]?.origin
+
+      // Skip the calls that needed no node, and the items that already have their response from parsing,
+      // because they are not valid calls.
       if (origin?.source !== 'node' || isSettled(call)) continue
 
       const reason = FORWARD_REASONS[origin.reason ?? 'other']

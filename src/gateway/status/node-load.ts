@@ -1,4 +1,7 @@
-/** Estimates what a gateway's recent calls would cost a node, which decides whether the head may follow that node. */
+/**
+ * Estimates what a gateway's recent calls would cost a node. That decides whether the gateway may take its
+ * head from a node while the feed does not move, because that node then serves the calls.
+ */
 import type { Method } from '#ethereum/rpc/methods/method-table.ts'
 
 /**

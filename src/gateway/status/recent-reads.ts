@@ -68,6 +68,9 @@ export class RecentReads {
         bySource[source] += value
         if (source === 'replica' && reason === 'dev_node') compared += value
         if (isCall(method)) calls += value
+
+        // The rest concerns only forwarded reads. Those have a reason for forwarding, and were not served by
+        // a replica.
         if (reason === undefined || source === 'replica') continue
 
         if (isCall(method)) forwardedCalls += value

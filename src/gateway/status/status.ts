@@ -58,7 +58,7 @@ export interface GatewayStatus {
   readonly verified: number | null
   readonly replicas: readonly ReplicaSummary[]
   readonly masters: readonly MasterSummary[]
-  /** The master that publishes blocks without delay, as the masters determine it from the feed. */
+  /** The master that last moved the head, and so publishes without waiting for the others. */
   readonly leader: string | null
   /** Present if two masters have derived different changes for a block. */
   readonly mismatch?: string | undefined
@@ -114,8 +114,9 @@ export interface ReplicaSummary
    */
   readonly lag: number | null
   readonly inFlight: number
-  /** Number of its RPC threads that are connected. */
+  /** The number of its RPC threads that are connected. Each has its own link, or *stream*. */
   readonly streams: number
+  /** True if it can serve the served head. */
   readonly routable: boolean
   /** The first position that the feed retains, as last seen by the replica. */
   readonly feedFirst: number | null
@@ -165,6 +166,7 @@ export interface StatusInputs
   readonly links: LinksView
   readonly served: HeadContext | undefined
   readonly times: StatusTimestamps
+  /** The addresses of the replicas' links that can serve the served head. */
   readonly holders: readonly string[]
   readonly conditions: readonly ConditionCode[]
   readonly traffic: Pick<
@@ -234,9 +236,9 @@ function describeHead(served: HeadContext | undefined, heads: readonly ServedHea
 }
 
 /**
- * Merges the masters' reports on portable calls as replicas interpret them. The calls are `on` only if they
- * are at every master, and otherwise `off` or `suspended`. A failed probe (`problem`) is reported only if all
- * masters have one, because one node whose probes succeed is enough.
+ * Merges the masters' reports on portable calls. Portable calls are `on` only if every master says so, and
+ * otherwise `off` or `suspended`. A failed probe (`problem`) is reported only if all masters have one,
+ * because one node whose probes succeed is enough.
  */
 function mergePortable(all: readonly PortableSummary[]): PortableSummary | undefined {
   const first = all.find(({ state }) => state !== 'on') ?? all[0]

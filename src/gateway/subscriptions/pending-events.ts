@@ -44,8 +44,8 @@ export function createPendingEvents(deps: {
   })
 
   /**
-   * Notifies the readers of one form. A master first replays older transactions, which new readers must not
-   * receive.
+   * Notifies the readers of one form, each only of the transactions announced since it subscribed. Older ones
+   * arrive too, because a master first replays its recent transactions.
    */
   const notifyAll = (form: PendingForm, transactions: readonly { atMs: number; json: string }[]): void => {
     const events = transactions.map(({ atMs, json }) => ({ result: utf8(json), at: atMs }))

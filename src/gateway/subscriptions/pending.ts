@@ -159,7 +159,8 @@ export function createPending(deps: { readonly clock: Clock; readonly metrics: G
         const one: Announced = { hash, atMs: nowMs - ageMs, by, offsets: [] }
         const first = announcements.add(by, one, nowMs)
 
-        // Record this stream's offset on the first announcement, even if this one only repeats it.
+        // `first` is the transaction's first announcement, or undefined if that is no longer remembered.
+        // Record this stream's offset on it, and notify subscribers only if it is this very announcement.
         if (first?.offsets.every(([other]) => other !== stream)) first.offsets.push([stream, offset + i])
         if (first !== one) continue
 

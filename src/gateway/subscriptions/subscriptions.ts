@@ -44,6 +44,8 @@ export type Subscriptions = ReturnType<typeof startSubscriptions>
 export function startSubscriptions(deps: Deps, scope: Scope) {
   const { options, links, masters, coverage, forward, times, clock, log, metrics } = deps
 
+  // Blocks are read once on behalf of all subscribers. During an *outage*, a block that cannot be read may still
+  // exist: no member is serving, or one has stopped serving within the time after which an unused filter expires.
   const request = deps.reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: true }, clock)
   const hasOutage = (): boolean =>
     times.hasOutage(
@@ -65,6 +67,7 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
     sockets: {
       events,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
+      /** Subscriptions that Drover does not serve itself, and relays from a node. */
       clientSubscriptions: createClientSubscriptions({
         masters,
         forward,

@@ -15,8 +15,9 @@ export interface NonceRequest {
 }
 
 /**
- * Returns the nonce request that an `eth_getTransactionCount` or `eth_fillTransaction` implies. Returns undefined if
- * there is none, and for a call that a node will reject.
+ * Returns the account whose next nonce a call needs. That applies to `eth_getTransactionCount` at `pending`,
+ * and to `eth_fillTransaction` with a sender but no nonce. Returns undefined for other calls, and for one
+ * that a node will reject.
  */
 export function nonceRequestOf(call: ForwardRequest): NonceRequest | undefined {
   const [first] = Array.isArray(call.params) ? (call.params as unknown[]) : []

@@ -37,8 +37,12 @@ export async function pendingNonce(
   deps: Deps,
 ): Promise<ForwardResponse | undefined> {
   const { forward, tracker, sync } = deps
+
+  // If the gateway has several processes, first bring this one's copy of the tracker up to date.
   if (sync !== undefined) await sync()
 
+  // Request the nodes' heads too (`reportHeadFrom`), because a nonce may reveal a block that is not served
+  // yet. The gateway delays the response until it serves the block in `clientHead`.
   const responses = await forward.requestAll(
     { method: 'eth_getTransactionCount', params: [address, 'pending'], reportHeadFrom: 0 },
     limits,
@@ -57,7 +61,10 @@ export async function pendingNonce(
   return { ...result(quantityText(next)), clientHead: source?.clientHead }
 }
 
-/** Stops tracking a public transaction that the nodes have had, and that none of them has any more. */
+/**
+ * Stops tracking a public transaction that the nodes have had, and that none of them has any more. One whose
+ * last broadcast they had rejected is not checked.
+ */
 async function checkDropped(entry: PendingEntry, limits: CallLimits, deps: Deps): Promise<void> {
   if (entry.lane !== 'public' || entry.rejection !== undefined) return
   entry.checkedMs = deps.clock.nowMs()

@@ -60,7 +60,10 @@ export function createRebroadcast(deps: Deps, scope: Scope): () => void {
   let isChecking = false
   let isSending = false
   let lastMs = clock.nowMs()
-  /** The value of `masters.lastReturnMs` when a round last rebroadcast all transactions. */
+  /**
+   * The time at which a node last returned from an outage (`masters.lastReturnMs`), as of the last round that
+   * rebroadcast all transactions.
+   */
   let coveredReturnMs = -Infinity
   const hasNodeReturned = (): boolean => masters.lastReturnMs > coveredReturnMs
   let timer: Timer | undefined
@@ -109,7 +112,8 @@ export function createRebroadcast(deps: Deps, scope: Scope): () => void {
 }
 
 /**
- * Finishes the pending transactions that the served chain has included or replaced.
+ * Looks up the pending transactions, and marks those that the served chain has included or replaced as
+ * finished in the tracker.
  *
  * @returns those that are confirmed to be still pending
  */
@@ -121,6 +125,9 @@ async function settle(deps: Deps, signal: AbortSignal): Promise<PendingEntry[]> 
     ...limits,
     minBlock: 0,
     needs: { part: 'all', lane: 'heavy' }, // receipts and nonces
+
+    // A replica may lack the old blocks, so a receipt that it has not found would need a node. Skip the node
+    // if a master proves that the transaction is in no block before those `searched`.
     isAbsent: async ({ call, searched }) =>
       call.method === 'eth_getTransactionReceipt' && isUnmined(call.params, { ...limits, searched }, deps),
   }
@@ -160,7 +167,7 @@ async function resend(due: readonly PendingEntry[], deps: Deps, signal: AbortSig
 /**
  * Chooses the transactions of one round, and returns them in the order of their acceptance. The senders that
  * have waited longest are chosen first. Each starts at its lowest nonce, because a node that has lost its
- * pool rejects a blob transaction after a gap.
+ * pool rejects a blob transaction whose preceding nonce is missing.
  */
 function chooseDue(open: readonly PendingEntry[], nowMs: number, countMax: number): PendingEntry[] {
   const due = open.filter(({ lane, sentMs }) => lane === 'public' || nowMs - sentMs >= PRIVATE_EVERY_MS)

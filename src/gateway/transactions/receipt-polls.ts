@@ -63,7 +63,10 @@ export async function isUnmined(
   return isProven
 }
 
-/** Sends the hash, sender and nonce of a private transaction to all masters, and waits until one has them. */
+/**
+ * Sends the hash, sender and nonce of a private transaction, one that goes to a relay instead of a node, to
+ * all masters. Waits until one has them.
+ */
 export async function recordAtMasters(
   transaction: SentTransaction,
   limits: CallLimits,
@@ -89,6 +92,7 @@ async function anyMasterConfirms(
   const all = alive.length > 0 ? alive : masters.stalled()
   const [links] = reachesAll ? [all] : splitByDistance(all, ({ roundTrip }) => roundTrip)
 
+  // Wait until `WAIT_MS_MAX` after the newest status that any of these masters has sent.
   const lastStatusMs = Math.max(...links.map((link) => link.lastStatus()?.atMs ?? -Infinity))
   const waitMs = lastStatusMs + WAIT_MS_MAX - clock.nowMs()
   if (waitMs <= 0) return false

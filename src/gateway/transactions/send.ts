@@ -65,7 +65,9 @@ export interface TransactionSender {
 
 export function createTransactionSender(deps: {
   readonly options: SendOptions
+  /** Submits to the nodes (`public`) or to the private relays, which do not publish a transaction. */
   readonly lanes: Readonly<Record<Visibility, Submit>>
+  /** Updates the list of tracked transactions. */
   readonly commit: Tracking['commit']
   readonly router: Pick<Router, 'head' | 'boundNow'>
   readonly reader: InternalReader
@@ -142,6 +144,7 @@ export function createTransactionSender(deps: {
       // Keep the order among the requests that were read together from a connection (`burst`), because a
       // WebSocket may pass one batch on in several parts.
       batch: caller.burst ?? caller,
+      // Have a rejection come with the node's head, so that it is delayed until that head is served.
       reportHeadFrom: 0,
       method,
       transaction,
@@ -203,7 +206,9 @@ export function createTransactionSender(deps: {
         searchedHash = found === undefined ? undefined : routed?.head.head.hash
       }
 
-      // Use a node's receipt if it is preconfirmed, or from a block that is older than those of the replica.
+      // Use a node's receipt if it is preconfirmed, or if its block is older than the first block
+      // (`chainFrom`) of the replica that was just asked. `atServedHead` turns any other receipt into `null`,
+      // because its block is on another branch or is not served yet.
       let receipt = included
       if (preconfirmations) receipt ??= await deps.forward.request({ ...call, isOptional: true }, limits)
       if (receipt?.kind === 'result' && routed !== undefined) {

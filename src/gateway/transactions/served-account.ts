@@ -60,9 +60,9 @@ export async function checkAtServedHead(
   const { head, finalized } = read.head
   const judged = (isAllowed: boolean): Check => ({ isAllowed, finalizedNumber: finalized.number })
 
-  // A replica that lacks the account has seen no change to it in any of its blocks. The node's state of the
-  // account is then current, provided that the node has the block before the replica's first, and that block
-  // is finalized.
+  // A replica without the full state has every account that its blocks have changed. If it lacks this one,
+  // the account is unchanged since the block before the replica's first. The node's copy of the account is
+  // then current, provided that the node has reached that block, and that block is finalized.
   if (items[0]?.kind === 'forward' && items[0].reason === 'missing_state' && read.from !== undefined)
     return judged(Math.min(nodeNumber, finalized.number) + 1 >= firstBlockOf(read.from))
 

@@ -1,7 +1,7 @@
 /**
  * Submits a raw transaction. For each sender, one node *decides* whether a transaction is accepted, so that
  * two transactions with one nonce are never both accepted. The other nodes get the transaction afterwards,
- * because any of them may build the next block (decision 81).
+ * because any of them may build the next block.
  *
  * Every gateway ranks the nodes in the same way, by rendezvous hashing of the sender, and the *planner*
  * (routing/plan.ts), which schedules a request's attempts, tries them in that order. An acceptance, or a
@@ -252,7 +252,7 @@ class Submission {
       if (isOutdated && !isInFlight(id)) continue
 
       // The node gets the transaction once the nodes ranked before it, and those that already have it, have
-      // had their time to decide.
+      // had their time to decide. `hedgeAfterMs: 0` keeps the planner from adding a wait of its own.
       const awaited = ranked.filter((other, at) => at <= i || isInFlight(other.id))
       const notBeforeMs = Math.max(...awaited.map((other) => this.#decidesByMs(other)))
       const send: Server<ForwardResponse>['send'] =
@@ -278,6 +278,9 @@ class Submission {
     const penaltyOf = (node: NodeSource): number => {
       if (staysBehind(node)) return 3
       if (overdue.get(batch)?.has(node.id)) return 2
+
+      // Prefer the time of return that the node's master reports (`upSinceMs`), on which all gateways agree, to
+      // the one that this gateway has observed.
       const hasJustReturned = clock.nowMs() < (node.upSinceMs ?? node.returnedMs ?? -Infinity) + RETURN_MS
       return hasJustReturned ? 1 : 0
     }
@@ -482,6 +485,7 @@ class Submission {
     const deliveries = () => delivered.get(transaction?.hash ?? '') ?? new Map<string, Delivery>()
     const wasAccepted = (): boolean => deliveries().get(name)?.acceptedBy === link.member
 
+    // Mark a repeat after a lost response as a `check`, an extra request whose rate the master limits.
     const body = encodeCall(method, params, {
       reportHeadFrom,
       cause: this.#lost.has(name) ? 'check' : undefined,

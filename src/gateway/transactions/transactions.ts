@@ -37,7 +37,10 @@ interface Deps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly stopping: AbortSignal
-  /** Set if the gateway has several processes. */
+  /**
+   * The tracker of accepted transactions that the gateway's processes share. Absent if it has only one
+   * process.
+   */
   readonly tracking?: Tracking | undefined
 }
 
@@ -47,7 +50,7 @@ export function startTransactions(deps: Deps, scope: Scope) {
   const { loop, router, reader } = deps.served
   const { tracker, commit, sync } = deps.tracking ?? createOwnTracking(clock)
 
-  // A transaction goes either to the nodes or to the private relays.
+  // A transaction goes either to the nodes or to the private relays. These are its two *lanes*.
   const lanes = {
     public: createSubmit({ masters, loop, reader, tracker, sync, clock }),
     private: createPrivateSubmit(

@@ -122,6 +122,9 @@ export async function identifyChain(
 
   const feedHead = (): number => feed?.heads()?.head.number ?? 0
   const lag = async (): Promise<number> => ((await fetchRef(client, 'latest'))?.number ?? 0) - feedHead()
+
+  // With a genesis file, the local store can prove blocks from block 0 on. Leave the blocks far below the
+  // node's head to it (see `OLD_BLOCK_DEPTH`).
   const startsOnStore = genesis !== undefined && store !== undefined && !chain.isDev
   const isFarBehind = (): boolean => startsOnStore && profile.now().head - feedHead() > OLD_BLOCK_DEPTH
 
@@ -145,8 +148,9 @@ export async function identifyChain(
     async newFeed(options) {
       if (fromGenesis !== undefined) return withNetworkId(fromGenesis, client)
 
-      // Require a node that can prove blocks without a local store, because no store has the state of a new start
-      // block. A node that is not ready yet is reported by `newAttachedFeed`.
+      // Require a node that supplies either the state to execute blocks on or their state changes, because no
+      // local store has the state of a new start block. `newAttachedFeed` reports a node that is not ready
+      // yet.
       if (!profile.servesState() && !profile.servesChanges() && !profile.now().notReadyReason)
         throw noStateFault(profile.now())
 
@@ -258,7 +262,11 @@ async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: 
   }
 }
 
-/** Returns the rules that the replicas of a feed start with. */
+/**
+ * Returns the rules that the replicas of a feed start with, and the header of its first block (`base`). An
+ * attached feed carries its chain config. For a feed from genesis, it is the one that the operator has
+ * `given`.
+ */
 function feedRules(readBack: ReadBack, { genesis, given }: ClientChain): FeedRules & Candidate {
   const { baseHeader, startBlock } = readBack.generation()?.body ?? readBack.base()
   const base = headerFromRlp(baseHeader)

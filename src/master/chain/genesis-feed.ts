@@ -35,6 +35,7 @@ export function genesisFeed(genesis: GenesisBlock, baseHeader: Header, isDev = f
  * @throws Fault master/foreign-generation
  */
 export async function acceptGenesisFeed(feed: Generation, own: Generation): Promise<void> {
+  // Only a feed that does not start at genesis has a `startBlock`. `base` is the block before a feed's first frame.
   if (feed.startBlock === undefined) {
     checkSameChain(feed, own)
     if (feed.base.hash === own.base.hash) return

@@ -40,7 +40,8 @@ const SPARE_BLOCKS = 16
 /** The largest share of the node's retained states that the margin may take. */
 const SPARE_SHARE = 1 / 8
 /**
- * geth serves the tries of this many recent blocks over snap/1, even if it keeps the values of older states.
+ * geth serves the tries of this many recent blocks over snap/1, its P2P protocol for state sync, even if it
+ * keeps the values of older states.
  */
 export const TRIE_DEPTH_BLOCKS = 128
 
@@ -73,10 +74,10 @@ interface Start {
 
 /**
  * Chooses a start block and builds the generation record of an attached feed. `occasion` is `gap` if an
- * existing feed is to skip a gap and continue at that block (a rebase).
+ * existing feed is to skip a gap and continue at that block.
  *
- * @throws Fault master/client-error if the node is still syncing, its chain changes meanwhile, or no block can be proven,
- *   and the errors of ExecutionClient.call
+ * @throws Fault master/client-error if the node is still syncing, its chain changes meanwhile, or no block
+ * can be proven, and the errors of ExecutionClient.call
  */
 export async function newAttachedFeed(
   client: ExecutionClient,
@@ -100,6 +101,8 @@ export async function newAttachedFeed(
   const { number, reason } = isDev
     ? { number: await devStartBlock(client, head.number), reason: 'this is a dev node' }
     : await chooseProvenStart(client, deps, { head: head.number, finalized: finalized?.number })
+
+  // Move the start up to the first block for which `chainConfig` has the right rules.
   const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
 
   // Fetch the hashes for BLOCKHASH, but request no block that the node has pruned. The oldest block that it still has
@@ -108,7 +111,8 @@ export async function newAttachedFeed(
   const hashesMax = isDev ? 1 : Math.max(1, Math.min(hashesAvailable, HASHES_BELOW))
   const hashesBelow = await fetchHashesBelow(client, base, hashesMax)
 
-  // For a rebase, log at debug level only, because `crossGaps` may still reject this block and logs the outcome itself.
+  // After a gap, log at debug level only, because the caller may still reject this block, and logs the
+  // outcome itself.
   log[occasion === 'gap' ? 'debug' : 'info']('chose start block for the feed', {
     block: base.number,
     hash: base.hash,
@@ -177,14 +181,19 @@ async function requireHeader(client: ExecutionClient, number: number): Promise<H
   return header
 }
 
-/** Returns the oldest block after which the node's profile allows a block to be proven. */
+/**
+ * Returns the oldest block that can be the start block, according to the node's profile. The node must still
+ * have that block (`oldestBlock`) and the values of its state (`withValues`). If it offers no witnesses, it
+ * must also serve proofs of that state (`withProofs`), on which the next block is then executed.
+ */
 async function oldestStart({ profile, retention }: StartDeps, head: number): Promise<number> {
   const { witness, blocks } = profile.now()
   const { withValues, withProofs } = await retention.oldest()
   const oldestBlock = oldestAt(blocks, head)
 
-  // Stay within the tries that snap/1 serves if the node has neither witnesses nor proofs, because only a
-  // change source can then prove blocks.
+  // Without witnesses or proofs, a master cannot execute blocks, and instead checks a change source's report
+  // against the state trie. The node then supplies that trie only over snap/1, so start no deeper than snap/1
+  // reaches.
   if (!profile.servesState() && profile.servesChanges())
     return Math.max(oldestBlock, withValues, head - TRIE_DEPTH_BLOCKS)
   return Math.max(oldestBlock, witness.kind === 'refused' ? withProofs : withValues)
@@ -224,7 +233,8 @@ function chooseStartBlock(numbers: {
 }): Start {
   const { head, finalized, oldest } = numbers
 
-  // Keep a margin above the oldest state, because the node goes on pruning. The margin stops at the head's parent.
+  // Keep a margin above the oldest state, because the node goes on pruning. The margin ends at the head's
+  // parent at the latest, and a node that still has block 0's state needs none.
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : Math.min(oldest + spare, Math.max(oldest, head - 1))
 

@@ -94,6 +94,8 @@ class EngineCatchUp {
       let problem: string | undefined
       try {
         const head = await this.#movableHead()
+
+        // Keep the blocks that this master sends out of its estimate of the chain's block time.
         problem = head && (await this.#parts.blockTime.pauseDuring(() => this.#sendBlocks(head, signal)))
       } catch (error) {
         const isTrimmed = faultCode(error) === 'feed/too-old'
@@ -124,8 +126,8 @@ class EngineCatchUp {
 
     const { options, readBack, nodeHead, reported, conditions, clientCare } = this.#parts
     const { polledChain } = nodeHead
-    // Leave a node alone that is out of service under a maintenance lease. Check the leases on the feed too,
-    // because another master of the same node may hold one.
+    // Leave a node alone that is out of service for maintenance, which its master announces with a *lease* on
+    // the feed. Check all open leases too, because another master of the same node may hold one.
     const isLeased =
       reported.maintaining || readBack.leases.open().some((lease) => lease.client === options.clientId)
     const reading = {
@@ -214,6 +216,8 @@ class EngineCatchUp {
     const lowest = this.#policy.ownsHead() ? Math.max(0, head.number - REORG_BLOCKS_MAX) : head.number
 
     for (let parent: BlockRef | undefined = head; parent !== undefined; ) {
+      // Find the next frame's position on the feed. `readBack`, the master's view of the feed, indexes only
+      // recent blocks, so an older one must be searched for.
       const isIndexed: boolean = parent.number + 1 >= readBack.index.oldest()
       const position: number | undefined = isIndexed
         ? readBack.index.above(parent, 1)[0]

@@ -98,6 +98,8 @@ export async function controlFlushes(parts: FlushParts, signal: AbortSignal): Pr
       log.debug('cannot check trie flush interval of node', { reason: messageOf(error) })
     }
 
+    // Sleep until the next check, or until the flush is due if that is sooner. A flush that is already
+    // overdue waits `RETRY_MS`.
     await clock.sleep(Math.min(CHECK_INTERVAL_MS, Math.max(dueMs - clock.nowMs(), RETRY_MS)), signal)
   }
 }

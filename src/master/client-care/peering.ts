@@ -190,7 +190,10 @@ function keyOf(enode: string): string | undefined {
   return ENODE.exec(enode)?.[1]?.toLowerCase()
 }
 
-/** Rewrites the node's enode with a host that other nodes can reach. */
+/**
+ * Returns the enode for other nodes to dial. A loopback or wildcard host, which they cannot reach, is
+ * replaced with `clientHost`.
+ */
 export function advertisedEnode(enode: string, { clientHost }: PeeringOptions): string {
   const [, key, reportedHost = '', ports] = ENODE.exec(enode) ?? []
   const isLocalOnly = reportedHost === 'localhost' || /^(127\.|0\.0\.0\.0|\[::1?\])/.test(reportedHost)

@@ -217,8 +217,8 @@ class ReconnectingClient implements ExecutionClient {
       if (signal.aborted) return
       this.#socket = connection
 
-      // Over HTTP, count the connection only once the subscription works, so that a refusal does not
-      // interrupt the polling.
+      // If calls use HTTP, count this WebSocket as a connection only once the subscription works, so that a
+      // refusal does not interrupt the polling.
       if (!this.#overHttp) this.#onConnected()
 
       const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls

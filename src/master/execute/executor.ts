@@ -137,6 +137,9 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
         { config: configFor(requested), recoverAhead: deps.recoverAhead },
         (block, rules) => {
           const proof = prover.prove(block, rules, current().chain.head)
+
+          // The store has the state twice: in flat tables, and in a trie on which the prover retries a failed
+          // block.
           if ('frame' in proof && proof.isFlatStateWrong)
             deps.log.warn(WRONG_FLAT_STATE, { block: block.header.number })
           return proof
@@ -221,6 +224,9 @@ function derive({ block, witness, unprovenState, source }: DecodedInput, rules: 
   }
 
   assert(witness !== undefined, 'the executor receives each block with the state that it reads')
+
+  // Take the state from Merkle proofs if it was fetched with `eth_getProof`, and otherwise from a full
+  // witness.
   return source === 'bal' || source === 'proofs'
     ? deriveByProofs(block, rules, { ...witness, source })
     : deriveBlock(block, rules, witness)

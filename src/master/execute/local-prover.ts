@@ -250,8 +250,9 @@ export class LocalProver {
       if (layer === undefined || layers.length === LAYERS_MAX || changes > LAYER_CHANGES_MAX) {
         const at = storeView.heads.head.number
         const reason = `the store is at block ${at}, and lacks block ${number} of this branch`
-        // Do not wait for a store that is further along on another branch, because it will not switch to this
-        // one.
+        // Report a store that is already past the head's number as an obstacle of this `block` only. It is on
+        // another branch and will not switch to this one, so the master must not wait for it as for a
+        // `distant` store.
         return { obstacle: at > head.number ? 'block' : 'distant', reason }
       }
 
@@ -294,8 +295,9 @@ function obstacleOf(storeView: StoreView): StoreObstacle | undefined {
   if (storeView.catchingUpTo !== undefined)
     return { obstacle: 'distant', reason: 'the store is catching up with the feed' }
 
-  // Check the flat state separately, because a reorg below the block at which it was copied invalidates the copy
-  // while the trie remains valid.
+  // Check the flat state separately, because a reorg below the block at which it was copied invalidates the
+  // copy while the trie remains valid. It is complete if the store has had the full state from the start, if
+  // a snapshot supplies it (`baseMarker`), or if state sync has reached the last key.
   const hasBase = !storeView.hasPartialState || storeView.baseMarker() !== undefined
   if (!hasBase && !isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY))
     return { obstacle: 'unproven', reason: "the store's state is being copied again" }

@@ -36,8 +36,9 @@ export interface EncodedFrame {
 export type FeedFrame = Omit<FramePart, 'kind' | 'index' | 'count'>
 
 /**
- * Why execution has not reproduced a block. `field` names the mismatching header field, and the values are hex or
- * decimal text. `witness` reports state that the witness lacks, and `execution` an error that was thrown.
+ * Why execution has not reproduced a block. `field` names the header field that differs, and `expected` and
+ * `computed` are its values as hex or decimal text. `field` is instead `witness` if the witness lacks some
+ * state, or `execution` if an error was thrown.
  */
 export interface BlockRejection {
   readonly block: BlockRef

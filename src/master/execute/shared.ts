@@ -71,6 +71,8 @@ export function executeOrReject<T extends object>(
     const outcome = execute(decoded, rules)
 
     if (isMismatch(outcome)) {
+      // The mismatch says nothing about the block or the rules if the parent's state came without proofs, or
+      // if some input was missing.
       const isInconclusive = unprovenState !== undefined || lacksInput(outcome, rules)
       return reject({
         ...outcome.difference,
@@ -80,7 +82,8 @@ export function executeOrReject<T extends object>(
     }
     if (withoutRules === undefined || !isExecuted(outcome)) return outcome
 
-    // Mark the frame, because the rules under which it was executed are not trusted.
+    // Mark the frame, because the rules under which it was executed are not trusted. `clientJson` records how
+    // the node's JSON for the block differs from Drover's.
     const { frame } = outcome
     assert(frame.level === 'root', 'only a state root proves a block without trusted rules')
     const { clientJson } = withoutRules
@@ -106,7 +109,7 @@ function isMismatch(outcome: object): outcome is Mismatch {
 
 /** Returns whether a mismatch may be caused by input that the master lacks, and not by the block or the rules. */
 function lacksInput({ difference: { field }, ...executed }: Mismatch, rules: Rules): boolean {
-  // The witness lacked state that execution needed.
+  // The witness lacked state that execution needed, so that execution ended without a delta.
   if (field === 'witness' && executed.deltaHash === undefined) return true
   // The values that the changed keys had before the block came from a corrupt local store.
   if (field === 'before') return true

@@ -50,6 +50,7 @@ export class FeedIndex {
   /** The blocks above `#settledTo` that have a complete frame, on any branch. */
   readonly #recent = new Map<BlockHash, RecentBlock>()
 
+  /** The block after which the feed's frames begin. Undefined until the feed's first record has been read. */
   #base: BlockRef | undefined
   #head: BlockRef | undefined
 

@@ -300,8 +300,9 @@ export class FeedLink {
   }
 
   /**
-   * Waits before reopening, because a host may accept connections but reject appends, for example when its
-   * disk is full.
+   * Reopens the feed, but not sooner than `REOPEN_MS_MIN` after it was last opened. A host may accept
+   * connections but reject appends, as when its disk is full, and the master would otherwise reconnect
+   * without a pause.
    */
   async #reopenAfterDelay(signal: AbortSignal): Promise<void> {
     const sinceMs = this.#deps.clock.nowMs() - this.#openSinceMs

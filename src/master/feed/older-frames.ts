@@ -55,6 +55,7 @@ export class OlderFrames {
    * @throws the errors of the record log
    */
   async positionOf(number: number, signal: AbortSignal): Promise<number | undefined> {
+    // The feed has no frames up to its base, the block at which it starts.
     if (number <= this.#readBack.base().base.number) return undefined
 
     const { first, positions, isOldest } = this.#found
@@ -107,7 +108,8 @@ export class OlderFrames {
         if (number > wanted.number || number < wanted.number - DISORDER_BLOCKS_MAX) frames.delete(hash)
     }
 
-    // Keep only the blocks below the index, because newer ones may still be reorged.
+    // Keep only the blocks below the index, which starts at block `indexed`, because newer ones may still be
+    // reorged. The walk has stopped at `wanted`, so `positions` starts at the block after it.
     const older = positions.slice(0, Math.max(0, indexed - wanted.number - 1))
     this.#found = { first: wanted.number + 1, positions: older, isOldest: wanted.number >= lowest }
   }

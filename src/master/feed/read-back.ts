@@ -267,13 +267,17 @@ export class ReadBack {
   /**
    * Returns whether this master, whose head is `own`, may be holding up the feed. That is so if another
    * master's node is far ahead, but the feed's head has not moved since that master reported it. The other
-   * master is then at a gap, which it may cross only while no master besides it reports the phase `serving`.
+   * master is then stuck at a gap. It may skip the gap only while no other master, including this one,
+   * reports in its heartbeats that it is `serving`.
    */
   isHoldingUp(own: BlockRef): boolean {
     return Math.max(...this.#syncingAt.values()) > own.number + FAR_AHEAD_BLOCKS
   }
 
-  /** Returns whether a rebase from this master would be accepted now. */
+  /**
+   * Returns whether a rebase from this master would be accepted now, which requires an attached feed and that
+   * no other master is serving.
+   */
   mayRebase(): boolean {
     return this.#machine.mayRebase(this.#id)
   }
@@ -327,7 +331,9 @@ export class ReadBack {
     return this.#claims.turn(frame, this.#machine)
   }
 
-  /** Returns the master that ranks first. */
+  /**
+   * Returns the master that ranks first in the publishing order, regardless of whether its rules are trusted.
+   */
   leader(): string | undefined {
     return this.#machine.first(this.#id)
   }
@@ -390,7 +396,7 @@ export class ReadBack {
     return this.#frames.needs(block, deltaHash)
   }
 
-  /** Returns each master's node and its enode, from that master's latest heartbeat. */
+  /** Returns each master's node and its enode (its P2P address), from that master's latest heartbeat. */
   clients(): ReadonlyMap<string, Heartbeat['client']> {
     return this.#clients
   }
@@ -483,7 +489,10 @@ export class ReadBack {
     return epoch > this.#epoch || (epoch === this.#epoch && incarnation !== this.#incarnation)
   }
 
-  /** Records a master's node and rules, and drops the nodes of forgotten masters. */
+  /**
+   * Records the node, rules and phase in a master's heartbeat, and drops the nodes of the masters that
+   * `#leases` no longer tracks.
+   */
   #trackClient(master: string, { client, rules, phase, head }: Heartbeat): void {
     this.#syncingAt.delete(master)
     if (phase === 'syncing' && master !== this.#id) this.#syncingAt.set(master, head.number)

@@ -291,7 +291,8 @@ class Forwarder {
 
     // Serve the methods that need only the master's record of sent transactions (sent-transactions.ts), even
     // while the node is unavailable. `PROVE_ABSENCE` proves that a transaction is in no old block, and
-    // `RECORD_TRANSACTION` adds a transaction to that record without sending it.
+    // `RECORD_TRANSACTION` adds a transaction to that record without sending it. `checkSent` starts that
+    // proof early, before a caller polls for the transaction.
     const checkSent = given.transaction && this.#sent.record(given.transaction, callerKey)
     if (method === PROVE_ABSENCE)
       return booleanResponse(
@@ -523,7 +524,7 @@ class Forwarder {
       return retryLater(call.weight > 0 && method ? 'refused' : 'lost', 'it reports no head')
 
     // Accept the response if the head has not moved during the call, if the call is not safe to repeat, or if
-    // the blocks that it reads do not depend on the head (`isOpen`).
+    // it reads only the blocks that its parameters select (it is not `isOpen`).
     const hasMoved = headBefore !== undefined && headBefore.hash !== headAfter.hash
     if (!hasMoved || !method?.repeatable || !needOf(call).isOpen) return { ...response(), block: headAfter }
 
@@ -589,6 +590,9 @@ class Forwarder {
       call.isSent = true
       return this.#requestAdapted(request, this.#deps.profile?.(), [method, limited])
     })
+
+    // Unless the call is a trace in geth's format, let `diagnoseError` find out whether an unknown error
+    // means that the node has dropped the block or pruned its state.
     const outcome =
       call.traceFormat === 'geth' ? raw : await diagnoseError(checker, raw, { method, params, hasProofs })
 

@@ -220,7 +220,7 @@ export class HistoryCache {
 
     // Decide whether the result may lack data that this node has pruned, and that another node may still
     // have. A block that is missing above the finalized one does not count, because this node may not have
-    // reached it yet.
+    // reached it yet. The result of a spooled response is wrapped in a list, to be checked like one.
     const mayBeTooNew = from > read.finalized && isAbsent(method, result)
     const isCanonical = location.expiresAtMs === Infinity
     const isIncomplete =

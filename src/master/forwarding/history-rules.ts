@@ -30,12 +30,18 @@ const EMPTY = /^0x0*$/
  */
 const HEAD_LEAD_BLOCKS = 2
 
-/** Returns true for the result of a lookup that has found nothing. */
+/**
+ * Returns true for the result of a lookup that has found nothing: null, or `0x` from a method that returns
+ * raw RLP.
+ */
 export function isAbsent(method: string, result: unknown): boolean {
   return result === null || (result === '0x' && hasTrait(method, 'raw'))
 }
 
-/** Returns true if a node that has just lost its finalized blocks might respond like this. */
+/**
+ * Returns true if a node that has just lost its finalized blocks might respond like this: it finds nothing,
+ * reports an unknown block, or fails with an error that is not recognized.
+ */
 export function suggestsRewind(method: string, { result, error }: Outcome): boolean {
   return error === undefined
     ? isAbsent(method, result)
@@ -58,16 +64,17 @@ export function mayBeIncomplete(
     isCanonical,
   }: { readonly client: ClientData; readonly from: number; readonly isCanonical: boolean },
 ): boolean {
-  // A result that every block has is missing. That is suspect unless the block may be on a side chain, which the node
-  // may have deleted since the block was looked up.
+  // The result is missing, although this method has one for every block. That is suspect, except if the block
+  // may be on a side chain and the node still keeps the data of its height. The node may then have deleted
+  // that side block since it was looked up.
   const mayBeDeleted = !isCanonical && retains(client, resource, from)
   if (!mayBeDeleted && isAbsent(method, result) && hasTrait(method, 'everyBlock')) return true
 
   // The node has found nothing, but it has pruned the block.
   if (isAbsent(method, result) && !retains(client, 'blocks', from)) return true
 
-  // The node may have omitted pruned receipts. The profile shows how far back it keeps them only if it serves
-  // a block's receipts at all.
+  // The node may have omitted pruned receipts. Its profile shows how far back it keeps them only if it serves
+  // a block's receipts at all (`offered`).
   const isMeasured = resource === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
   return isMeasured && (result === null || Array.isArray(result)) && !retains(client, 'receipts', from)
 }

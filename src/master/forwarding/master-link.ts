@@ -89,6 +89,8 @@ export function startMasterLink(
   )
 
   const permits = new ForwardPermits(options.forwardedCallsMax)
+
+  // Have the node confirm portable calls at each new head, by test calls (*probes*).
   const portable = createPortableCalls(deps, permits)
   scope.defer(statusSource.onChange(() => portable.probeHead()))
 
@@ -122,6 +124,7 @@ export function startMasterLink(
       },
       {
         ...deps,
+        // Also store the records of callers' polling filters, which gateways keep on masters and replicas.
         forward: withFilterStore(deps.clock, forwarderOf(options, deps, permits, portable)),
         state: serveClientEnode(client, deps.log),
         status,

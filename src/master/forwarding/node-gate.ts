@@ -121,7 +121,8 @@ export class NodeGate {
       WEIGHTS[workload] > 0 ? (toClientParams(method, given, traceFormat) as readonly unknown[]) : given
     params = withLimitedOptions(method, params, isTrusted)
 
-    // A trace that its parameters do not bound is still bounded if a replica has run the call and found it small.
+    // A trace that its parameters do not bound is still bounded if `boundOf` allows that (`needsRun`), and a
+    // replica has run the call and found its trace small (`hasRun`).
     const blockNumber =
       typeof caller.blockNumber === 'number' ? caller.blockNumber : this.#deps.polledHead?.()?.number
     const byForm = boundOf(

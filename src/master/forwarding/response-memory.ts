@@ -35,9 +35,9 @@ export class ResponseMemory {
   /** The bytes of each long response, oldest first. */
   readonly #long = new Map<Reservation, number>()
   /**
-   * Limits the bytes of the large responses that are being sent. A link queues at most `OUTBOX_BYTES_MAX` of
-   * responses, and rejects further large ones. Large responses may take three quarters of that, so that the
-   * rest is left for short ones.
+   * Limits the bytes of the *large* responses that are being sent, those that exceed one message of a link
+   * (`PIECE_BYTES_MAX`). A link queues at most `OUTBOX_BYTES_MAX` of responses, and rejects further large
+   * ones. Large responses may take three quarters of that, so that the rest is left for short ones.
    */
   readonly #sending = new Semaphore((3 / 4) * OUTBOX_BYTES_MAX)
   /** The total of `#long`. */

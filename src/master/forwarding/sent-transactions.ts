@@ -40,6 +40,7 @@ export interface ChainView {
   readonly floor: BlockRef
   /** The block before the feed's first. Undefined if the feed starts at genesis. */
   readonly startBlockNumber: number | undefined
+  /** The number of the node's head. */
   readonly clientNumber: number
 }
 
@@ -139,6 +140,9 @@ export class SentTransactions {
 
     const run = (): Promise<T> => {
       const connection = this.#deps.connectionId?.() ?? FIRST_CONNECTION
+
+      // The gateway may report an earlier delivery whose record has been evicted here. Its connection is
+      // unknown, so assume the first: it then counts only if the master has never reconnected to the node.
       if (transaction.wasDelivered) entry.deliveredOn ??= FIRST_CONNECTION
 
       const onAccepted = (): void => {
@@ -154,8 +158,9 @@ export class SentTransactions {
   }
 
   /**
-   * Returns true if a recorded transaction is proven to be in no block below `chainFrom`, the oldest block
-   * that a replica has searched. `head` and `finalized` describe the chain that the asking gateway serves.
+   * Returns true if a recorded transaction is proven to be in no block below `chainFrom`. A replica has
+   * already searched the blocks from there on for the transaction. `head` and `finalized` describe the chain
+   * that the asking gateway serves.
    *
    * An earlier read of the nonce is proof enough if its floor covers those blocks. Otherwise the nonce is
    * read again, at the gateway's head.
@@ -167,7 +172,8 @@ export class SentTransactions {
 
     // Use earlier reads only if all blocks of the query are settled for the gateway: finalized, or from
     // before the feed's start. A gateway may still serve newer blocks that a reorg has removed, and a floor
-    // says nothing about those.
+    // says nothing about those. `upTo` is the floor that an earlier read must have, or Infinity if none will
+    // do.
     const chain = this.#deps.chain()
     const start = chain?.startBlockNumber ?? 0
     const settled = head.number < start ? finalized : Math.max(finalized, start)
@@ -234,6 +240,7 @@ export class SentTransactions {
     const found = outcome !== undefined && 'result' in outcome ? outcome.result : undefined
     if (typeof found !== 'object' || found === null) return
 
+    // A transaction that is still in the pool has no block number, and so is above the floor too.
     const { blockNumber } = found as { readonly blockNumber?: unknown }
     if (Number(blockNumber ?? Infinity) > floor) entry.absentUpTo = floor
   }

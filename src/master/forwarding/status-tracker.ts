@@ -213,11 +213,15 @@ export function createStatusTracker(parts: StatusParts): StatusTracker {
 function clientChainOf(parts: StatusParts, { readBack, finality }: FeedView): TrackedStatus['clientChain'] {
   const { clientId, nodeHead, conditions } = parts
   const { stopped } = parts.reported
+
+  // Take the node's chain from the last poll, and add a head that has been fetched since.
   const polled = nodeHead.polledChain
   const polledChain = polled && { ...polled, blocks: extendBlocks(polled.blocks, nodeHead.unpolled) }
   const heads = readBack.heads()
 
   if (polledChain === undefined || heads === undefined) return undefined
+
+  // `hasConflict` means that the node has another block at the height of the feed's finalized block.
   if (finality?.hasConflict || conditions.has('master/reorg-too-deep')) return undefined
 
   // The proven blocks count only if the node's chain does not contradict them.
@@ -228,7 +232,8 @@ function clientChainOf(parts: StatusParts, { readBack, finality }: FeedView): Tr
     ? stopped.block - 1
     : Math.max(heads.finalized.number, ...proven.map(({ number }) => number))
 
-  // Fall back to the finalized block if the safe block is from before a reorg.
+  // Use the node's safe and finalized blocks, or the feed's if it reports none. A safe block that is off the
+  // node's chain or above its head is from before a reorg, so the finalized block replaces it.
   const { safe = heads.safe, finalized = heads.finalized } = polledChain
   const isSafeStale = hasBlock(polledChain, safe) === false || safe.number > polledChain.blocks[0].number
 

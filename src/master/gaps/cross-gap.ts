@@ -162,7 +162,8 @@ export function crossGaps(
     const head = readBack.heads()?.head as BlockRef
 
     // This master is responsible for healing if the peers have stalled, or if it took the last step of a
-    // healing that has begun. It then is the master that last moved the feed's head.
+    // healing that has begun. It then is the master that last moved the feed's head. `healingTo` is the
+    // number of the feed's last healing frame, or -1.
     const hasHealingBegun = walk.head().number <= readBack.healingTo()
     const havePeersStalled = !mayPeerFill(peerFillWaitMs / 2)
     const isResponsible = havePeersStalled || (hasHealingBegun && readBack.hasMovedHead())
@@ -193,8 +194,8 @@ export function crossGaps(
         tooEarlyAt?.client === target.hash && tooEarlyAt.feed === readBack.heads()?.head.hash
       if (isUnchanged) return 'gap'
 
-      // Walk towards the target. Time spent waiting for a store or a replica counts towards healing's
-      // timeouts.
+      // Walk towards the target. If the walker must wait for the local store or a replica, start the clock of
+      // a stall, so that this wait counts towards healing's timeouts.
       const outcome = await walk.advance(target, signal).catch((error: unknown) => {
         if (hasFaultCode(error, WAITS_FOR_STATE)) healing.stall()
         if (faultCode(error) === 'master/store-not-ready') healing.awaitStore()

@@ -1,6 +1,6 @@
 /**
- * Heals a gap: publishes the blocks whose states the node has pruned, and moves the cluster's state forward by its
- * difference to a state that the node still has (decision 95).
+ * Heals a gap: publishes the blocks whose states the node has pruned, and moves the cluster's state forward
+ * by its difference to a state that the node still has (decision 95).
  *
  * Each step compares two state tries. One is a member's (that of the local store or of a replica) at the
  * feed's head. The other is the node's at a recent block, the *pivot*. The step publishes a bounded part of
@@ -12,8 +12,8 @@
  * master can take the next step.
  *
  * If the feed has lost its newest records, a store may be *ahead* of it. The lost blocks are then published
- * again. The store *rejoins* the feed once the feed is as high again, and it has compared the new frames with
- * its own.
+ * again. The store *rejoins* the feed once the feed has reached the store's head again, and the store has
+ * compared the new frames with its own.
  */
 import { type BlockRef, describeBlock, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -238,6 +238,7 @@ export class Healer {
    */
   #hasFeedState({ block, isInGap, head }: FoundState, feedHead: BlockRef, rejoin?: RejoinProgress): boolean {
     // Outside a gap, the state after a block is that block's own, whichever frames have led to it.
+    // `healingTo` is the feed's highest block with the level `healing`.
     if (!isInGap && block.number > this.#deps.readBack.healingTo()) return true
 
     // A replica does not report `isInGap`. Rely on its trie unless it is ahead of the feed.
@@ -337,13 +338,16 @@ export class Healer {
   async #choosePivot({ parent, nodeHead }: Position): Promise<number> {
     const { chain } = this.#deps
 
-    // Stay within the newer half of the states that the node retains.
+    // Stay within the newer half of the states that the node retains. `withValues` is the oldest block whose
+    // state it serves.
     const retained = nodeHead - ((await chain.retention?.oldest())?.withValues ?? 0)
     const depth = Math.max(0, Math.min(this.#depth, retained >> 1))
     this.#depth = depth
 
     const isStale = nodeHead - this.#pivot > STALE_PIVOT_FACTOR * (depth + 1)
     if (isStale) this.#pivot = nodeHead - depth
+
+    // Keep the result between the next block to publish and the node's head.
     return Math.max(Math.min(this.#pivot, nodeHead), parent.number + 1)
   }
 

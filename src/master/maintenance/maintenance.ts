@@ -141,7 +141,7 @@ export class Maintenance {
       return { kind: 'rejected', reason: 'this master is already under maintenance' }
 
     // Do not request a lease that would be denied. The request alone makes this master report `maintaining`,
-    // so that it would lose its place as the leader.
+    // so that it would lose its place as the leader. An operator's `override` skips this check.
     const reason = request.override
       ? undefined
       : feed.leases.rejectionReason(this.#parts.options.clientId, OTHER_NODES_MIN)

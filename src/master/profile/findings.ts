@@ -99,7 +99,8 @@ export function changeSourcesFinding(
 
 /**
  * What a block costs the node with each change source, in the order of preference, when the master can prove
- * the changes on the trie of its local store.
+ * the changes on the trie of its local store. The keys are the names of the sources in
+ * docs/internals/change-sources.md.
  */
 const SOURCE_COSTS: Readonly<Record<string, string>> = {
   outcome: 'a second execution',
@@ -164,6 +165,10 @@ function heads(profile: ClientProfile): Finding {
   return { topic, status: 'limited', text, remedy: remedyFor('subscription', profile) }
 }
 
+/**
+ * Describes how a master would verify blocks: with witnesses, or else with proofs. If the node has the recent
+ * blocks and state but serves neither, a master can still follow it, provided that it has a change source.
+ */
 function verification(profile: ClientProfile, hasChangeSource: boolean): Finding {
   const topic = 'verification'
   const { witness, notReadyReason } = profile

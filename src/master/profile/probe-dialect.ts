@@ -19,6 +19,7 @@ const CODE = [
   '6960006000a060006000fd600052600a60166000f0', // creates a contract that emits a log and reverts
   '60006000a0', // emits a log
 ].join('')
+/** The traced call. `NOBODY` is an unused address, which gets `CODE` through a state override. */
 const CALL = { from: NOBODY, to: NOBODY, gas: '0x7a120' }
 
 /**
@@ -35,6 +36,7 @@ export async function probeTransactions(client: Client): Promise<ObservedTraits 
   const first = objectOf(firstOf(block?.['transactions']))
   if (first === undefined) return undefined
 
+  // If the first transaction is an OP Stack deposit, also observe the fields that it and its receipt have.
   const traits = { noTransactionTimestamp: !('blockTimestamp' in first) }
   if (!systemTypeOf(Number(first['type']))?.isDeposit) return traits
 
@@ -78,6 +80,10 @@ function prestateTraits(result: unknown): ObservedTraits {
   return { noCodeHash: !('codeHash' in own), loadedPrestate, noCallFeeRecipient }
 }
 
+/**
+ * Observes the index of the traced call's log. It is 1 if the node also counts the earlier log of the reverted
+ * contract.
+ */
 function logTraits(frame: JsonObject | undefined): ObservedTraits {
   const log = objectOf(firstOf(frame?.['logs']))
   if (log === undefined) return {}
@@ -98,8 +104,8 @@ function fillTraits(result: unknown, { baseFeePerGas }: JsonObject): ObservedTra
   const filled = objectOf(objectOf(result)?.['tx'])
   if (filled === undefined) return {}
 
-  // Detect whether the node doubles the base fee, as geth does. The threshold is loose, because the base fee
-  // may have changed since it was read.
+  // Detect whether the node doubles the base fee, as geth does, after subtracting the probe's tip of 1 wei.
+  // The threshold is loose, because the base fee may have changed since it was read.
   const headroom = (Number(filled['maxFeePerGas']) - 1) / Number(baseFeePerGas)
   return {
     noNullFees: !('gasPrice' in filled),

@@ -448,6 +448,8 @@ async function probeWitness(
       }),
     )
     if (found.kind === 'offered') return { kind: 'offered', method, ...found.value }
+
+    // Count a witness that is too large as offered, because the node evidently has the method.
     if (isResponseTooLarge(found.cause) || found.error === 'tooLarge') return { kind: 'offered', method }
     refusals.push({ ...found, method })
   }

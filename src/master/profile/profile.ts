@@ -99,6 +99,8 @@ export function canStart(profile: ClientProfile): boolean {
   const source = stateSourceOf(profile)
   if (source !== 'proofs') return source !== undefined
 
+  // Look ahead by the minimum window: the node must then still have proofs for its present head, or for all
+  // of its state.
   const later = profile.head + PROOF_WINDOW_BLOCKS_MIN
   const oldestProof = oldestAt(profile.stateproofs, later)
   return oldestProof <= profile.head || oldestProof <= oldestAt(profile.state, later)

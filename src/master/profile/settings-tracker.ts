@@ -82,7 +82,10 @@ export class SettingsTracker {
     return this.#tips.get(hash) ?? this.#lastTip
   }
 
-  /** Schedules a request for the fee that the node suggests at its new head. */
+  /**
+   * Schedules a request for the fee that the node suggests at its new head, unless the last probe has found
+   * no suggestion.
+   */
   onHead(head: BlockRef): void {
     if (head.hash === this.#head?.hash) return
     this.#head = head
@@ -165,6 +168,7 @@ export class SettingsTracker {
     this.#observe(observed)
   }
 
+  /** Records which *traits*, the single differences from geth that make up a dialect, the node has or lacks. */
   #observe(observed: ObservedTraits): void {
     this.#set('dialect', withTraits(this.#settings.dialect ?? GETH_DIALECT, observed))
     this.#set('absentTraits', withAbsentTraits(this.#settings.absentTraits ?? 0, observed))

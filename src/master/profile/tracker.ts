@@ -66,6 +66,9 @@ export class ProfileTracker {
    */
   static async open(client: ExecutionClient, deps: ProfileDeps): Promise<ProfileTracker> {
     const connection = client.connection?.().id
+
+    // Accept a node that offers enough to start without a local store. With a verified store, the node need
+    // only have its recent blocks.
     const isAcceptable = (found: ClientProfile): boolean =>
       canStart(found) || (deps.hasProvenStore?.() === true && !lacksRecentBlocks(found))
 
@@ -100,7 +103,10 @@ export class ProfileTracker {
     return this.#servesChanges
   }
 
-  /** Records that a change source has proven a block. */
+  /**
+   * Records that a change source has proven a block. That matters only if the node offers all that a master
+   * needs, except for the state to execute blocks on.
+   */
   observeChanges(): void {
     this.#servesChanges ||= lacksOnlyExecutionState(this.#profile)
   }

@@ -1,16 +1,16 @@
 /**
- * Proves each block in the first way that works, so that the head moves with or without rules (promise P10).
- * Each way is a *prover*. It either executes the block on some copy of the parent's state, or takes the
- * block's changes from a change source. `prove/provers.ts` lists the provers, and `decide.ts` chooses each
- * step. This file carries the steps out, and reports their outcomes to the local store and to the *rules
- * tracker*.
+ * Proves each block in the first way that works, so that the head moves with or without rules (P10 in
+ * docs/internals/promises.md). Each way is a *prover*. Its `basis` says how it works: it executes the block
+ * on the state of the local `store`, the `node` or a `replica`, or it takes the block's `changes` from a
+ * change source. `prove/provers.ts` lists the provers, and `decide.ts` chooses each step. This file carries
+ * the steps out, and reports their outcomes to the local store and to the *rules tracker*.
  *
  * That tracker decides whether the rules are *trusted*, which means that replicas may run calls under them. A
  * valid block that fails execution *counts against* the rules, and ends the trust.
  *
- * A prover that keeps failing is tried last. The input of the likeliest provers is prefetched, but a block's
- * rules are looked up only once its parent is proven, because the parent may have changed whether they are
- * trusted.
+ * A prover that keeps failing *backs off*: it is tried last for some blocks. The input of the likeliest
+ * provers is prefetched, but a block's rules are looked up only once its parent is proven, because the parent
+ * may have changed whether they are trusted.
  *
  * A block's *contents* are its body and receipts. They can be proven against its header without any rules. A
  * *stop* is a block that no prover can prove, so that the head stays at its parent. The *executor* is the
@@ -95,7 +95,10 @@ const UNKNOWN_FORMAT = {
 export interface ProvingChain extends Pick<ProverDeps, 'isFarBehind' | 'prefetcher'> {
   readonly profile: ProfileTracker
   readonly store: LocalStore | undefined
-  /** How long a gap waits for the store. */
+  /**
+   * How long to wait for the local store to become ready, before blocks whose state the node has pruned
+   * become a gap.
+   */
   readonly storeWaitMs: number
   /**
    * Tracks which states the node has pruned. Undefined if the feed cannot skip a gap, as when it starts at
@@ -302,7 +305,8 @@ export class BlockProver {
     if (header === undefined) return false
 
     const input = await this.#fetchChanges({ header, inputs: new Map() }, this.#fetchContents(header))
-    // Prove claimed changes at the node, because the local trie can prove only a child of the head.
+    // A source returns changes that are either `proven` already, or only `claimed` by the node. Prove the
+    // latter at the node, because the local store's trie can prove only a child of the head.
     const proven = input?.proven ?? (await input?.claimed?.proveAtNode())
     return proven !== undefined && !('kind' in proven)
   }
@@ -353,7 +357,10 @@ export class BlockProver {
     return this.#chain.provers().toSorted((a, b) => Number(isDue(b)) - Number(isDue(a)))
   }
 
-  /** Describes the local store if a block may wait for it. Returns undefined if there is none that can become ready. */
+  /**
+   * Describes the local store if a block may wait for it: its state is probably verified already
+   * (`isExpected`), or it is still being filled or restarted (`mayBecomeReady`). Otherwise returns undefined.
+   */
   #awaitedStore(nowMs: number): AwaitedStore | undefined {
     const { store, storeWaitMs } = this.#chain
     if (!store?.isExpected() && !store?.mayBecomeReady()) return undefined

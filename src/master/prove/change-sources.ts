@@ -103,6 +103,8 @@ function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: Abo
     async prove({ proven, claimed }, executor) {
       if (claimed === undefined) return attemptOf(await executor.request('accept', proven as ProvenBlock))
 
+      // Try the local trie. The result is a `frame`, a `rejection` of the claims, or an `obstacle` that keeps
+      // the local store from being used.
       const local = await executor.request('proveClaims', claimed.block)
       if ('frame' in local) return attemptOf(local)
       if ('obstacle' in local) store?.reportObstacle(local)
@@ -138,8 +140,8 @@ function withChanges(
 
 /**
  * Wraps a connection so that concurrent calls of `eth_getProof` wait for the first one, and share its error.
- * This applies only while the node's profile has no proofs, and avoids a flood of calls that would all be
- * refused.
+ * This applies only while the node's profile says that it refuses that method, and avoids a flood of calls
+ * that would all be refused.
  */
 function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps): ExecutionClient {
   let first: Promise<unknown> | undefined

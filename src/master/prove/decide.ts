@@ -1,6 +1,7 @@
 /**
  * Decides what to do next with a block that has not been proven yet. It is a pure function of the attempts so
- * far.
+ * far. An attempt fails as `unavailable` if the prover cannot get its input, as `pruned` if the state of the
+ * block's parent is gone, or as `mismatch` if execution does not reproduce the block.
  *
  * A *prover* is one way to prove a block. Its *basis* is the state on which it executes the block: that of
  * the local `store`, of the `node` (a witness or proofs), or of a `replica`. With the basis `changes`, it
@@ -92,6 +93,7 @@ export type Step =
  */
 export function decide(now: Situation): Step {
   const execution = executionOf(now)
+  // Try no other prover after a blocking failure, because the block must wait until its error is over.
   if (execution?.isBlocking) return giveUp(execution, now)
 
   // Wait out a brief refusal, unless the block can be executed on a replica's state meanwhile.
@@ -197,7 +199,8 @@ function giveUp(execution: Failure | undefined, now: Situation): Step {
     return { kind: 'wait', error, isStop: !isWithinGracePeriod }
   }
 
-  // Stop. A block that has failed under trusted rules may later be skipped as a gap only if the failure is
+  // Stop. The block is disproved if execution under trusted rules has rejected it, unless this release merely
+  // does not know its `format`. A disproved block may later be skipped as a gap only if the failure is
   // certain: its contents are proven, and execution lacked no input.
   const isDisproved = now.isTrusted && rejection !== undefined && rejection.field !== 'format'
   const isCertain = now.contents === 'proven' && isConclusive(execution)

@@ -222,8 +222,8 @@ export class LocalStore {
   }
 
   /**
-   * Returns how far the store has compared its blocks with the feed's, or undefined once it is known to
-   * follow the feed.
+   * Returns how far the store has compared its blocks with those of a feed that has lost its newest records.
+   * It is undefined once the store has caught up, and is not ahead of the feed.
    */
   rejoinProgress(): RejoinProgress | undefined {
     return this.#rejoin
@@ -378,8 +378,9 @@ export class LocalStore {
       deps.metrics.localStoreFilled.set(filled)
       if (!isOpen) continue
 
-      // Do not let blocks wait for a store that is itself waiting for the blocks that the feed has lost, because it
-      // cannot go on until they are published.
+      // Decide whether blocks should wait for the store. It must be catching up with the feed, or have
+      // received some of the older state. It must not itself be waiting for blocks that the feed has lost,
+      // because it cannot go on until the master publishes them.
       const awaitsMaster = isAheadOfFeed && this.#clock.nowMs() - last.atMs > REJOIN_MS_MAX
       this.#isProgressing = !awaitsMaster && (filled > 0 || !isCaughtUp)
 
@@ -394,7 +395,8 @@ export class LocalStore {
   }
 
   /**
-   * Sets the phase from the result of the executor's check of the store.
+   * Sets the phase from the obstacle that the executor has found in the store, if any. A store that merely
+   * lags stays `starting` until it has caught up with the feed once.
    *
    * @throws Fault thread/failed if the executor cannot read the store
    */
@@ -421,6 +423,7 @@ export class LocalStore {
 
   /** Sets the condition `master/local-store` while the store has a problem or has lagged for long, and else clears it. */
   #updateCondition(conditions: MasterConditions, behindMs: number, problem: ConditionCode | undefined): void {
+    // Report the store's own problem while it is being filled or is damaged, and otherwise only a long lag.
     const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
     const reason = this.#phase === 'filling' || problem === 'store/damaged' ? problem : lag
 

@@ -47,7 +47,7 @@ export interface Prover {
   prove(input: ProverInput, executor: ExecutorClient): Promise<Attempt>
 }
 
-/** A block's body and receipts, proven against its header without any rules. */
+/** A block's body and receipts, checked against the roots in its header, which needs no rule set. */
 export interface Contents extends OpaqueBlock {
   readonly parent: Header
 }

@@ -59,7 +59,11 @@ export async function createProvers(
   return [...local, ...(await nodeProvers(client, deps)), ...replica, ...changeProvers(client, deps, signal)]
 }
 
-/** Creates the provers for witnesses and for proofs, which ask the node only for what its profile offers. */
+/**
+ * Creates the provers that execute a block on the node's witness or on its Merkle proofs. Witnesses are
+ * preferred unless the node refuses them. If it serves block access lists (`bal`), those name the keys to
+ * prove. Both provers fail while the node's profile shows no state on which to execute blocks.
+ */
 async function nodeProvers(client: ExecutionClient, deps: ProverDeps): Promise<readonly Prover[]> {
   const { profile, engine, log } = deps
   const usesProofs = (): boolean => profile.servesState() && stateSourceOf(profile.now()) === 'proofs'
@@ -67,7 +71,8 @@ async function nodeProvers(client: ExecutionClient, deps: ProverDeps): Promise<r
   const proofs = proofsProver(client, hasLists ? 'bal' : 'proofs', deps)
   const witness = { ...witnessProver(client, proofs, deps), isOffered: () => !usesProofs() }
 
-  // Log which of the two is preferred, at the start and whenever that changes.
+  // Log which of the two is preferred, at the start and whenever that changes. Skip it at the start if the
+  // master depends on its local store, because the feed starts at genesis or the node serves no state.
   let logged: Prover | undefined
   const logPreferred = (): void => {
     const preferred = usesProofs() ? proofs : witness

@@ -64,6 +64,8 @@ export class StateRetention {
     const head = latest?.number ?? 0
     const { state, stateproofs } = this.#profile.now()
 
+    // Each bound narrows the previous one: values need a state that the node claims to have, and proofs need
+    // its values. `state` and `stateproofs` are the ranges that the last probe has measured.
     const claimed = claims.state?.oldest ?? 0
     const withValues = Math.max(claimed, state.kind === 'refused' ? 0 : oldestAt(state, head))
     const withProofs = Math.max(withValues, claims.stateproofs?.oldest ?? 0, oldestAt(stateproofs, head))
@@ -75,6 +77,7 @@ export class StateRetention {
     try {
       return await read()
     } catch (error) {
+      // Schedule a probe after a malformed response. Only an error that the node has returned can mean a gap.
       if (faultCode(error) === 'master/client-bad-response') this.#profile.doubt()
       if (faultCode(error) !== 'master/client-error') throw error
       return this.gapOrThrow(block, error as Fault)

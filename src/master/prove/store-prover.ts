@@ -35,6 +35,8 @@ export function storeProver(
   store: LocalStore,
   { profile, clock, isFarBehind }: StoreProverDeps,
 ): Prover {
+  // A block waits only for a store that is ready or soon will be, that the master may be unable to do
+  // without, and that has not stopped at a frame which it cannot apply.
   const isAwaited = (): boolean => store.isExpected() && store.isRequired() && !store.isHalted()
   /**
    * The deadline for waiting. It is shared by consecutive blocks, so that a store that is stuck delays only
@@ -67,8 +69,10 @@ export function storeProver(
           return attemptOf(outcome)
         }
 
-        // Leave the block to the other provers if waiting cannot help. A very old block must be retried on
-        // the store instead, because its witness could overload the node.
+        // The store cannot prove the block. Leave it to the other provers if the obstacle concerns only this
+        // block, so that waiting cannot help, or if it may wait no longer. In the second case, a very old
+        // block must be retried on the store instead (`isBlocking`), because its witness could overload the
+        // node.
         store.reportObstacle(outcome)
         if (outcome.obstacle === 'block') return unavailable(outcome.reason)
         if (!mayWait())

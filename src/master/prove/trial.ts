@@ -21,8 +21,9 @@ import { createProvers, type ProverDeps } from './provers.ts'
 import { StateRetention } from './state-retention.ts'
 
 /**
- * The attempts in one trial. It needs several, because a master turns to the change sources only once the
- * node has refused the input of execution for `REFUSAL_TIMEOUT_MS`.
+ * The attempts in one trial. It needs several, because a master first tries to execute the block. It turns to
+ * the change sources only once the node has refused the state for that, such as a witness, for
+ * `REFUSAL_TIMEOUT_MS`.
  */
 const ATTEMPTS_MAX = 3
 

@@ -2,10 +2,10 @@
  * Fetches witnesses ahead and keeps them on disk while a master is behind its node. A node builds the witness of a block
  * only while it retains the parent's state, and it imports blocks faster than a master proves them.
  *
- * The *prover* is the code that needs the witness of the master's next block. To spare the node (promise
- * P11), prefetching requests one witness at a time, and only while the prover has no request of its own in
- * flight. It pauses while the spools (its temporary files) are full. Witnesses are looked up by block hash,
- * so a reorg only wastes some.
+ * The *prover* is the code that needs the witness of the master's next block. To spare the node (P11 in
+ * docs/internals/promises.md), prefetching requests one witness at a time, and only while the prover has no
+ * request of its own in flight. It pauses while the spools (its temporary files) are full. Witnesses are
+ * looked up by block hash, so a reorg only wastes some.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Witness } from '#ethereum/chain/block/witness.ts'
@@ -54,7 +54,7 @@ export interface Backlog {
   readonly published: number
   /** The node's head. */
   readonly head: number
-  /** Undefined unless blocks are being proven with witnesses. */
+  /** The node's method that returns witnesses. Undefined unless blocks are being proven with them. */
   readonly method: WitnessMethod | undefined
 }
 

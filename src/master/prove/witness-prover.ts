@@ -65,6 +65,8 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
       return await fetchWitness(heavy, hash, 'method' in witness ? witness.method : undefined)
     } catch (error) {
       if (isTimeout(error)) return TIMED_OUT
+
+      // Have the node's capabilities probed again (`doubt`), unless it is merely busy.
       if (faultCode(error) !== 'master/client-busy') profile.doubt()
       throw error
     } finally {
@@ -88,7 +90,8 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
         return { block, witness: outcome.witness }
       }
 
-      // There is no witness. Leave the block to `eth_getProof` if the node has proofs at its parent.
+      // There is no witness. Leave the block to `eth_getProof` if the node has proofs at its parent:
+      // `withProofs` is the oldest block for which it serves them.
       const { header } = block
       const { code, message: reason } = outcome.error
       if (header.number > (await retention.oldest()).withProofs) {
@@ -97,7 +100,8 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
         return unavailable(reason)
       }
 
-      // Without proofs either, the block must be retried or becomes a gap.
+      // The node has no proofs either. `gapOrThrow` reports a gap if the parent's state is pruned for good,
+      // and otherwise throws, so that the block is retried.
       if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
       const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''
       const message = `the node returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`

@@ -44,6 +44,7 @@ export interface JoinedFeed {
 
 /** The master's view of the feed, and the means to keep it current. */
 export interface FeedReader {
+  /** The view itself: all that the master has derived from the records so far, such as the cluster's heads. */
   readonly readBack: ReadBack
   /** Wakes the publisher. */
   readonly work: Notify
@@ -71,7 +72,8 @@ export async function joinCluster(parts: JoinParts, scope: Scope, signal: AbortS
   const { chain } = node
   const { readBack } = reader
 
-  // Read the feed to its end, starting at the checkpoint if there is one.
+  // Read the feed to its end. Start at a checkpoint, a saved copy of this master's view of the feed, if there
+  // is one.
   const from = folder && resumeFromCheckpoint({ folder, readBack, log, onOpen: checkpoint.onFeedOpen })
   const openLog = (): Promise<RecordLog> =>
     retryRestore(() => deps.openLog(chain.chainId), { clock, conditions }, signal)

@@ -58,6 +58,8 @@ export function joinFromCheckpoint(
     // Build a view of the feed as the checkpoint saved it. Unlike the reader's, it receives no further records.
     const readBack = new ReadBack(options.id, random, { onAlarm() {}, onLease() {} })
     readBack.restore(checkpoint.state)
+
+    // Read the feed's founding record, which names the cluster, the chain and the generation.
     const founded = readBack.generation()
     if (founded === undefined) return
 
@@ -67,7 +69,8 @@ export function joinFromCheckpoint(
     if (cluster !== (options.cluster ?? cluster) || generation < (options.generation ?? 1)) return
     await node.accept(body)
 
-    // Give up if the master has joined in the meantime, or has opened another feed than the checkpoint's.
+    // Give up if the master has joined in the meantime, and so has a status, or has opened another feed than
+    // the checkpoint's.
     if (statusSource.now() !== undefined) return
     feed ??= checkpoint.identity
     if (feed !== checkpoint.identity) return

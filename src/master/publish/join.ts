@@ -54,6 +54,9 @@ export async function joinFeed(
     } catch (error) {
       if (!isTransient(error)) throw error
       await link.recover(signal)
+
+      // Number the next record after this master's last one on the feed, because the append may have been
+      // lost.
       readBack.resumeSequence()
     }
   }

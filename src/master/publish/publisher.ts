@@ -4,9 +4,9 @@
  * `cluster/feed/fork-choice/publish-queue.ts`.
  *
  * Every master derives each frame, but normally only one appends it. That is the first master to *claim* the
- * block on the feed, or else the first by *rank*. Any other master waits for a *grace period* per rank, and
- * appends the frame only if it is still missing. The grace period follows from how long the master's appends
- * take to be *read back* from the feed.
+ * block on the feed, or else the first by *rank*, a master's place in the publishing order. Any other master
+ * waits one *grace period* for each master ahead of it, and appends the frame only if it is still missing.
+ * The grace period follows from how long the master's appends take to be *read back* from the feed.
  *
  * Frames are appended together with the head event that follows them. Only the newest heartbeat is queued,
  * replacing any that could not be appended, and it never waits for a frame's grace period.
@@ -39,6 +39,7 @@ const MAINTENANCE_QUEUE_MAX = 16
 
 export interface PublisherDeps {
   readonly link: FeedLink
+  /** This master's view of the feed, built from the records that it has read. */
   readonly readBack: ReadBack
   /** Notified for each record that is read back. */
   readonly work: Notify
@@ -126,7 +127,11 @@ export class Publisher {
     this.#deps.work.notify()
   }
 
-  /** Queues a heartbeat, in place of any that has not been appended yet. */
+  /**
+   * Queues a heartbeat, in place of any that has not been appended yet. Unless the feed starts at genesis,
+   * the heartbeat also reports the start block, which moves when the feed skips a gap. `readTo` tells readers
+   * up to which position that report is current.
+   */
   heartbeat(heartbeat: Heartbeat): void {
     const { readBack, link, work } = this.#deps
     const startBlockNumber = readBack.startBlockNumber()
@@ -209,6 +214,8 @@ export class Publisher {
     metrics.framesSuppressed.add(this.#queue.dropPublished(context))
     this.#capacity.wake()
     const next = this.#queue.next(context)
+
+    // Before publishing a frame that another master may have appended meanwhile, read the feed to its end.
     if (next.kind === 'catchUp') {
       await link.readToEnd()
       this.#queue.caughtUp(context.nowMs)

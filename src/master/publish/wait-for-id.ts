@@ -37,6 +37,8 @@ export async function waitForId(
   { options, deps, conditions, link, readBack }: WaitParts,
   signal: AbortSignal,
 ): Promise<void> {
+  // `otherHolder` returns a value that changes with each record that another process writes under this id, or
+  // undefined if there is no such process to wait for.
   let seen = readBack.otherHolder()
   if (seen === undefined) return
 

@@ -97,7 +97,10 @@ export interface RulesTracker {
   record(): RulesRecord | undefined
   /** Describes the rules at the node's head for the operator, unless they are trusted. */
   untrusted(): UntrustedRules | undefined
-  /** Lists the unknown and untested forks that the node has yet to reach, and that would end the trust. */
+  /**
+   * Lists the unknown and untested forks that the node has yet to reach, and after which the rules would not
+   * be trusted.
+   */
   ahead(): readonly ScheduledFork[]
   /** Sets the function that is called after each change that replicas or other masters must learn of. */
   onChange(listener: () => void): void
@@ -129,7 +132,7 @@ interface Check {
 /** The remedy for a fork that is known to change the rules. An incomplete config looks like such a fork. */
 export const LACKING_RULES_REMEDY =
   "upgrade drover once it has rules for this fork, which changes execution; if the node's config merely omits forks that drover knows, pass the complete one to the masters (--chain FILE)"
-/** The remedy for a node that reports other forks than it runs. */
+/** The remedy for a node whose reported config omits forks that it runs. */
 export const COMPLETE_CONFIG_REMEDY =
   "the node does not report all its forks, so pass the chain's complete config to the masters (--chain FILE)"
 /** The remedy for a chain whose config is unknown or wrong. */
@@ -268,6 +271,9 @@ class Tracker implements RulesTracker {
     if (head === undefined || rules === undefined || rules.kind === 'trusted') return undefined
 
     const { reason } = rules
+
+    // Without any rules, only a later release can help if the config is the node's own, or belongs to a chain
+    // that Drover has no rule set for. Otherwise the right config may be all that is missing.
     if (rules.kind === 'none') {
       const isReadable =
         this.#rules.source === 'node config' || otherChain(this.#rules.config.json) !== undefined
@@ -277,10 +283,13 @@ class Tracker implements RulesTracker {
     if (this.#mismatchAt(head) !== undefined)
       return { reason, remedy: isOwnConfigRejected(this.#rules) ? COMPLETE_CONFIG_REMEDY : PASS_CONFIG }
 
+    // No remedy exists after a fork whose rules no release is meant to have.
     const { config } = this.#rules
     const end = describeEndOfRules(config, head)
     if (end !== undefined) return { reason: end, remedy: '' }
 
+    // `matched` counts the blocks in a row that these rules have executed correctly. That does not help after
+    // a fork that is known to change execution. After any other, the operator may declare the rules trusted.
     const { matched } = this.#trust.record(config)
     if (config.unknownForks.some((fork) => hasReached(head, fork) && lacksRules(fork, config.json)))
       return {
@@ -326,7 +335,9 @@ class Tracker implements RulesTracker {
     // alone cannot show it.
     if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return
 
-    // Choose the rules again, unless the inputs are unchanged and the node's head still matches them.
+    // Choose the rules again, unless the inputs are unchanged and the node's head still matches them. Merge
+    // the feed's evidence first, so that `reached`, the unknown forks that the chain has reached, includes
+    // what other masters saw.
     this.#merge()
     const chain = { ...this.#subject.chain, reached: this.#trust.reachedForks() }
     const inputs = configText({ report, ownConfig, reached: chain.reached })
@@ -368,12 +379,17 @@ class Tracker implements RulesTracker {
   #rulesOf(verdict: RulesVerdict, evidence?: RulesEvidence) {
     const { chain, feed } = this.#subject
     const { config } = verdict
+
+    // `named` has the forks whose keys come from the node's own config or from `--chain`, so that this master
+    // has not had to guess them.
     const named = [...forksIn(evidence?.ownConfig ?? {}), ...forksIn(chain.given?.config.json ?? {})]
     const announced = forksToAnnounce(config, feed, { named, activated: this.#activated })
 
     const nearest = nearestConfig(config)
     const text = configText(nearest.json)
 
+    // There is a mismatch if no config agrees with the node, or if the chosen one cannot be announced as a
+    // change to the feed's config, which `forksToAnnounce` signals with `MISMATCH_KEY`.
     const isRejected = verdict.confirmedBy === 'nothing' && config.noRules === undefined
     let mismatch: string | undefined
     if (isRejected) mismatch = `no config agrees with the node (${describeRejections(verdict)})`
@@ -458,6 +474,8 @@ async function stillHolds(rules: ClientRules, evidence: RulesEvidence, chain: Cl
   const { config, confirmedBy, uncertainFrom = Number.POSITIVE_INFINITY } = rules
   if (confirmedBy === 'nothing' || evidence.head.timestamp >= uncertainFrom) return false
 
+  // The inputs are unchanged, so a config that `eth_config` has confirmed needs only a check of the header.
+  // Any other is also compared with the node's EVM.
   const difference = isDecidedByReport(config, evidence, chain)
     ? differenceInHeader(config, evidence.head)
     : await differenceAtHead(config, evidence, chain)

@@ -291,8 +291,8 @@ async function check(
       return checkHeader(agree(withForks(config, unknownForks)), report, head)
     }
 
-    // `eth_config` cannot confirm this config, but it still shows when there are forks. Add those, and compare the
-    // result with the node's head.
+    // `eth_config` cannot confirm this config, but it still shows the times of forks. Add an unknown fork for
+    // each time at which the config has none, and compare the result with the node's head.
     const entries = report === undefined || chain.isDev ? [] : [report.current, ...report.upcoming]
     const unnamed = entries.filter(({ at }) => at > chain.genesis.timestamp)
     const result = withUnnamedForks(merged, unnamed)

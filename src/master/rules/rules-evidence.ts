@@ -67,6 +67,9 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
     hasClz: () => (probe ??= probeClz(client, head.number)),
     async hasEthereumBlocks() {
       const { extraData, difficulty, transactions } = head.json
+
+      // Recognise a block that an authority has sealed by its difficulty, and by extra data that is too long
+      // for Ethereum because it holds the signature.
       if (String(extraData).length > EXTRA_DIGITS_MAX && Number(difficulty) > 0) return false
       if (!Array.isArray(transactions) || transactions.length === 0) return true
 

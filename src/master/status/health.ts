@@ -105,8 +105,9 @@ export class HealthChecks {
   }
 
   /**
-   * Returns how many blocks the node is behind the cluster. It does so even if the master does not report
-   * `serving`, because a node that has rewound is behind, and also keeps its master from serving.
+   * Returns how many blocks the node is behind the cluster's head, or 0 if the node's head is unknown. The
+   * master's phase is ignored: a node that has rewound takes its master out of the phase `serving`, and must
+   * still count as behind.
    */
   #lag(): number {
     const { nodeHead, clusterHead } = this.#parts

@@ -30,7 +30,11 @@ export async function watchForks(parts: ForkParts, signal: AbortSignal): Promise
   }
 }
 
-/** Updates the fork conditions, their metrics and the status. */
+/**
+ * Updates the fork conditions, their metrics and the status. `missing` is a fork that the chain's config
+ * schedules but the node does not, which suggests an outdated node. `ahead` lists the coming forks that would
+ * end the trust in the rules.
+ */
 export function reportForks({ deps: { metrics }, rules, reported, conditions }: ForkParts): void {
   const untrusted = rules.untrusted()
   const [missing] = rules.now().missingAtClient
@@ -41,6 +45,8 @@ export function reportForks({ deps: { metrics }, rules, reported, conditions }: 
   conditions.set('fork/client-outdated', missing !== undefined, missing && { fork: describeFork(missing) })
   conditions.set('fork/ahead', next !== undefined, next && { fork: describeFork(next) })
 
+  // `matched` counts the blocks in a row that the untrusted rules have executed correctly. An empty `remedy`
+  // means that the chain has moved to rules that no release of Drover is meant to have.
   metrics.rulesMatched.set(untrusted?.matched ?? 0)
   metrics.rulesEnded.set(untrusted?.remedy === '' ? 1 : 0)
   metrics.unknownForkSeconds.set(ahead.find(isTimeFork)?.at ?? 0)

@@ -122,7 +122,10 @@ export class ReportedState {
     this.#deps.conditions.set('fork/no-rules', untrusted !== undefined, untrusted && { reason, remedy })
   }
 
-  /** Announces that the chain's rules have changed. Heartbeats read the rules from their tracker. */
+  /**
+   * Announces that the chain's rules have changed. They are not stored here, because each heartbeat looks
+   * them up.
+   */
   announceRules(): void {
     this.#deps.sendHeartbeat()
   }

@@ -50,6 +50,8 @@ export class SharedFinality {
     const { head, finalized, connection } = this.#polled ?? {}
     if (finalized === undefined || connection !== this.#client.connection?.().id) return undefined
 
+    // Take the block on which the feed and the node agree: their common finalized block, or else the last
+    // confirmed one.
     const ofFeed = this.#ofFeed()
     const shared = isSame(ofFeed, finalized) ? finalized : this.#confirmed
 
@@ -58,7 +60,8 @@ export class SharedFinality {
     const isBehind = head !== undefined && head.number < (ofFeed?.number ?? 0)
     const assumedNumber = shared === undefined && isBehind ? this.#feedStart() : 0
 
-    // Ignore block 0, which is the finalized block of a feed without finality.
+    // Go no higher than the node's finalized block. Ignore block 0, which is the finalized block of a feed
+    // without finality.
     const number = Math.min(shared?.number ?? assumedNumber, finalized.number)
     return number > 0 ? { number, epoch: this.#epoch } : undefined
   }

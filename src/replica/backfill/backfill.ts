@@ -148,7 +148,12 @@ class Backfill {
   /** The block for which an invalid response was last logged. */
   #rejected: number | undefined
 
-  /** Returns the number of the block down to which the store is to be filled. */
+  /**
+   * Returns the number of the block down to which the store is to be filled. That is the highest of three
+   * limits: the block above one that cannot be proven, the start of the window and, if only gaps are filled,
+   * the newest block that a reset has retained. Without such a block there is no gap, so the third limit is
+   * the store's oldest block (`chainFrom`).
+   */
   readonly #oldestWanted = (storeView: StoreView): number =>
     Math.max(
       this.#oldestMin,
@@ -360,7 +365,8 @@ class Backfill {
       await this.#sleep(0)
     }
 
-    // Merge the new log index entries now, because compaction would do it outside backfill's duty cycle.
+    // Merge the new entries of the log index (*postings*) now. The store's background maintenance would
+    // otherwise do it, outside backfill's duty cycle.
     const shouldMerge = (): boolean =>
       withView(store, (storeView) => storeView.nextMaintenanceTask() === 'joinPostings')
     while (count > 0 && !this.#signal.aborted && shouldMerge()) {
@@ -513,8 +519,8 @@ function findMissing(
 
     const left = Math.max(0, oldest - targetOf(storeView))
     const isOldestWithoutRules = storeView.isWithoutRules(oldest)
-    // Fetch at least one block: if the retained block right below `oldest` is not its parent, it must be
-    // replaced.
+    // Count the blocks between `oldest` and the newest retained one, but fetch at least one: if the retained
+    // block right below `oldest` is not its parent, it must be replaced.
     const gap = Math.min(left, Math.max(1, oldest - 1 - (storeView.retainedTo() ?? -1)))
     const counts = { oldest, isOldestWithoutRules, left, gap, copied: Math.max(0, base + 1 - oldest) }
     if (left === 0) return counts

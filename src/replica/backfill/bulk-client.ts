@@ -1,7 +1,7 @@
 /**
  * Calls a master's node for backfill, the download of the old blocks that a store lacks. The calls are marked
- * as `bulk`, so the master serves its other callers first. They do not state which block is finalized, and
- * therefore bypass the master's cache of responses about finalized blocks.
+ * as `bulk`, so the master serves its other callers first. They bypass the master's cache of responses about
+ * finalized blocks, which it uses only for a call that states which block is finalized.
  */
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
 import { utf8 } from '#base/lib/bytes.ts'

@@ -192,6 +192,8 @@ async function fetchInAnyLayout(
   }
   const fetched = await fetchOpaqueBlock(hash, { call, clock: deps.clock })
   if (fetched === undefined) throw pruned('it returns the block without its transactions')
+
+  // Reject a block for which the node lists transactions that no root in the header commits to.
   if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
 
   // `ignored` lists the fields of the node's JSON that contradict what the header's roots prove. If there are

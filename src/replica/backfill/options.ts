@@ -24,7 +24,8 @@ type Settings = BackfillOptions & { readonly serve: string }
 
 /**
  * Returns true if a replica fetches the blocks that its window lacks, which requires an explicit
- * --block-history.
+ * `--block-history`. A replica with `--serve state` never does, because it keeps no transactions, receipts or
+ * logs.
  */
 export function wantsBackfill({ history, serve }: Settings): boolean {
   return history !== undefined && serve !== 'state'
@@ -32,7 +33,8 @@ export function wantsBackfill({ history, serve }: Settings): boolean {
 
 /**
  * Returns the block history window of a replica's store. Without `--block-history` it is 30 days, except that
- * two kinds of store keep all blocks: one with `--serve index`, and one from a release that never pruned.
+ * two kinds of store keep all blocks: one with `--serve index`, which serves transactions, receipts and logs
+ * but no state, and one from a release that never pruned.
  */
 export function blockWindowOf(
   { history, serve }: Settings,

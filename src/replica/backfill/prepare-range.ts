@@ -135,8 +135,9 @@ async function prepareAll(
 
 /**
  * Maps a Fault to the code with which backfill reports it. An error of a decoder means that this source's
- * block is `unproven`. An unknown fork makes the block `unprovable` from any source. The exception keeps its
- * code: a master's announcement that its node may have other rules (`MISMATCH_KEY`), which can be withdrawn.
+ * block is `unproven`. An unknown fork makes the block `unprovable` from any source. But if the fork is
+ * unknown only because a master has announced that its node may have other rules (`MISMATCH_KEY`), the Fault
+ * keeps its code, because that announcement can be withdrawn.
  */
 function codeOf({ code, detail }: Fault): RangeFailure['code'] {
   if (code.startsWith('backfill/')) return code

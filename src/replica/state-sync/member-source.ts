@@ -50,12 +50,15 @@ export function memberSource(name: string, sendRequest: StateRequester, deps: De
       const { since, readAt, ...packed } = await sendRequest('range', { from })
       if (equalBytes(packed.to, from)) return
 
+      // Each entry of the range was read at some block from `since` to `readAt`. `own` is the block at which
+      // this store's state begins. The store has all later changes, so a range from that block on is usable
+      // as it is.
       const range = decodeRange(packed, from)
       const own = withSyncedState(deps.store, (_, mark) => mark.since)
       if (since.number >= own.number) return yield { ...range, readAt }
 
       // The range may have been read before this store's start block, so bring it up to date with the other
-      // store's rows.
+      // store's rows. It then counts as read at `own` or later.
       await fillOverlay(since, sendRequest, { ...deps, preparing })
       const merged = reading(deps.copy, (tx) => applyOverlay(tx, range, OVERLAY_ROWS_MAX))
       yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
@@ -86,6 +89,8 @@ async function fillOverlay(
   let startedWith = cursor.first
 
   while (from.length > 0) {
+    // A page has the keys that changed after the other store's start block (`first`), with their values at
+    // block `readAt`. It would lack changes if `first` were after `since`.
     const { first, readAt, rows, next } = await sendRequest('rows', { from })
     if (first > since.number) throw notReady('source replica has reset its store')
     requireApplied(store, readAt)

@@ -91,6 +91,8 @@ export function createProgress({
      */
     preparing({ isLocal }: Pick<SourceCandidate, 'isLocal'>): void {
       lastMs = clock.nowMs()
+
+      // A source that is not on this machine's disk prepares by fetching another replica's recent changes.
       if (!isLocal && isTimeToLog())
         log.info("fetching state changes since the source replica's sync, before the state itself")
     },
@@ -135,6 +137,9 @@ function createSizeSampler(store: Pick<Store, 'view'>, estimate: EtaEstimator): 
   /** Lists the contracts whose storage the head block changes, most changes first. Lists each block only once. */
   const busiest = (storeView: StoreView): Uint8Array[] => {
     const { number } = storeView.heads.head
+
+    // Skip a head that was already listed, whose parent state is no longer kept (`historyFrom`), or that the
+    // store is still moving to in several transactions (`catchingUpTo`).
     if (number === lastNumber || number <= storeView.historyFrom || storeView.catchingUpTo !== undefined)
       return []
 

@@ -72,6 +72,9 @@ const DEPTH_WITHOUT_FINALITY = 64
  * @throws Fault state-sync/not-ready
  */
 export function blockToRead(storeView: StoreView): Header {
+  // Take the settled block, but none before the oldest whose state the store keeps (`historyFrom`), or before
+  // the newest at which an earlier range was read (`readAt`). Then skip the blocks of a gap, whose state is
+  // not served.
   let number = Math.max(
     settledNumber(storeView),
     storeView.historyFrom,

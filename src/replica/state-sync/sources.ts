@@ -111,10 +111,14 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
   return () => {
     const { state } = deps.found?.() ?? {}
     const dump = deps.dump.exists() ? [imported] : []
+
+    // `attempts` counts the repairs, which replace the downloaded state, since it last matched its state
+    // root.
     const { attempts } = withView(deps.store, (storeView) => storeView.repairMarker())
     const isRepairing = attempts > 0
 
-    // Look for reth's database even if another replica is elected, because the election prefers one that can read it.
+    // Look for reth's database even if another replica is elected, because the election prefers a replica
+    // that has found it can read one.
     const mayRead = syncsFromNode(options) || isRepairing
     const database = mayRead ? deps.reth?.candidate(() => isRepairing || isElected()) : undefined
     const nodes = (): SourceCandidate[] => {
@@ -155,6 +159,8 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
   const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
     const chain = withView(deps.store, ownChain)
     const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
+
+    // The *pivot* is the block whose state is requested from the node.
     const pivot = () => withSyncedState(deps.store, blockToRead)
     return {
       ...clientSource(`P2P port ${peer.host}:${peer.port}`, sendRequest, pivot),
@@ -237,7 +243,8 @@ export function createJoinPointFetcher(
   const request = async (sendRequest: StateRequester): Promise<JoinPoint> => {
     if (!options.isOnDemand) return decodeJoinPoint((await sendRequest('joinPoint', {})).point)
 
-    // An on-demand replica starts at the other replica's head.
+    // An on-demand replica starts at the other replica's head. `ofHead` tells up to which block that chain is
+    // proven, and whether the head lacks trusted rules.
     const { point, ...ofHead } = await sendRequest('headPoint', {})
     const decoded = decodeJoinPoint(point)
     return { ...decoded, joined: { ...decoded.joined, ...ofHead } }

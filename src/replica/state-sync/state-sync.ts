@@ -95,8 +95,10 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     const reth = files && new RethSource(options.syncDutyCyclePercent, { ...deps, store, files, onMismatch })
     const sources = createSources(options, { ...deps, store, reth })
 
-    // Do not start the syncer before a source or a snapshot exists, unless an earlier run has begun to sync. If no
-    // member of the cluster syncs the state, having no source is not a failure.
+    // Do not start the syncer before it has a source, unless the store is based on a snapshot
+    // (`baseProgress`) or an earlier run has begun to sync. A source is a node, a dump, or a replica that has
+    // granted this one a *slot* to copy from it. If no member of the cluster syncs the state, having no
+    // source is not a failure.
     const isIdle = (): boolean =>
       deps.found?.().state?.slot.length === 0 && !syncsFromNode(options) && !deps.dump.exists()
     while (!sharedStatus.baseProgress() && isIdle() && reading(deps.copy, readSyncMarker) === undefined)

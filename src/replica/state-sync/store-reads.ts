@@ -44,8 +44,8 @@ export function requireTrusted(storeView: StoreView): void {
 }
 
 /**
- * Checks that values read at `block` may be added to the synced state: the block must be on the same chain as
- * all blocks read before.
+ * Checks that values read at `block` may be added to the synced state. The block must be on the store's
+ * chain, outside a gap, and not older than `since`, the oldest block at which the download may read.
  * @throws Fault state-sync/not-ready
  */
 export function requireApplied(store: Pick<Store, 'view'>, block: BlockRef): void {

@@ -85,7 +85,7 @@ export async function runStateSyncer(
       return storeView.baseMarker() !== undefined || (deps.sources().length === 0 && !isComplete)
     })
 
-  /** Reports a snapshot's download and maintains its join point, while there is nothing to sync. */
+  /** Reports the download of a snapshot and maintains the join point, while there is no state to sync. */
   const maintainWhileIdle = (): void => {
     progress.showChunks(deps.fetched?.())
     failover.succeeded()
@@ -96,7 +96,10 @@ export async function runStateSyncer(
     }
   }
 
-  /** Frees the temporary tables that only the download needed, and maintains the join point. */
+  /**
+   * Frees the temporary tables that only the download needed (the overlay and the staged state), and
+   * maintains the join point.
+   */
   const maintainCompleteCopy = (): void => {
     clearOverlay(deps.copy) // all its rows have been merged
     discardStagedState(deps.copy)
@@ -183,7 +186,8 @@ function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
   if (valid !== undefined) return valid
 
   // Start over and log why, unless the store may still catch up with the block at which the old state was
-  // read.
+  // read (`readAt`). Downloads are numbered, and those below `copyNumberMin` have been found wrong. `since`
+  // is the store's start block when the download began.
   const old = reading(copy, readSyncMarker)
   if (old === undefined) log.info('starting state sync')
   else if (old.copyNumber < copyNumberMin) log.warn('synced state was wrong: restarting state sync')
@@ -236,7 +240,9 @@ async function syncFrom(
       deps.space.hold(bytesFrom(range.to, progress, deps))
       await source.pause?.()
 
-      // Request the bytecode before the next range, because a node serves a peer's requests one after another.
+      // Request the bytecode before the next range, because a node serves a peer's requests one after
+      // another. Only a node's P2P port has `pause`, which keeps to the duty cycle, and only there is the
+      // next range requested ahead.
       const codes = fetchCodes(range, source, copy)
       const ahead = source.pause && ranges.next()
       ahead?.catch(() => {}) // it is never awaited if another step fails first
@@ -255,7 +261,11 @@ async function syncFrom(
   }
 }
 
-/** Estimates the disk space that the copy needs from the key `next` on. Returns 0 if it is not known yet. */
+/**
+ * Estimates the disk space that the copy needs from the key `next` on: the state's share of the remaining
+ * keys, less what the staged state already takes, plus the trie if one is needed. Returns 0 if it is not
+ * known yet.
+ */
 function bytesFrom(
   next: Uint8Array,
   progress: Progress,

@@ -65,6 +65,7 @@ export function checkConflicts(topology: Topology, report: Report): void {
     for (const role of membersOn(topology, host)) {
       const process = { topology, host, role, options: memberOptions(topology, host, role) }
       checkProcess(process, report)
+      // A host without a name is only the placeholder of a file that lists no machines.
       if (host.name !== undefined) claims.push(...claimsOf(process))
     }
 
@@ -222,8 +223,8 @@ function checksOf({ topology, role, options }: Process): Record<string, () => un
   }
 
   if (role === 'feed') {
-    // Report a failure at the line of `retention-size` if history loss is accepted, and otherwise at the line of
-    // `accept-history-loss`.
+    // Check that a retention limit comes with `accept-history-loss`. The computed key only selects the line at
+    // which a failure is reported.
     const values = valuesOf(PROCESS_OPTIONS.feed)
     return {
       [values.acceptHistoryLoss ? 'retention-size' : 'accept-history-loss']: () => checkRetention(values),

@@ -163,6 +163,8 @@ function checkInput(flag: string, options: FileOptions): void {
   const path = textOf(flag) ?? ''
   const secret = { secret: textOf('secret'), secretPath: textOf('secret-file') }
 
+  // Check that an input file is readable. `control` means the control store, and is no file. A file is also
+  // exempt if the supervisor has passed its last valid contents to this process.
   if (INPUT_FILES.test(flag) && path !== 'control' && !hasAcceptedVersion(path))
     accessSync(path, constants.R_OK)
 

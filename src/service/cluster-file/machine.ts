@@ -133,6 +133,7 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
       `drover ${command} does not use a cluster file: omit --config, and unset DROVER_CONFIG`,
     )
 
+  // If the file lists no machines, it describes a single host, which then stands for this one.
   const host = file.machines.length === 0 ? file.hosts[0] : machine
   const role = STOP_ORDER.find((one) => one === command.replace(' serve', ''))
   if (role !== undefined)

@@ -257,6 +257,7 @@ function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
       }
     case 'replica': {
       const genesis = pick(optionsIn(document, 'master'), /^genesis$/)
+      // Sync the state, unless the replica builds it from genesis or stores only blocks and logs (`serve: index`).
       const needsState = !genesis['genesis'] && !/index/.test(written['serve']?.text ?? '')
       return {
         ...derived(topology, { host: ownHost, state: needsState ? 'sync' : undefined }),
@@ -350,8 +351,9 @@ function snapshotProcesses(topology: Topology, host: Host): Process[] {
   const everyMs = parseDuration(written[every.flag]?.text ?? every.default) ?? 0
   const retainMs = parseDuration(written[retentionTime.flag]?.text ?? retentionTime.default) ?? 0
 
-  // Trim no more often than the retention time, for which the feed keeps its records in any case. Each trim
-  // is costly, because it first restores a snapshot as a test.
+  // Trim after each snapshot interval, but no more often than the retention time, for which the feed keeps
+  // its records in any case. Each trim is costly, because it first restores a snapshot as a test. `every.max`
+  // is the longest interval that is allowed.
   const trimMs = Math.min(Math.max(everyMs, retainMs), every.max)
 
   return snapshotJobsOn(topology, host).map(({ role, ...metrics }) => ({

@@ -69,6 +69,7 @@ function formsOf({ type, min, max, choices }: OptionSpec): object[] {
     case 'bytes':
       return [integer, text(SIZE)]
     case 'horizon':
+      // A horizon limits history: by a number of blocks, a duration or a size, or by a size and one of the others.
       return [integer, text(`all|${DURATION}|${SIZE}|(${AGE}), ?${SIZE}|${SIZE}, ?(${AGE})`)]
     case 'choice':
       return [{ enum: choices }]

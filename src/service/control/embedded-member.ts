@@ -65,6 +65,8 @@ export async function startEmbeddedMember(
       { address: port.address },
     )
 
+  // Start the member. It keeps the id that its directory has. A new one may have to wait for the other
+  // gateways.
   const bootstrap = connectToMembers(`gateway ${port.address}`, port, runtime)
   const settled = Promise.withResolvers<void>()
   const damaged = Promise.withResolvers<void>()
@@ -80,6 +82,8 @@ export async function startEmbeddedMember(
     },
   })
 
+  // `settled` resolves once the store has a leader and needs no change of membership from this member. Only a
+  // new member waits for that.
   let joined = Promise.resolve()
   try {
     // Stop waiting if the member's files are damaged, so that the gateway can serve until they are repaired.

@@ -120,6 +120,8 @@ export function prepareMember(values: MemberValues): {
 
     const { driver, address } = running
     const { id } = driver.member.settings
+
+    // Verify the member's files in the background, and repair any damage.
     monitor.scrub({ verify: driver.member.dataDir.verify, repair: () => driver.persistence.repair() })
     listen.reportParts.push(() =>
       scope.signal.aborted ? {} : { control: describeStore(running), peers: runtime.peers.list() },

@@ -40,6 +40,8 @@ export async function runControlMember({ values }: Invocation<typeof controlComm
     const port = await openPort()
     await serveReports(port, { name, role: 'control' }, runtime)
 
+    // `address` is where the other members reach this one. Without `--advertise`, prefer its entry in
+    // `--control-initial-cluster` to the address of the port.
     const candidate = {
       address: values.advertise === undefined ? (initialAddress ?? port.address) : port.address,
       listed: initialMembers.map(({ address }) => address),

@@ -48,6 +48,7 @@ export async function runFeedHost({ values, cluster }: Invocation<typeof feedCom
     const port = await openPort()
     await serveReports(port, { name: 'feed', role: 'feed', cluster, disk: values }, runtime)
 
+    // Open the log once it shows no damage, and keep verifying its files in the background (`scrub`).
     const monitor = new DamageMonitor(values.dataPath, port, runtime)
     const segments = await monitor.open(() => openSegmentedLog(sizes, { disk, random, checksum, clock, log }))
     scope.defer(() => segments.close())

@@ -56,6 +56,8 @@ export async function openPorts(
         .then((facts) => json(200, JSON.stringify(facts)))
     }
 
+  // Omit the reports' `consumers` on the public port, because they reveal which contracts and API keys
+  // callers use.
   const handlePublic = withStatusPages(() => runtime.collectReports().then(withoutConsumers))
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 

@@ -67,7 +67,8 @@ export function prepareJoin(
     )
     port.reportParts.push(() => describeGossip(member))
 
-    // Also dial the members that the previous run knew, and keep their addresses current for the next run.
+    // Record the members that the previous run knew as lost, so that gossip dials them too. Keep the cached
+    // addresses current for the next run.
     const { membership } = member
     for (const peer of peers ?? []) membership.noteLost(peer)
     member.watch(() => {

@@ -51,10 +51,11 @@ export function createMasterMember(
   join: Join,
   { clock, log, scope }: Runtime,
 ) {
-  // The link addresses of the replicas with the full state. The list is cached across restarts, and is
-  // replaced only when another such replica is found. After a restart of the whole cluster, a master may
-  // encounter a gap before any replica is up. It must then wait for them, because each would lose its synced
-  // state if the feed skipped the gap.
+  // The link addresses of the replicas with the full state, which supply the state that the node has pruned.
+  // The list is cached across restarts, and is replaced only when another such replica is found. After a
+  // restart of the whole cluster, a master may encounter a gap before any replica is up. It must then wait
+  // for their state and not skip the gap, because each replica would lose its synced state if the feed lacked
+  // the gap's changes.
   let serverLinks = join.cache.previous.stateServers ?? []
   const expectsMembers = options.join.length > 0 || join.cache.previous.peers !== undefined
   let joinedMs = clock.nowMs()
@@ -86,6 +87,9 @@ export function createMasterMember(
   const findFeedAddress = async (feed: string, member: Member): Promise<() => string> => {
     const { membership, links } = member
     const given = isWildcard(feed) ? withHost(feed, hostOf(membership.self)) : absolute(feed)
+
+    // Connect to the feed host to learn the address that it advertises. A URL names Kafka, which has no such
+    // host.
     const advertised = feed.includes('://') ? undefined : await links.connect(feed).catch(ignoreFault)
     if (advertised === undefined || advertised === given || isLocal(advertised)) return () => given
 

@@ -33,8 +33,9 @@ export const memberOptions = {
 } as const satisfies OptionTable
 
 /**
- * Applies `--set`, and returns one member's view of the gossip network. @throws Fault options/*, net/*,
- * member/*
+ * Applies `--set`, and returns one member's view of the gossip network.
+ *
+ * @throws Fault options/*, net/*, member/*
  */
 export async function inspectMembers(
   values: OptionValues<typeof memberOptions> & SecretSettings & TlsSettings,

@@ -133,6 +133,9 @@ export async function joinAsReplica(
     discovers &&
     !isOnDemand &&
     (await shouldDiscoverSnapshots({ ...configured, ...options }, { member, untilMs }, runtime))
+
+  // Let gossip choose the state servers if the replica stores state, may copy it from replicas, and has
+  // neither `--state-from` nor a genesis from which to build it.
   const findsState =
     discovers &&
     configured.serve !== 'index' &&
@@ -193,6 +196,9 @@ class ReplicaGossip {
     const configured = this.#configured
     const { discovers, isOnDemand, usesNode, findsState } = this.#plan
     const broadcast = createPeerBroadcaster(this.#runtime.scope)
+
+    // State sync runs if it has a source: state servers, a node, or a state dump that was imported into the
+    // data directory.
     const syncsState =
       !isOnDemand && (findsState || usesNode || configured.stateFrom.length > 0 || hasImported(configured))
 
@@ -283,6 +289,7 @@ class ReplicaGossip {
 
   /** Returns the synced fraction of the state, or undefined if the replica is not ready, has it all, or uses a snapshot. */
   #pendingProgress(): number | undefined {
+    // `baseProgress` is the download progress of the snapshot that the store is based on, if there is one.
     const status = this.#sharedStatus
     const needsState = status.isReady() && this.#syncedRatio < 1 && !status.baseProgress()
     return needsState ? this.#syncedRatio : undefined
@@ -300,6 +307,8 @@ class ReplicaGossip {
     if (!status.isReady() || this.#configured.serve === 'index' || hasWrongBase(status)) return false
     if (this.#syncedRatio === 1 || this.#hasWholeSnapshot()) return true
 
+    // With a genesis, the feed supplies the full state, unless the replica is on-demand or has started from a
+    // snapshot (`baseProgress`).
     const { options, isOnDemand } = this.#plan
     return options.genesisPath !== undefined && !isOnDemand && !status.baseProgress()
   }

@@ -50,6 +50,7 @@ export function followerOptions(values: MasterOptions & FeedSettings): FollowerO
     cluster: resolveCluster(values),
     generation: resolveGeneration(values),
     traceFormat: previousTraceFormat(values.dataPath, resolveGeneration(values)),
+    // Go on forwarding calls for a while if the master can no longer publish.
     outlivesPipeline: true,
     heartbeatMs: HEARTBEAT_MS,
     clientId: resolveClientId(values),

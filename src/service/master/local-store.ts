@@ -88,7 +88,9 @@ export function createLocalStoreHost(
     isMarkedDamaged: () => damageIn(options) !== undefined,
     hasSource: () => hasNamedSource || (syncsFromReplicas(options) && member.hasStateSource()),
     mayBeFilled: hasNamedSource || (syncsFromReplicas(options) && member.expectsMembers) || exists(),
+    // Each kind of writer must stop at its own share of `--min-free-disk`, its floor.
     spareBytes: (writer) => freeDiskBytes(path) - floorOf(writer, settings),
+    // Add the space that other copies of the state on this volume have claimed, but not yet written.
     requiredBytes: ({ genesisHash }) =>
       (1 + HEADROOM) * estimateStore(genesisHash).bytes + claimedBytes(path),
     start: ({ chainId }) =>
@@ -140,7 +142,11 @@ function startStore(
   const needsCopy = configured.genesisPath === undefined
   const filledShare = (): number =>
     needsCopy ? (meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0) : 1
-  /** Returns the progress of state sync, or undefined while the store needs no state from a replica. */
+  /**
+   * Returns the progress of state sync, or undefined while the store needs no state from a replica. It needs
+   * none before it has caught up with the feed, once it is full, or if its base state is a snapshot
+   * (`baseProgress`).
+   */
   const syncProgress = (): number | undefined => {
     const needsState = status.isReady() && filledShare() < 1 && !status.baseProgress()
     return needsState ? filledShare() : undefined
@@ -187,6 +193,7 @@ function startStore(
         rejoin: status.rejoinProgress(),
         problem: conditions.find((code) => OBSTACLES.test(code)),
         filled: filledShare(),
+        // Only changes of this sum matter. It rises with each feed record processed, and with each commit.
         progress: status.applied() + status.sequence(),
       }
     },

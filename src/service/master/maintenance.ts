@@ -74,7 +74,10 @@ function rejectionReason(response: Awaited<ReturnType<MaintenanceClient['post']>
     : response.reason
 }
 
-/** Runs the command and returns its exit code. Meanwhile, it warns if no other node is serving. */
+/**
+ * Runs the command and returns its exit code. Meanwhile, it warns if fewer other nodes are serving than the
+ * lease requires.
+ */
 export async function runCommand(
   [command, ...args]: readonly string[],
   lease: string,

@@ -137,6 +137,8 @@ export async function runMaster({
     const pending = createPendingSource(node.listenForPending(), { clock, random, metrics }, (task) =>
       scope.spawn('receive pending transactions', task),
     )
+
+    // With a cluster file, follow its changes to the options that apply without a restart.
     const source = cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins }
     const liveOptions = source
       ? await followOptions({ role: 'master', table: liveMasterOptions, given: values }, source, runtime)
@@ -156,6 +158,8 @@ export async function runMaster({
     )
 
     scope.spawn('run gossip member', (signal) => member.run(port, master.statusSource, signal))
+
+    // `heavy` is a second connection to the node, which keeps large responses from blocking other calls.
     if (heavy !== undefined) scope.spawn('fetch witnesses', (signal) => heavy.run(() => {}, signal))
     scope.spawn('follow the node', (signal) => master.run(signal))
 

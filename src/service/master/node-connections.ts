@@ -49,6 +49,9 @@ export function connectClient(
   // HTTP needs no such connection.
   const client = watchClient(connect(), clock)
   const heavy = isHttp ? undefined : connect()
+
+  // Give `eth_createAccessList` separate connections with a short timeout, because it never returns for some
+  // transactions.
   const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
   const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
   const engine = openEngineClient(values, { http, clock })

@@ -147,6 +147,8 @@ async function findMismatch(
   }
   if (accepts.includes(port.kind)) return undefined
 
+  // If a member's internal port (`link`) is expected and its HTTP port was given, suggest the internal port
+  // that the probe has disclosed.
   const hint = accepts.includes('link') && port.linkPort !== undefined ? ` (port ${port.linkPort})` : ''
   return {
     message: `${redactUrl(address)} is ${PORTS[port.kind].name}, ${text}${hint}`,

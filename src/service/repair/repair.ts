@@ -136,8 +136,9 @@ async function advanceRepair(path: string, options: RepairOptions, deps: RepairD
   const { status } = deps
   const copied = copiedShare(path, options, deps)
 
-  // Keep the damaged files until there is evidence of a source: the new store has opened, or has run out of
-  // disk space. Neither happens to an empty store without a source.
+  // Keep the damaged files until there is evidence of a source: the applier has opened its store and
+  // published a commit's `sequence` number, or has run out of disk space. Neither happens to an empty store
+  // without a source.
   const hasSource = copied > 0 && (status.sequence() > 0 || status.conditions().includes('store/disk-low'))
   // An archive is a store that keeps all state history. Keep its damaged files unless the feed is untrimmed,
   // because nothing else can restore that history. Discarding it is left to the operator.
@@ -151,8 +152,8 @@ async function advanceRepair(path: string, options: RepairOptions, deps: RepairD
 
 /**
  * Returns how far the store at `path` has been refilled by state sync, from 0 to 1. Returns 1 if there is
- * nothing to wait for: state sync does not fill this store, is not in use, or has been superseded by a
- * snapshot.
+ * nothing to wait for: the store holds neither the synced state nor an import of it, state sync has no data
+ * file, or a snapshot has become the base state instead (`baseProgress`).
  */
 function copiedShare(path: string, directory: Directory, { meter, status }: RepairDeps): number {
   const copy = syncedStatePath(directory)

@@ -33,6 +33,8 @@ export function distrustReplacement(
   store: Pick<Store, 'view'>,
   commit: (change: (writer: StoreWriter) => void) => unknown,
 ): void {
+  // Record the verdict that the base state is suspect, with one attempt at a repair, unless the store is
+  // distrusted already.
   if (stagesAwaitingTrie(path).length > 0 && withView(store, (view) => isTrusted(view.repairMarker())))
     commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: 1 }))
 }

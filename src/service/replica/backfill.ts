@@ -20,8 +20,10 @@ import { createBackfillThreads } from './backfill-threads.ts'
 const POLL_INTERVAL_MS = 1_000
 
 /**
- * Backfills older blocks from other replicas and from masters, in the background. Without `--block-history`, it
- * fetches only the blocks of gaps.
+ * Backfills older blocks from other replicas and from masters, in the background.
+ *
+ * Without `--block-history`, it only closes a hole in the store's blocks. A store that starts over at a newer
+ * block keeps its old blocks, up to `retainedTo`, and lacks those in between.
  */
 export function startBackfill(
   options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings & GenesisSettings,

@@ -81,8 +81,8 @@ export async function checkStore(values: OptionValues<typeof checkOptions>): Pro
       ),
   }
 
-  // Recompute the state root from wherever the store keeps its state: a snapshot, the database that state
-  // sync has filled, or its own tables.
+  // Recompute the state root from wherever the store keeps its state: a snapshot (which `baseMarker` names),
+  // the database that state sync has filled (`copy`), or its own tables.
   let result: CheckResult
   if (withView(store, (view) => view.baseMarker())) {
     const stateDeps = { kv, base: openLocalChunks(values), scratch: deps.scratch() }

@@ -10,8 +10,9 @@ import { Fault } from '#base/lib/fault.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 
 /**
- * The options that an on-demand replica always uses. They override the configured values, because a cluster
- * file shares those with the complete replicas.
+ * The options that an on-demand replica always uses: no trie, no snapshots, and a `horizon` that limits its
+ * state history by size. They override the configured values, because a cluster file shares those with the
+ * complete replicas.
  */
 export const ON_DEMAND_OPTIONS = {
   isOnDemand: true,

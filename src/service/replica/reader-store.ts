@@ -27,6 +27,7 @@ export function storeOpener(
   { hasBase }: { readonly hasBase: boolean },
   scope: Scope,
 ): () => ReturnType<typeof openStore> {
+  // Open the other sources of base state: the database that state sync fills, and the chunks of a snapshot.
   const copy = openSyncedStateReader(options, scope)
   const chunks = openChunkReader(options, scope)
 
@@ -35,6 +36,9 @@ export function storeOpener(
     scope.defer(() => kv.close())
 
     const base = hasBase ? openBaseReader(options, scope.defer) : undefined
+
+    // A cache size of 0 also turns off this thread's cache of storage slots, which otherwise has its default
+    // size.
     const cachedSlotsMax = options.cacheBytes === 0 ? 0 : undefined
     return openStore(kv, { compress: createZstd(), copy, chunks, base, cachedSlotsMax })
   }

@@ -90,6 +90,8 @@ export async function startReplicaThreads(
   const computeDeps = slotDeps(Number.POSITIVE_INFINITY)
 
   const { replica, sharedStatus } = options
+  // Each RPC thread is one *stream* of the link to a gateway. There is only one unless threads can share the
+  // public port.
   const streams = options.port.canShare ? rpcThreads(replica) : 1
   exportSaturation('replica', { rpc: streams, compute: computeThreads(replica) }, { clock, meter, scope })
 

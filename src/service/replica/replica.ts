@@ -127,7 +127,8 @@ export async function runReplica({
         'the feed starts at genesis, so --state on-demand has no effect with --datadir: keeping the full state',
       )
 
-    // Prepare the data directory before any thread opens it.
+    // Prepare the data directory before any thread opens it. Lock the directory of snapshot chunks if the
+    // replica uses snapshots or has done so before, and set damaged stores aside.
     const needsChunks =
       replica.snapshots.length > 0 || replica.found?.snapshots || replica.basePath || usesSnapshots(replica)
     if (needsChunks) lockLocalChunks(replica, scope)
@@ -145,6 +146,8 @@ export async function runReplica({
     const usesPeers = !replica.trie && replica.computeThreads !== 0
     if (missingState !== undefined && usesPeers) watchStatePeers(missingState.setPeers)
 
+    // Start the threads. The `Confirmer` obtains from the masters the node's confirmations that they need to
+    // serve portable calls.
     const threads = await startReplicaThreads(
       {
         replica,

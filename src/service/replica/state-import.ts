@@ -110,6 +110,8 @@ function openReplicaStore({ dataPath }: Values, scope: Scope): Store {
 /** Returns the share of the state that the replica has, from 0 to 1. */
 function loadedShare(store: Store): number {
   return withView(store, (storeView) => {
+    // The state is complete if the store has always had all of it, or reads the rest from a snapshot
+    // (`baseMarker`). Otherwise state sync loads it in the order of hashed keys, and has reached `next`.
     if (!storeView.hasPartialState || storeView.baseMarker() !== undefined) return 1
     const marker = storeView.stateSyncMarker()
     return marker === undefined ? 0 : fractionBelow(marker.next)
@@ -221,7 +223,10 @@ async function verify(
   syncDirectory(paths.root)
 }
 
-/** Finds the block whose state root matches the dump, waits until that block is finalized, and returns its header. */
+/**
+ * Finds the block whose state root matches the dump, waits until that block is finalized, and returns its
+ * header. If finality is far behind, a block deep below the head counts as finalized too (`settledNumber`).
+ */
 async function waitUntilFinalized(store: Store, state: StateRoot, values: Values): Promise<Header> {
   const untilMs = performance.now() + values.waitMs
   let header = findDumpBlock(store, state)
@@ -267,8 +272,8 @@ async function waitUntilLoaded(store: Store, values: Values): Promise<void> {
       )
 
     // If the dump is gone but the state is incomplete, the replica has discarded the dump. Do not conclude
-    // that while `catchingUpTo` is set. The applier is then in a commit of several transactions, during which
-    // the store reports none of the loaded state.
+    // that while the applier is moving the store to another block in several transactions (`catchingUpTo`),
+    // because the store reports none of the loaded state meanwhile.
     const wasDiscarded =
       !hasDump && withView(store, (view) => view.catchingUpTo === undefined && loadedShare(store) < 1)
     if (wasDiscarded)

@@ -112,8 +112,8 @@ export function openSyncedState(
 }
 
 /**
- * Opens the synced state read-only, even if state sync is no longer enabled. In a replica, call it after the
- * state sync thread has started.
+ * Opens the synced state read-only, even if state sync is no longer enabled. In a replica, the state sync
+ * thread, which writes this database, must open it first.
  *
  * @returns undefined if the database does not exist
  */

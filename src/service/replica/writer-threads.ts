@@ -30,7 +30,8 @@ export function spawnWriterThreads(
   }
 
   // The state sync thread is needed to download state, to fetch old blocks, or to serve old blocks to other
-  // replicas.
+  // replicas. A replica serves them if it finds members by gossip (`found`), did not start from a genesis
+  // file, and is not a master's local store.
   const servesBlocks =
     options.found !== undefined && options.genesisPath === undefined && !options.isLocalStore
   const needsStateSyncThread = downloadsState(options) || wantsBackfill(options) || servesBlocks
@@ -56,8 +57,8 @@ export function downloadsState(options: ApplierThreadData['options']): boolean {
 }
 
 /**
- * Checks whether the replica gets the full state through state sync: from a node, another replica, or a dump
- * that `drover state import` has read.
+ * Checks whether the replica gets the full state through state sync: from a node, from another replica, which
+ * gossip may discover (`found.state`), or from a dump that `drover state import` has read.
  */
 function syncsState(options: ApplierThreadData['options']): boolean {
   if (options.isOnDemand) return false

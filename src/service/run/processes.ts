@@ -72,7 +72,10 @@ export class Processes {
   #changing: Promise<unknown> = Promise.resolve()
   #isClosed = false
 
-  /** The variable with the accepted text of the cluster file. A child gets its current value at each start. */
+  /**
+   * The environment variable with the last valid text of the cluster file. A child gets its value at each
+   * start.
+   */
   readonly #variables: Record<string, string> = {}
   readonly #timer = setInterval(() => this.#watchJobs(), WATCH_JOBS_EVERY_MS).unref()
 
@@ -194,6 +197,7 @@ export class Processes {
       ...args,
     ]
 
+    // If a credential file that the process reads has become invalid, pass its last valid text in a variable.
     const isRead = (path: string): boolean => Object.values(process.options).some(({ text }) => text === path)
     const withheld = Object.fromEntries(withheldVariables?.(process).map((one) => [one, undefined]) ?? [])
     const child = superviseChild(name, [MAIN, ...argv], {

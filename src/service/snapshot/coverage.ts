@@ -9,7 +9,10 @@ import { isChecked, lastCheckMs, type Manifest } from '#store/chunks/manifest.ts
 import { formatDuration } from './progress.ts'
 import { shortId } from './task.ts'
 
-/** Describes what was read back when a snapshot was created. */
+/**
+ * Describes what was read back when a snapshot was created: all of its state (`isChecked`), or only what it
+ * adds to an earlier snapshot.
+ */
 export function describeVerified(snapshot: Manifest, nowMs: number): string {
   if (isChecked(snapshot)) return 'its whole state and its new blocks were read back, and match their roots'
 

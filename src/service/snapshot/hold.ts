@@ -52,7 +52,8 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
   }
 
   scope.spawn('renew the hold', async (signal) => {
-    // Ignore a failed renewal. If the hold expires as a result, the snapshot detects that later.
+    // Ignore a failed renewal: `collectFault` puts its Fault into a list that is discarded. If the hold
+    // expires as a result, the snapshot detects that later.
     for (;;) await sleep(RENEW_INTERVAL_MS, undefined, { signal }).then(() => collectFault([], write()))
   })
   scope.defer(() => rmSync(file, { force: true }))
@@ -101,6 +102,7 @@ export function watchHolds(
       hold.bytesMax = 0
     }
 
+    // Protect the requested block from pruning, but only in the first phase and within the size limit.
     sharedStatus.setPinnedFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)
   }
 

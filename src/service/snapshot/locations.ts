@@ -203,7 +203,9 @@ export function lockLocalChunks(
     if (!existsSync(join(path, OWNER_MARKER))) replaceFile(join(path, OWNER_MARKER), '')
     scope.defer(lockDirectory(path, { code: 'store/locked', what: 'snapshot' }))
 
-    // Link the whole volume if it is writable, and otherwise each of its objects.
+    // Make the volume's snapshot appear in the local directory. A writable volume replaces that directory
+    // through one link. For a read-only one, each object gets its own link, which the replica can replace or
+    // delete.
     if (path === volume) linkDirectory(volume, local)
     else linkObjects(volume, local)
   } catch (cause) {

@@ -48,8 +48,8 @@ export async function restoreMaster(
   const disk = createDisk(options.dataPath, floorOf('metadata'))
   const repository = await openRepository({ ...options, failsFast: true }, scope.signal)
 
-  // Find the master's saved checkpoint. If it is of this feed, use the newest of the saved ones whose last
-  // record the feed still has, because a feed can lose its tail.
+  // Find the master's newest saved checkpoint. A feed can lose its newest records, so if the checkpoint is of
+  // this feed, go back to the newest saved one whose last record the feed still has.
   const newest = await readCheckpoint(disk)
   const isOfThisFeed = newest?.identity === (await feed.identity())
   const saved = newest && isOfThisFeed ? await commonCheckpoint(newest, { folder: disk, feed }) : newest

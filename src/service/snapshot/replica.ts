@@ -102,7 +102,8 @@ export function startSnapshotSync(
   })
 
   return async (feed) => {
-    // Never restore into a store that readers may already have opened.
+    // Never restore into a store that readers may already have opened. They open it once the applier has
+    // published a commit's sequence number.
     if (sharedStatus.sequence() > 0) return
     if (options.horizon.kind === 'all') {
       log.info(
@@ -124,6 +125,9 @@ export function startSnapshotSync(
       position: withView(store, ({ position }) => position),
     }
     const restore = createRestorer(options, { kv, repository, compress, log }, scope)
+
+    // If no option asks for a snapshot, the replica starts even if none can be read. Snapshots that are
+    // already on the volume at `basePath` are preferred to newer ones.
     const isOptional = defaultsToGossip(options, deps.found)
     const local = options.basePath === undefined ? undefined : base
     await restoreIfNeeded(
@@ -208,6 +212,8 @@ export function startChunkService(
       const store = deps.openStore()
       if (!store.hasPartialState()) return
 
+      // Unless `--snapshots` is set, keep a completed state sync instead of replacing it with a snapshot
+      // (`keepsCopy`).
       await runChunkFetcher(
         { keepsCopy: options.snapshots.length === 0 },
         { store, base, repository, wanted, sharedStatus, onStalled, clock, log },
@@ -215,5 +221,6 @@ export function startChunkService(
       )
     })
 
+  // Withhold the chunks from peers if the trie that was built from them does not match the state root.
   return objectReadHandlers(base.first, files, { clock, isWithheld: () => hasWrongBase(sharedStatus) })
 }

@@ -85,7 +85,8 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
 
   // Rely on the newest snapshot that has had a full check. Later snapshots may yet fail their check, and the
-  // cluster would then have to recover from this one.
+  // cluster would then have to recover from this one. If none has had it, take the newest, which is verified
+  // below.
   const usable = await usableSnapshots((await repository.list()).found, feed)
   const [newest] = usable
   const checked = usable.find(isChecked) ?? newest
@@ -136,6 +137,8 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   })
   const { reason, position: before } = needs.reduce((a, b) => (b.position < a.position ? b : a))
 
+  // Before trimming, confirm that this process still holds the repository's lock, and that none of the
+  // snapshot's files has been deleted.
   const previous = await feed.bounds()
   const { first } = await lock.confirm(
     () => blobsOf(checked),

@@ -70,6 +70,8 @@ export class BaseLayers implements BaseReader {
     this.#chunks = snapshot && chunks?.(snapshot.id)
     this.#copy = snapshot ? undefined : copy?.read()
 
+    // Use the synced state only if it belongs to the store's chain, and no repair has discarded it. Downloads
+    // are numbered, and a repair discards those below `copyNumberMin`.
     const marker = this.#copy && readSyncMarker(this.#copy)
     const isNotDiscarded = marker !== undefined && marker.copyNumber >= this.#repair.copyNumberMin
     this.syncMarker = isNotDiscarded && isValidFor(marker, chain) ? marker : undefined
@@ -114,6 +116,8 @@ export class BaseLayers implements BaseReader {
    */
   range(from: Uint8Array, entriesMax: number): Range | undefined {
     const pagesMax = Math.ceil(entriesMax / PAGE_ENTRIES)
+
+    // The synced state is complete once the next key to download is the end of the key space.
     if (this.#copy && this.syncMarker && isEnd(this.syncMarker.next))
       return decodeRange(readPacks(this.#copy, this.syncMarker, { from, packsMax: pagesMax }), from)
 

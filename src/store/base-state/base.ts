@@ -25,6 +25,7 @@ import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 const FORMAT = 1
 /** The key of the `meta` row that holds the store's name: its format and start block (`nameOf`). */
 const NAME_KEY = utf8('name')
+/** The row of an account that does not exist. */
 const ABSENT = new Uint8Array(0)
 const CACHED_TABLES = ['accounts', 'storage', 'code'] as const
 /** The number of rows to evict in one transaction. */
@@ -167,6 +168,7 @@ function insertValue(tx: WriteTx, one: FetchedValue): void {
   }
 }
 
+/** Creates a reader on `tx`. An account's key is a single hash, and a slot's key is longer. */
 function bind(tx: ReadTx): BaseReader {
   return {
     value: (key) => tx.get(key.length === HASH_BYTES ? 'accounts' : 'storage', key),

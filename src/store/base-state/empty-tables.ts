@@ -21,6 +21,7 @@ export function emptyTables(
 
 /**
  * Removes all rows of `meta` except `keep`. It does so one by one, which is cheap because the table is small.
+ * `reserve` permits the write even if the disk is below `--min-free-disk`.
  */
 function emptyMeta(kv: KeyValue, keep: Uint8Array): void {
   kv.write((tx) => {

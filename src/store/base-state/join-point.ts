@@ -76,6 +76,8 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
 
   const unfinalizedBlocks = head.number - finality.finalized.number
   const hashCount = Math.min(Math.max(HASHES_BELOW_MIN, unfinalizedBlocks), HASHES_BELOW_MAX)
+
+  // Include the forks that masters have reported, if any. `machine` is the encoded state of fork choice.
   const forks = getParts(tx, 'meta', FORKS_KEY)
   const joined = { position, machine, finality, side, ...(forks && { forks }) }
   return { identity, header, hashesBelow: readHashesBelow(tx, head.number, hashCount), joined }
@@ -85,6 +87,7 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
 function readSideRows(tx: ReadTx): Row[] | undefined {
   const side: Row[] = []
   for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
+    // Skip the copies of reorged blocks that this store keeps for subscribers. Fork choice does not need them.
     if (isRemovedBlockRow(row.key)) continue
 
     side.push({ key: row.key.slice(), value: row.value.slice() })

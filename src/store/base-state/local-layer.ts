@@ -63,7 +63,8 @@ export function readLocalRows(
     .sort(compareBytes)
     .filter((key, i, all) => i === 0 || compareBytes(key, all[i - 1] as Uint8Array) !== 0)
 
-  // Read the values at the position's block, and skip the keys that only a later block has added.
+  // Read the values at the position's block, and skip the keys that only a later block has added. For a
+  // marker, `clearedAt` is the first block that cleared the account's storage.
   const valueOf = (key: Uint8Array): Uint8Array | undefined => {
     if (key[0] !== Tag.cleared) return localValue(tx, position, key)
     return (clearedAt(tx, position, accountIn(key)) as number) <= position.number ? EMPTY : undefined

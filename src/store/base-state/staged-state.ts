@@ -6,8 +6,9 @@
  *
  * It is built in short transactions, and resumes after any of them:
  * 1. Ranges are appended, each with the block at which it was read. A reorg removes those of the dropped blocks.
- * 2. The store's own rows at one block are copied to an overlay (local-layer.ts). They cover every key that differs
- *    between the blocks of the ranges and that block.
+ * 2. The store's own rows at one block, which are the values that the feed has written, are copied to an
+ *    *overlay* (local-layer.ts). They cover every key that differs between the blocks of the ranges and that
+ *    block.
  * 3. Ranges and overlay are hashed together, and the result is compared with that block's state root.
  * 4. The state syncer moves the verified entries to the synced state, which reuses their disk pages.
  *
@@ -96,7 +97,10 @@ export function stageRange(kv: KeyValue, { from, to, entries }: Range, block: Bl
   })
 }
 
-/** Removes the last range. Any check must have been cancelled. */
+/**
+ * Removes the last range. Any check must have been cancelled. Like the other removals here, it passes
+ * `reserve`, which allows a write while the disk is below `--min-free-disk`.
+ */
 export function unstageRange(kv: KeyValue): void {
   kv.write((tx) => {
     const from = tx.seekBefore(RANGES, END_KEY)?.key.slice()

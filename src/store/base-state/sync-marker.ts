@@ -35,6 +35,7 @@ export interface StateSyncMarker {
 
 /** The canonical chain of a store, from its start block to its head. */
 export interface StoreChain {
+  /** The oldest stored block if older ones have been pruned, and otherwise 0. */
   readonly prunedBelow: number
   first(): BlockRef
   isInGap(number: number): boolean

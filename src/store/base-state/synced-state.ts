@@ -36,7 +36,12 @@ export const PACKS = 'storage'
 const ABSENT = new Uint8Array(0)
 const packKey = new Uint8Array(4)
 
-/** Drops all rows and writes the initial sync marker for a store whose start block is `since`. */
+/**
+ * Drops all rows and writes the initial sync marker for a store whose start block is `since`.
+ *
+ * @param copyNumber counts the downloads of the state, so that a copy which was discarded as wrong is not
+ * used again
+ */
 export function resetSyncedState(kv: KeyValue, since: BlockRef, copyNumber = 0): StateSyncMarker {
   // Remove the marker first. Otherwise the emptied tables would report every key as absent.
   kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY), 'reserve')

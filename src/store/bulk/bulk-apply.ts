@@ -122,7 +122,8 @@ export class BulkRun implements BulkApply {
     assert(parent === this.#last.hash, 'each added block must extend the previous one')
     assert(this.#proven === undefined, 'no block may be added after the state root was verified')
 
-    // Before the first block, merge the diff layers into the tables, because the run writes to the tables directly.
+    // Before the first block, merge the diff layers (the recent blocks' changes that the state tables do not
+    // have yet), because the run writes to those tables directly.
     if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)
 
     // Write the collected changes now if this block's delta might not fit beside them.
@@ -148,10 +149,16 @@ export class BulkRun implements BulkApply {
 
   isFull(): boolean {
     const changeCount = this.#changeCount()
+    // With a verified trie, end the run early enough for `verifyRoot` to hold the new trie rows in memory.
     const changesMax = this.#trie().kind === 'verified' ? STAGED_CHANGES_MAX : CHANGES_MAX / 2
     return changeCount > changesMax || this.#accounts.bytes() + this.#slots.bytes() > this.#options.bytesMax
   }
 
+  /**
+   * Computes the new state root in memory, and returns false if it is wrong or a deleted account still has
+   * storage (an *orphan*). Returns true without a check if there is no verified trie, if the check is left to
+   * `finish`, or if it has already been made.
+   */
   verifyRoot(): boolean {
     if (this.#trie().kind !== 'verified' || this.#checksLate || this.#proven !== undefined) return true
 
@@ -259,13 +266,17 @@ export class BulkRun implements BulkApply {
       verifyStateRoot(reading(this.#kv, stateRootOf), this.#last, this.#lastRoot)
   }
 
-  /** Prunes unused preimages of slot keys, with an effort in proportion to the slots that the run has deleted. */
+  /**
+   * Prunes unused *preimages*, the unhashed slot keys that are stored for hashed ones. The effort is in
+   * proportion to the slots that the run has deleted.
+   */
   #prunePreimages(): void {
     const noHistory = { number: this.#last.number, head: this.#last.number, widening: NOT_WIDENED }
     for (let left = VISITS_PER_DELETION * this.#deletedSlots; left > 0; left -= ROWS_MAX)
       this.#kv.write((tx) => prunePreimages(tx, noHistory, Math.min(left, ROWS_MAX)))
   }
 
+  /** Reads the trie's status. It is `verified` once the trie is built and has matched a block's state root. */
   #trie(): StoredTrie {
     return reading(this.#kv, (tx) => readTrie(tx, readStatus(tx)))
   }
@@ -275,7 +286,8 @@ type StateValues = Record<'accounts' | 'slots', Iterable<LatestValue>>
 
 /**
  * Removes the blocks that an unfinished run left above the head, newest first so that an interruption leaves
- * no gap.
+ * no hole. Does nothing if the run has left its marker, because only another run can continue from that
+ * state.
  */
 export function dropAboveHead(kv: KeyValue, compress: Compressor): void {
   const { heads, catchingUpTo } = reading(kv, readStatus)
@@ -322,6 +334,7 @@ function moveHead(
   return status.sequence
 }
 
+/** Strips the unhashed slot key that a slot's row may carry beside its value. */
 function withoutPreimage({ key, value }: Row): Row {
   return { key, value: splitPreimage(value).value }
 }

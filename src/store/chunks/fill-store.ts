@@ -81,7 +81,8 @@ export async function fillFromSnapshot(
   }
 
   // Write the status. If the blocks do not reach back to the cluster's first block, the missing ones count as
-  // pruned.
+  // pruned. A status gives its oldest block as `chainFrom - olderBlocks`, so pruned blocks make `olderBlocks`
+  // negative. None of the imported blocks is in the log index yet (`indexed`).
   kv.write((tx) => {
     const isPruned = chainFrom > 0 && readHeader(tx, chainFrom)?.hash !== point.identity.genesisHash
     if (isPruned) putPrunedHashes(tx, point, chainFrom)
@@ -94,7 +95,8 @@ export async function fillFromSnapshot(
   if (trie && trieRows) await putTrieRows(kv, trieRows)
   if (trie) buildFullTrie(kv)
 
-  // Write the identity last, which marks the store as initialised.
+  // Write the identity last, which marks the store as initialised. With pruned blocks, also raise the schema
+  // version, because an older release would report those blocks as absent.
   kv.write((tx) => {
     putIdentity(tx, point.identity)
     if (readStatus(tx).hasPrunedBlocks) upgradeSchema(tx)

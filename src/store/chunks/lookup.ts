@@ -3,8 +3,10 @@
  * against its checksum before use.
  *
  * A snapshot's state consists of *layers*: a full state, followed by the changes of later snapshots. Each
- * layer is a sorted list of chunks, and the newest layer that has a key wins. Within a chunk, a root page
- * points to index pages, which point to the data pages with the rows.
+ * layer is a sorted list of chunks (a `Run`), and the newest layer that has a key wins. The snapshot's
+ * *manifest* lists the layers. Within a chunk, a root page points to index pages, which point to the data
+ * pages with the rows. A pointer's key is at least as large as every key in its page, and smaller than all
+ * later keys.
  */
 import { compareBytes, concatBytes, equalBytes, fromHex, shortLived } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
@@ -114,6 +116,7 @@ export function createLookup(layers: readonly Run[], deps: LookupDeps): ChunkRea
       if (pointer === undefined) return MISSING
     }
 
+    // Skip reading the data page if the Bloom filter in its pointer rules the key out.
     if (!mayContain(pointer, key)) return undefined
     const page = readPage(open.name, pointer, deps)
     return page === undefined ? MISSING : findInPage(page, key, 'exact')

@@ -30,7 +30,8 @@ export interface SweepOptions {
 
 /**
  * Makes a snapshot the store's base state and restarts the sweep at `next`. Its block must be finalized and
- * canonical.
+ * canonical. It must not be older than the marker's `sweptAt`, or it could lack changes whose rows an earlier
+ * sweep has deleted.
  */
 export function setBaseSnapshot(
   tx: WriteTx,
@@ -41,6 +42,8 @@ export function setBaseSnapshot(
     block.number >= (readBaseMarker(tx)?.sweptAt ?? 0),
     'a new base snapshot must not be older than the swept rows',
   )
+
+  // If the old base was found to be wrong, record that it has been replaced.
   trustNewBase(tx)
   putBaseMarker(tx, { id, block, sweptAt: block.number, next })
 }
@@ -61,6 +64,9 @@ export function sweep(
 
   const read = chunks(marker.id)
   const diffLayers = cache.at(tx, status)
+
+  // Treat the blocks up to `historyFrom`, the start of the state history, as finalized too, because they
+  // cannot be undone.
   const finalized = statePosition(Math.max(status.heads.finalized.number, status.historyFrom), status, {
     diffLayers,
     hasPartialState: true,

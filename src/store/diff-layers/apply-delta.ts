@@ -54,6 +54,9 @@ export function applyDelta(
   const listed = delta.accounts.count + delta.slots.count + wiped.length
   enforceLimits(tx, status, context, Math.min(listed, context.policy.changesMax))
 
+  // Write the layer. It records `undone`, the count of undone blocks, because a reorg reuses block numbers.
+  // A partial-state store also marks each cleared account, which hides that account's slots in the base
+  // state. `lastClearedAt` is 0 as long as no account has such a mark.
   const layer = { number: head.number, undone: status.diffLayers.undone }
   const count = writeChanges(tx, layer, delta, {
     previous: hasPartialState ? before : undefined,
@@ -157,10 +160,10 @@ function addSlots({ slots, preimages }: Delta, { previous, wiped, isHidden }: De
       continue
     }
 
-    // If an earlier block has cleared the account, record the placeholder `NO_ROW` instead of a previous
-    // zero. A zero would also apply to the blocks before the clearing, where the slot has its value from the
-    // base state. The placeholder is safe even if the slot does have a row, because reads and merges prefer
-    // the row.
+    // If an earlier block has cleared the account, record `NO_ROW` instead of a previous zero. This
+    // placeholder means that the store had no row for the slot. History would apply a plain zero to the
+    // blocks before the clearing too, where the slot has its value from the base state. The placeholder is
+    // safe even if the slot does have a row, because reads and merges prefer the row.
     const before = slotRow({ values: previous.slotValues }, i)
     add(tagged, after, before.length === 0 && isHidden(tagged) ? NO_ROW : before)
   }

@@ -12,7 +12,7 @@ import { hashOfKey, DiffLayer } from './diff-layer.ts'
 
 const SLOT_TAG = Uint8Array.of(Tag.slot)
 
-/** The diff layers of a view, from the oldest up to the head. */
+/** The diff layers of a *view*, a consistent read of the store, from the oldest layer up to the head. */
 export type DiffLayers = readonly DiffLayer[]
 
 /** Caches the diff layers that this thread has loaded. */
@@ -31,6 +31,9 @@ export class DiffLayerCache {
   at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): DiffLayers {
     const { blocks, undone } = status.diffLayers
     const known = this.#blocks
+
+    // The layers begin after the last merged block. `offset` is the position of that first layer in the
+    // cache.
     const first = mergedTo(status) + 1
     const offset = first - (known[0]?.number ?? first)
     const isSameChain = undone === this.#undone

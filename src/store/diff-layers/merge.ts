@@ -33,7 +33,8 @@ export interface MergeContext {
 /**
  * Reports whether an idle writer should run a merge step. It should if a merge is in progress, or if the
  * oldest run has a whole run of newer blocks above it. It also should once the layers hold three quarters of
- * `changesMax`, so that applying a new block rarely has to merge, even if blocks are large.
+ * `changesMax`, the number of changes at which applying a new block has to merge first. That is then rare,
+ * even if blocks are large.
  */
 export function shouldMerge(status: Readonly<Status>, { runBlocks, changesMax }: MergePolicy): boolean {
   const { merge, changes } = status.diffLayers
@@ -63,7 +64,8 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
   addToRun(tx, STATE_HISTORY, newestRun(to), history.all)
 
   // Prune the preimages (unhashed keys) of deleted slots only once some history has been pruned, because a
-  // store with the whole history needs all of them.
+  // store with the whole history needs all of them. The state history begins at `historyFrom`, and the store
+  // itself began at `chainFrom`.
   if (historyFrom > chainFrom)
     prunePreimages(tx, { number: historyFrom, head: to, widening }, VISITS_PER_DELETION * deletedSlots)
 
@@ -91,6 +93,7 @@ function applyChanges(
 
   for (let i = 0, change = changes[0]; change !== undefined; ) {
     // Start from the key's row or, if it has none, from the previous value that its first change recorded.
+    // The key's first byte is a tag that selects its table.
     const tagged = change.key
     let value = tx.get(tableOf(tagged), tagged.subarray(1)) ?? change.block.before(change.index)
 
@@ -131,7 +134,8 @@ export function enforceLimits(tx: WriteTx, status: Status, context: MergeContext
   const isFull = ({ diffLayers }: Status): boolean =>
     diffLayers.blocks >= blocksMax || diffLayers.changes + changes > changesMax
 
-  // Merge only a fraction of a run, so that no single block is delayed by the merge of a whole run.
+  // Merge at most twice as many changes as the new block adds, or the layers' changes divided by `runBlocks`
+  // if that is more. That way no single block is delayed by the merge of a whole run.
   let left = Math.max(1, 2 * changes, status.diffLayers.changes / runBlocks)
   while (left > 0 && isFull(status)) left -= mergeStep(tx, status, context, left)
 }
@@ -142,8 +146,8 @@ export function mergeAll(tx: WriteTx, status: Status, context: MergeContext): vo
 }
 
 /**
- * Implements `Store.flushDiffLayers`. No read result changes, so the transactions do not advance the commit
- * sequence.
+ * Merges all diff layers, with one transaction for each step. No read result changes, so the transactions do
+ * not advance the commit sequence, the counter by which readers detect that their view is outdated.
  */
 export function flushDiffLayers(kv: KeyValue, context: MergeContext): void {
   while (reading(kv, readStatus).diffLayers.blocks > 0)

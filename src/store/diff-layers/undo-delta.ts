@@ -42,8 +42,9 @@ export function undoDelta(
 ): { readonly delta: Delta; readonly before?: ValuesBefore } {
   const { number } = status.heads.head
 
-  // Revert the state. If the head is partly merged, complete the merge first, so that its history is
-  // complete.
+  // Revert the state. If a merge of layers into the tables is in progress and includes the head, complete it
+  // first, so that the head's history is complete. Count the undo, because another block may reuse the
+  // number.
   if (status.diffLayers.merge?.to === number) mergeAll(tx, status, context)
   const restored =
     status.diffLayers.blocks > 0 ? dropDiffLayer(tx, status, context) : restore(tx, number, context)
@@ -96,7 +97,8 @@ function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: 
 
   if (hasPartialState) {
     // A store that started without a state may know a key's previous value only from this layer. Write those
-    // values to the tables, so that they need not be fetched later. Skip the keys that an older layer has.
+    // values to the tables, so that they need not be fetched later. Skip the keys that an older layer has,
+    // and the placeholder for a slot that had no row (`isNoRow`), which is not a real value.
     const older = cache.at(tx, status).slice(0, -1)
     for (const { tagged, before } of restored)
       if (valueBeforeLayers(older, tagged) === undefined && !isNoRow(tagged, before))
@@ -109,14 +111,16 @@ function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: 
 
 /** Undoes a merged block by restoring the state tables from history, and returns its changes. */
 function restore(tx: WriteTx, number: number, context: MergeContext): Restored[] {
-  // The entries are still in the segment of history to which the merge wrote them. Only the history of
-  // finalized blocks is compacted into other segments, and those blocks are never undone.
+  // History is stored in sorted *segments*, and a merge writes to the newest. The block's entries are still
+  // there, because only the history of finalized blocks is moved to other segments, and those are never
+  // undone.
   const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
 
   return entries.map((entry) => {
     const tagged = entry.subarray(0, taggedBytes(entry, 0))
     const before = valueOf(entry)
     const after = tx.get(tableOf(tagged), tagged.subarray(1))?.slice() ?? ABSENT
+    // History has a placeholder instead of a value if the slot had no row before the block.
     if (isNoRow(tagged, before)) tx.remove('storage', tagged.subarray(1))
     else putLatest(tx, tagged, before, context)
     return { tagged, before, after }

@@ -20,6 +20,7 @@ const BLOCK_ROWS = 8
 
 export interface BlockPruningContext {
   readonly compress: Compressor
+  /** True if the store began at a start block, without that block's state. */
   readonly hasPartialState: boolean
   /**
    * Returns the newest block at which state sync has read a part of its copy of the state, if there is a
@@ -53,7 +54,10 @@ export function pruneBlocks(
   }
   if (below === 0) return
 
-  // Record the new oldest block.
+  // Record the new oldest block, `below`. The status stores it as a distance (`olderBlocks`) below
+  // `chainFrom`, the first block that was stored in full. `indexed`, the last block in the log index, must
+  // not lag behind the pruned blocks. The first pruning also raises the schema's version, because an older
+  // release would report pruned blocks as absent.
   if (!status.hasPrunedBlocks) upgradeSchema(tx)
   status.hasPrunedBlocks = true
   status.olderBlocks = Math.min(status.olderBlocks, status.chainFrom - below)
@@ -61,7 +65,8 @@ export function pruneBlocks(
   trimRetained(tx, below)
 
   // Prune old hashes. Keep the newest, which BLOCKHASH and fork choice read. Also keep those of the store's
-  // start block and of `syncedAt`, against which the base state is validated.
+  // start block and of `syncedAt`, against which the base state is validated. A store with partial state has
+  // full blocks only from its start block's child on.
   const startBlock = hasPartialState ? status.chainFrom - 1 : status.chainFrom
   pruneHashes(tx, below - HASHES_BELOW_MIN, [startBlock, syncedAt()])
 }

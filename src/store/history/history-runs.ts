@@ -37,6 +37,9 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
   },
   pack(tx, run, entries) {
     const rows = inRows(entries)
+
+    // Write every second row first, because LMDB leaves its pages half empty if full rows arrive in ascending
+    // order.
     for (const i of fillingOrder(rows.length)) {
       const row = rows[i] as Uint8Array[]
       const last = row.at(-1) as Uint8Array

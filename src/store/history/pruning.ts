@@ -12,7 +12,10 @@ import { keyedPositions } from '#store/trie/block-trie.ts'
 
 type Seeks = Pick<ReadTx, 'seek'>
 
-/** Deletes about `rowsMax` rows of the blocks up to `historyFrom`. Returns true when none is left to delete. */
+/**
+ * Deletes about `rowsMax` rows of the blocks up to `historyFrom`, the oldest block whose state must stay
+ * readable. Returns true when none is left to delete.
+ */
 export function prune(tx: WriteTx, status: Readonly<Status>, rowsMax: number): boolean {
   let rows = 0
   for (const [table, oldestKey] of oldRows(tx, status))
@@ -49,7 +52,8 @@ function oldestList(tx: Seeks, table: 'changes' | 'trieChanges', to: number): Ui
 
 /**
  * Removes the `trieHistory` rows that belong to one `trieChanges` row, and returns their number. There are
- * some only if compaction has moved that row's previous trie nodes there.
+ * some only if the compaction of old history has moved that row's previous trie nodes there. `widening` is
+ * the progress of that compaction.
  */
 function removeKeyed(tx: WriteTx, key: Uint8Array, { widening }: Readonly<Status>): number {
   const positions = keyedPositions(tx.get('trieChanges', key) as Uint8Array)

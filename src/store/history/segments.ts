@@ -201,6 +201,7 @@ function otherLevels(level: number): number[] {
 
 /**
  * Returns the block below which trie history must be keyed (see `Widening.keyed`) before rows can be moved.
+ * That is the end of the level 1 segment that is being filled or, if none is, the start of the next one.
  */
 export function keyedTo(widening: Widening): number {
   return widening.moving === 1 ? nextOf(1, widening) + blocksOf(1) : nextOf(1, widening)

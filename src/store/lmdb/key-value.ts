@@ -170,6 +170,8 @@ function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: nu
   if (existsSync(lockFile(path))) accessSync(lockFile(path), constants.W_OK)
   checkFormat(path, file)
 
+  // A checkpoint is returned only if later commits may have been lost. It is `NO_COMMIT` if the store has
+  // nothing to go back to, and must start empty.
   const checkpoint = findCheckpoint(path, file)
   if (mode === 'reader' && checkpoint) {
     const message = `the store in ${path} must first resume from its checkpoint: start the process that writes it`
@@ -180,6 +182,8 @@ function prepareFile({ path, mode, durable, onRecovered }: LmdbOptions, file: nu
     return 0
   }
 
+  // Discard the commits after the checkpoint, if there is one. Then sync the file, and remove its record of
+  // the checkpoint.
   if (mode === 'writer' && (checkpoint || durable)) settle(file, checkpoint)
   if (checkpoint) onRecovered?.()
   return readLastCommit(path, file).usedBytes

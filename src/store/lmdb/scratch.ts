@@ -15,6 +15,7 @@ import { makeDirectory } from '#base/io/node/disk/make-directory.ts'
  * Opens an empty scratch store under `path`, and removes the directory when `scope` closes. The caller may
  * put other files into the directory too.
  *
+ * @param floorBytes the disk space that writes must leave free
  * @throws Fault store/*
  */
 export function openScratch(path: string, scope: Pick<Scope, 'defer'>, floorBytes = 0): KeyValue {

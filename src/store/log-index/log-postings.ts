@@ -93,7 +93,9 @@ export function runsToJoin(
   for (let level = 0; level + 1 < RUN_BLOCKS.length; level++) {
     const [narrow, wide] = RUN_BLOCKS.slice(level) as [number, number]
 
-    // Find the oldest narrow run, skipping a wide range that starts below the store's oldest block.
+    // Find the oldest narrow run, skipping a wide range that starts below the store's oldest block. That
+    // block is `chainFrom`, the store's original first block, less the `olderBlocks` that have been added
+    // below it.
     const found = firstRunFrom(tx, level, Math.ceil((chainFrom - olderBlocks) / wide) * wide)
     const first = Math.floor(found / wide) * wide
     if (first + JOIN_DEPTH_RATIO * wide > indexed) continue

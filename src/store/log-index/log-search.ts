@@ -78,6 +78,9 @@ export class LogSearch {
   /** Returns the candidates in blocks `from` to `to`, which must be in one epoch. No other log can match. */
   candidates(tx: Reads, from: number, to: number): Candidates {
     this.#positions.sort((a, b) => (a.found ?? UNTRIED) - (b.found ?? UNTRIED))
+
+    // The index stores postings in *runs*, sorted lists that each cover a range of blocks. A lookup takes one
+    // seek for each term and run.
     const runs = runsOf(tx, { from, to })
 
     // Narrow the candidates with one position after another, the rarest first.
@@ -145,7 +148,10 @@ function read(
   return new Map([...lists].map(([block, indexes]) => [block, ordered(indexes)]))
 }
 
-/** Returns a block's log indexes sorted and distinct, or `any` if the list may be incomplete. */
+/**
+ * Returns a block's log indexes sorted and distinct, or `any` if the list may be incomplete: it has reached
+ * its limit, or has `ANY_LOG`, which stands for every index too high for a posting.
+ */
 function ordered(indexes: number[]): readonly number[] | 'any' {
   if (indexes.length === LISTED_LOGS_MAX || indexes.includes(ANY_LOG)) return 'any'
   const ascends = indexes.every((index, i) => i === 0 || index > (indexes[i - 1] as number))

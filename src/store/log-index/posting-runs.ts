@@ -56,7 +56,10 @@ export const POSTINGS: RunLayout<number> = {
   pack: packPostings,
 }
 
-/** Writes ascending postings as new rows of a run. */
+/**
+ * Writes ascending postings as new rows of a run. `fillingOrder` writes every second row first, because LMDB
+ * would leave pages half empty if they came in ascending order.
+ */
 export function packPostings(tx: Pick<WriteTx, 'put'>, run: Uint8Array, postings: readonly number[]): void {
   for (const row of fillingOrder(Math.ceil(postings.length / ROW_POSTINGS))) {
     const from = row * ROW_POSTINGS

@@ -36,6 +36,7 @@ export type CommitStep = { readonly kind: 'undo' | 'apply'; readonly block: Bloc
 const PLAN_KEY = utf8('commit-plan')
 
 interface PlanReader {
+  /** The number of the block at which the plan in progress ends, or undefined if there is no plan. */
   readonly catchingUpTo: number | undefined
   side(key: Uint8Array): Uint8Array | undefined
 }

@@ -3,7 +3,8 @@
  * once its height is finalized, but a subscriber that reconnects must still be notified of the removed logs.
  * A copy is therefore kept for one day of chain time.
  *
- * The copies are stored in the side-chain table, with a queue that lists them in order of removal.
+ * The copies are stored in the *side-chain table*, which otherwise holds the non-canonical blocks that fork
+ * choice still needs. A queue in the same table lists them in order of removal.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'

@@ -82,7 +82,10 @@ export interface SharedStatus {
   sequence(): number
   setSequence(sequence: number): void
 
-  /** The highest block number that a master has announced and not retracted. */
+  /**
+   * The highest block number that a master has *announced*, by reporting it on the feed as its node's head,
+   * and has not retracted. A request for a block up to this number waits for it.
+   */
   announcedNumber(): number
   /** Sets the announced number according to the records that the applier has processed. */
   announce(number: number): void
@@ -140,7 +143,9 @@ export interface SharedStatus {
    */
   shownCondition(): ConditionCode | undefined
 
-  /** A counter that is incremented after each commit that changes the store's forks. */
+  /**
+   * A counter that is incremented after each commit that changes the store's schedule of the chain's forks.
+   */
   forksRevision(): number
   incrementForksRevision(): void
 
@@ -273,7 +278,10 @@ export function describeReplica(sharedStatus: SharedStatus, { draining }: { read
   }
 }
 
-/** Reports whether the replica's base snapshot is known to have wrong values, so that no peer may receive it. */
+/**
+ * Reports whether the replica's base snapshot may not be passed to other replicas, because the trie that was
+ * built from its state does not match the state root.
+ */
 export function hasWrongBase(sharedStatus: SharedStatus): boolean {
   return sharedStatus.conditions().includes('trie/mismatch')
 }

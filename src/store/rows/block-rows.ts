@@ -22,7 +22,7 @@ export interface BlockRows {
   readonly level: Level
   /** The state root in the block's header. */
   readonly stateRoot: Uint8Array
-  /** Packed rows of the chain's tables and of `code`, and their number. */
+  /** The packed rows of the block, its receipts and its new bytecodes, and the number of those rows. */
   readonly chain: Uint8Array
   readonly chainCount: number
   /**

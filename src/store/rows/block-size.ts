@@ -17,7 +17,8 @@ export type Sized = Pick<Block, 'header' | 'ommers' | 'withdrawals' | 'extraElem
 /** Returns the RLP length of `[header, transactions, ommers, withdrawals?]` (Yellow Paper §4.3, EIP-4895). */
 export function blockSize(block: Sized): number {
   let content = block.header.rlp.length
-  // In the list, a typed transaction is a byte string and a legacy transaction is an RLP list (EIP-2718).
+  // In the list, a typed transaction is a byte string and a legacy transaction is an RLP list (EIP-2718). The
+  // string needs a prefix, unless it is only a type byte, which is its own RLP.
   content += listLength(
     block.transactions.map((raw) => (isUntyped(raw) || isOwnRlp(raw) ? raw.length : withPrefix(raw.length))),
   )

@@ -174,7 +174,10 @@ export function readBody(
   return { body, provenance: decodeProvenance(value) }
 }
 
-/** Reports whether a stored block lies in a gap, which the level of its frame shows. */
+/**
+ * Reports whether a stored block lies in a gap, which the level of its frame shows. No block above
+ * `healingTo` does, so those need no read.
+ */
 export function isInGap(tx: Gets, { healingTo }: Pick<Status, 'healingTo'>, number: number): boolean {
   return number <= healingTo && readProvenance(tx, number)?.level === 'healing'
 }

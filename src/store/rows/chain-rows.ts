@@ -73,8 +73,9 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
   const block = u32(header.number)
   const annex = blockAnnexOf(frame)
 
-  // The node may list transactions that no root commits to. Index their hashes past the end of the body, so that a
-  // lookup of one is forwarded to a node instead of finding nothing.
+  // The node may list transactions that no root in the header commits to, and that the stored body therefore
+  // lacks. Index their hashes past the end of the body, so that a lookup of one is forwarded to a node
+  // instead of finding nothing.
   const uncommitted = frame.clientJson?.uncommitted?.map((hash) => fromHex(hash)) ?? []
   const hashes = [...transactions.map((transaction) => transaction.hash), ...uncommitted]
   putHeader(into, header, { hashes, annex })

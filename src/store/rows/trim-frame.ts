@@ -12,8 +12,9 @@ const NONE = new Uint8Array(0)
 const NONE_BEFORE = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NONE, slotValues: NONE }
 
 /**
- * Removes what a store with the part `holds` does not keep: the body and receipts for `state`, or the delta
- * for `index`.
+ * Removes what a store does not keep. One that holds only the `state` needs no body and no receipts. One that
+ * holds only the `index` of transactions, receipts and logs needs neither the delta nor the values that it
+ * overwrites (`before`).
  */
 export function trimFrame(frame: Frame, holds: Part): Frame {
   if (holds === 'all') return frame

@@ -69,6 +69,9 @@ export function changesFromBase(tx: Reads, base: Range, { part, end, leavesMax }
  */
 export function firstStorageOwner(tx: Pick<ReadTx, 'seek'>, key: Uint8Array): Uint8Array | undefined {
   const owner = storageOwner(key.subarray(0, HASH_BYTES))
+
+  // The key of each row of a storage trie begins with the prefix `owner`. If `key` lies after all slots of
+  // its account, seek past that prefix.
   const isAfterAllSlots = equalBytes(key, afterAccount(key))
   const row = tx.seek('trie', isAfterAllSlots ? concatBytes(owner, Uint8Array.of(0xff)) : owner)
   return row && accountOfRow(row.key)

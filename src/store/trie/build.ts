@@ -390,6 +390,8 @@ function openBase(tx: WriteTx, status: Status, sources: BaseSources): BaseLayers
     const hash = number <= heads.head.number ? readBlockHash(tx, number) : undefined
     return hash && hashText(hash)
   }
+
+  // Return the store's start block. `chainFrom` is the first block that the store has applied after it.
   const first = () => {
     const hash = hashAt(chainFrom - 1)
     assertStored(hash !== undefined, 'the header of the start block must be stored')

@@ -3,8 +3,8 @@
  * complete: `verified` if its root matched the head's header, and `mismatch` if not (README.md).
  *
  * A complete trie records a *change set* for each block, with the trie nodes that the block replaced, and
- * undo restores these. A block from before the trie was complete has no valid change set. It is undone by
- * writing the restored values of its keys to the trie.
+ * undo restores these. Only the blocks above the status's `from` have a valid one. An earlier block, from
+ * before the trie was complete, is undone by writing the restored values of its keys to the trie.
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
@@ -46,6 +46,7 @@ export function followBlock(
   { pageCache }: Pick<MergeContext, 'pageCache'>,
 ): void {
   const trie = readTrie(tx, status)
+  // Do nothing without a trie, or early in its build, because a later stage writes all keys that blocks change.
   if (!followsBlocks(trie)) return
   if (trie.kind === 'building') {
     updateStateTrie(rowsWithoutHistory(tx, pageCache), delta)
@@ -141,7 +142,8 @@ export function undoByKeys(
   const from = hidden[0]
   const last = hidden.at(-1)
   if (from && last) {
-    // Build the range of the uncovered slots again, because only the base state has their values.
+    // The block had cleared these accounts, so their slots in the base state count again. Build that range of
+    // the trie again, because only the base state has their values.
     putTrie(tx, status, rebuildOf(trie, { from, to: afterAccount(last) }))
   } else if (trie.kind === 'verified' && !isInGap(tx, status, number)) {
     putTrie(tx, status, compareRoot(tx, status))

@@ -39,6 +39,7 @@ interface TriePosition {
   readonly number: number
   /** The block to which the trie's current rows belong. */
   readonly head: number
+  /** How far the change sets have been moved to `trieHistory`: completely for the blocks below `keyed`. */
   readonly widening: Widening
 }
 
@@ -129,6 +130,7 @@ function referencesAt(
 
     for (const [nibble, before] of referencesOf(change.entry)) {
       if ((unresolved & (1 << nibble)) === 0) continue
+      // An `INLINE` entry contains the previous reference itself, and any other has it in `trieHistory`.
       resolve(nibble, change.kind === INLINE ? before : keyedBefore(tx, positionOf(key, nibble), block))
     }
   }

@@ -14,9 +14,9 @@ import { changesOfRows } from './state-changes.ts'
 const CHANGES_MAX = 150_000
 
 /**
- * Returns the trie after a block, even if the block is older than the one at which the store's trie was
- * verified. A reorg soon after the verification needs this. The keys that have changed since the block are
- * then reverted in memory, with their values from the state history.
+ * Returns the trie after a block. The store has tries only from the block at which its trie was verified
+ * (`proofsFrom`), but a reorg soon after the verification needs an older one. The keys that have changed
+ * since the older block are then reverted in memory, with their values from the state history.
  *
  * @returns undefined if the store has no verified trie, or the history does not suffice
  */

@@ -79,6 +79,7 @@ pub struct Chain {
     pub is_block_session: bool,
     /// What the guard of portable calls has recorded.
     pub usage: Usage,
+    /// The access list and transient storage of the last execution, which a system call on Polygon may inherit.
     carried_state: bor::CarriedState,
 }
 
@@ -132,6 +133,7 @@ fn run_steps<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, resumed: Optio
         handler.last_frame_result(evm, &mut result, &mut progress.gas)?;
         result
     } else {
+        // No frame will tell the tracer how much gas the transaction had left, so do that here.
         evm.inspector.set_unstarted_gas(progress.gas.remaining(), progress.gas.reservoir());
         handler.runtime_oog_result(evm, &progress.initial, &mut progress.gas)?
     };
@@ -170,8 +172,8 @@ fn prepare<DB: Database>(evm: &mut Evm<DB>) -> Result<(Progress, Option<FrameIni
     Ok((Progress { initial, gas, refund: before.eip7702_refund as i64 }, first))
 }
 
-/// Executes system calls in one journal, like the frames of a transaction. Returns the result of the last call with the
-/// logs of all.
+/// Executes system calls in one journal, like the frames of a transaction. Returns the result of the last call with the logs of
+/// all.
 pub fn system_calls<DB: Database>(evm: &mut Evm<DB>, first: Vec<SystemCall>, last: SystemCall) -> TxResult<DB::Error> {
     evm.ctx.chain.fee_mode = FeeMode::System;
     let beneficiary = evm.ctx.block.beneficiary;
@@ -208,6 +210,7 @@ fn run_without_commit<DB: Database>(evm: &mut Evm<DB>, call: SystemCall) -> Resu
     let checkpoint = evm.ctx.journaled_state.checkpoint();
     let result = handler().execution(evm, checkpoint, &mut gas)?;
 
+    // After a call that fails, Bor makes the current values of all slots their original values for the next call.
     let has_succeeded = result.is_some_and(|result| result.instruction_result().is_ok());
     if evm.ctx.chain.rules.set == RuleSet::Bor && !has_succeeded {
         bor::finalise(&mut evm.ctx);
@@ -422,6 +425,7 @@ fn frame_loop<const TRACED: bool, DB: Database>(
     }
 
     while !is_suspending() {
+        // Count the frame's gas against the *fuel*: the gas that may be spent before the host is asked whether to continue.
         enter_frame(evm.frame_stack.get().interpreter.gas.remaining());
         let next = if TRACED { evm.inspect_frame_run()? } else { run_frame(evm)? };
         let finished = match next {
@@ -468,6 +472,8 @@ fn init_frame<const TRACED: bool, DB: Database>(
         guard_exit(evm, result)?;
     }
 
+    // Emit Bor's log of the value transfer. If the frame has already ended, mark the log as late, so that the tracer still adds
+    // it to that frame.
     if let Some(transfer) = transfer {
         let logs = evm.ctx.journaled_state.logs().len();
         transfer.log(&mut evm.ctx, finished.as_ref());

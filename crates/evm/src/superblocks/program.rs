@@ -79,7 +79,8 @@ impl Program {
 
     /// Counts a visit of an instruction that has no superblock. Returns true if one should be translated now, which is at the
     /// instruction's `HOT_VISITS`th visit. Visits count only while the program is below its size limit, and has the credit for
-    /// a path of the maximum length.
+    /// a path of the maximum length (`TRANSLATION_FUEL`). Tests set `Mode::Always` to translate at the first visit, without
+    /// credit.
     #[inline(always)]
     fn visit(&mut self, pc: usize) -> bool {
         if self.reserved_bytes >= BYTES_MAX {

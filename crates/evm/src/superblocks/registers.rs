@@ -11,8 +11,8 @@ use super::{
 };
 use revm::primitives::{HashMap, U256};
 
-/// The registers of a *program*, the set of one contract's superblocks. These share them, so that they stay in the processor's
-/// cache. That is safe because a superblock ends at any call, and leaves no result in a register.
+/// The registers of a *program*, the set of one contract's superblocks. The superblocks share the registers, so that these stay
+/// in the processor's cache. That is safe because a superblock ends at any call, and leaves no result in a register.
 #[derive(Default)]
 pub struct Registers {
     pub words: Vec<U256>,
@@ -56,6 +56,8 @@ impl Registers {
                 *register = allocator.register_of(*value);
             }
 
+            // If the operation has an exit, `index` names that exit instead of a stack depth. The exit's *writes* copy values
+            // from registers to the interpreter's stack, so those values need registers too.
             if let Some(snapshot) = &node.exit {
                 operation.index = narrow(exits.len());
                 exits.push(exit_of(snapshot, path));
@@ -123,6 +125,8 @@ fn add_register(words: &mut Vec<U256>, word: U256) -> Register {
     narrow(words.len() - 1)
 }
 
+/// Converts the state that the translator has simulated at an exit into the exit. Its unspent gas is the part of the path's gas
+/// that belongs to the instructions from the exit on.
 fn exit_of(snapshot: &Snapshot, path: &Path) -> Exit {
     Exit {
         pc: narrow(snapshot.pc),

@@ -145,6 +145,8 @@ fn execute<DB: Database>(
     let interpreter = &mut *frame.interpreter;
     let exit_on = |result: bool| if result == operation.exits_if { Next::Exit } else { Next::Continue };
 
+    // A `TEST_` operation checks a branch, and exits if the run leaves the path. `LOAD` copies a word that was on the stack at
+    // the entry into a register.
     match operation.kind {
         STEP => return Next::Step,
         EXIT => return Next::Exit,

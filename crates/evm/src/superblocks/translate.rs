@@ -44,7 +44,7 @@ pub struct Node {
     pub kind: u8,
     pub exits_if: bool,
     pub operands: Vec<Value>,
-    /// For a `LOAD`, the depth of its word.
+    /// For a `LOAD`, which reads a word of the interpreter's stack, the depth of that word.
     pub depth: usize,
     /// The state to restore if the node leaves the superblock, or lets revm's instruction table run its instruction. A node
     /// without an exit has no effect other than its result.
@@ -62,12 +62,15 @@ pub struct Snapshot {
     pub writes: Vec<(Slot, Value)>,
 }
 
-/// A superblock before its registers are allocated. Apart from `fuel`, the fields correspond to those of `Superblock`.
+/// A superblock before its registers are allocated.
 #[derive(Default)]
 pub struct Path {
     pub nodes: Vec<Node>,
+    /// The gas of all instructions on the path, except those that the instruction table charges for itself.
     pub gas: u64,
+    /// How many words the path reads from the stack that it starts with.
     pub stack_depth: usize,
+    /// The most words by which the stack exceeds its starting height.
     pub stack_growth: usize,
     /// The fuel that the translation has consumed.
     pub fuel: u64,
@@ -185,8 +188,8 @@ impl Translator<'_> {
         is_loop || self.path.fuel >= LONG_PATH_FUEL
     }
 
-    /// Ends the path, either before the instruction at `pc` (kind `EXIT`) or after it (kind `STEP`). Returns `None`, for
-    /// `instruction` to return.
+    /// Ends the path. With the kind `EXIT`, it ends before the instruction at `pc`. With `STEP`, revm's instruction table runs
+    /// that instruction first. Returns `None`, for `instruction` to return.
     fn end_with(&mut self, kind: u8) -> Option<usize> {
         let exit = Some(self.snapshot(self.pc, 0));
         self.add(Node { kind, exit, ..Node::default() });

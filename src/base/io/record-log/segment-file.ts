@@ -26,6 +26,7 @@ export interface Segment {
    */
   file: DiskFile | undefined
   readonly name: string
+  /** The position of its first record. Positions number the records of the whole log. */
   readonly first: number
   /** The creation time in Unix milliseconds, or 0 if unknown. */
   readonly startedMs: number
@@ -58,8 +59,8 @@ interface FoundSegment {
 }
 
 /**
- * Loads all segments of a log, oldest first. Only the last one is read in full, because each header records
- * the end of the previous segment.
+ * Loads all segments of a log, oldest first, and the log's identity from the first one's header. Only the
+ * last segment is read in full, because each header records the end of the previous segment.
  *
  * @throws Fault feed/damaged, feed/version, disk/*
  */
@@ -67,6 +68,7 @@ export async function openSegments(
   names: readonly string[],
   deps: SegmentDeps,
 ): Promise<{ segments: Segment[]; identity: Uint8Array | undefined }> {
+  // Read the position up to which the log is known to have been synced. No record below it may be missing.
   const syncedEnd = decodeSyncedEnd(await readOrDamaged(deps.disk, SYNCED_END_FILE), deps.checksum)
 
   const found: FoundSegment[] = []

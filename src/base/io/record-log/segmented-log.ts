@@ -64,7 +64,8 @@ interface PendingAppend {
 export interface SegmentedLog {
   append(records: readonly Uint8Array[]): Promise<readonly number[]>
   /**
-   * Reads records like `RecordLog.read`.
+   * Reads consecutive records from position `from`, until they reach `maxBytes` or their segment ends.
+   * Returns none if `from` is past the last record.
    *
    * @throws Fault feed/too-old, feed/damaged
    */
@@ -137,6 +138,8 @@ export async function openSegmentedLog(
     segments.push(await makeSegment({ first: 0, identity, startedMs, previous: undefined }, deps))
   }
 
+  // Record in a separate file how far the log is synced. Without it, the next open could mistake damage to
+  // the last append for a torn tail.
   const syncedEnd = await deps.disk.open(SYNCED_END_FILE)
   await writeSyncedEnd(syncedEnd, next(segments), deps.checksum)
   return new Log(options, { ...deps, syncedEnd }, identity, segments)
@@ -490,6 +493,8 @@ class Log implements SegmentedLog {
       this.#dirty = false
     }
 
+    // Encode the appends, and note the offset of each record. `encoded` has two parts per record: its header
+    // and its body.
     const durable = next(this.#segments)
     const offsets: number[] = []
     const parts: Uint8Array[] = []

@@ -1,7 +1,7 @@
 /**
  * Creates the built-in control store among gateways that know only each other's addresses, and keeps its
  * voters in line with that list. Each *listed* gateway embeds one Raft member. A *topology* is a member's
- * report of the store's members and leader.
+ * report of the store's members and leader. Its `leader` is 0 if it knows of none.
  *
  * Only the gateway with the lowest address creates a store, with itself as the one member, and only after
  * every other listed gateway has responded that it belongs to none. All other gateways start empty and add

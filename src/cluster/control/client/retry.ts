@@ -39,6 +39,7 @@ export async function retry<T>(
   attempt: (timeoutMs: number) => Promise<T>,
 ): Promise<T> {
   const startMs = clock.nowMs()
+  // This cause is reported if no attempt is made, as for a write whose time ran out while it waited for earlier ones.
   let cause: unknown = 'earlier writes used up the timeout'
 
   for (let elapsedMs = 0; elapsedMs < timeoutMs; elapsedMs = clock.nowMs() - startMs) {

@@ -104,6 +104,7 @@ const peerMessageShape = v.strictObject({
   manifest: v.optional(manifest),
 })
 
+/** Encodes a message. The data of appended entries travels in the frame's `lines`, one for each entry. */
 export function encodePeerMessage(peerMessage: PeerMessage): ControlFrame {
   const { body } = peerMessage.message
   if (body.kind !== 'append') return { id: ONE_WAY_ID, content: peerMessage }

@@ -48,7 +48,8 @@ export function checkEtcd(
         const { header } = (await api.call('kv/range', { key }, TIMEOUT_MS)) ?? {}
         const readMs = deps.clock.nowMs() - startMs
 
-        // A read at an old revision returns undefined if etcd has compacted that revision.
+        // Test compaction by reading at a revision that is half as old as the most that etcd may keep
+        // (`revisionsMax`). The read returns undefined if etcd has discarded that revision.
         const revision = Number(header?.revision) - revisionsMax / 2
         const isCompacted =
           revision > 0 ? !(await api.call('kv/range', { key, revision }, TIMEOUT_MS)) : undefined

@@ -85,6 +85,8 @@ export function etcdEngine(prefixes: KeyPrefixes, api: EtcdApi, { clock, random 
         { compare: isNew, success: [write, readSession], failure: [readSession] },
         timeoutMs,
       )
+
+      // There is no response if the transaction refers to a lease that has ended.
       if (response === undefined) return [{ kind: 'noLease' }]
 
       // The session's key now has the outcome, whether this attempt ran the write or an earlier one did.

@@ -58,6 +58,9 @@ export function takeEffects(raft: Raft): Effects | undefined {
   const { log, options, term, vote } = raft
   const { send, afterSync, reads, install } = raft.out
   const entries = log.between(log.storing, log.lastIndex)
+
+  // Apply the committed entries. With `background` storage, the driver does not wait for this write, so limit
+  // them to those that are durable. Apply none until a snapshot from the leader has been stored.
   const applicable = options.storage === 'inline' ? log.commit : Math.min(log.commit, log.stored)
   const apply = raft.isInstalling ? [] : log.between(log.applying, applicable, options.applyBytesMax)
 

@@ -23,6 +23,10 @@ export function onLeaderMessage(
   else send(raft, leader, onSnapshot(raft, body))
 }
 
+/**
+ * Appends the leader's entries if the log has the entry that precedes them. Otherwise replies with a hint at where
+ * the two logs may match. If the append begins among the committed entries, it only reports the commit index.
+ */
 function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>): Body {
   if (previous.index < log.commit) return { kind: 'appended', index: log.commit }
   if (!log.has(previous))
@@ -37,7 +41,10 @@ function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>
   return { kind: 'appended', index }
 }
 
-/** Acknowledges a heartbeat, and promises the leader to elect no other one before `leaseUntilMs`. */
+/**
+ * Acknowledges a heartbeat, and promises the leader to elect no other one before `leaseUntilMs`, a time on
+ * the leader's clock. This member keeps the promise by counting down `leaseTicks`.
+ */
 function onHeartbeat(raft: Raft, { commit, round, sentMs, cause }: BodyOf<'heartbeat'>): Body {
   raft.log.commitTo(commit)
   raft.leaseTicks = raft.options.electionTicks

@@ -6,7 +6,10 @@ import { become, type Raft, send } from './state.ts'
 
 type VoteRequest = BodyOf<'vote' | 'preVote'>
 
-/** Starts an election if this member may become the leader. After a timeout, it begins with a pre-vote. */
+/**
+ * Starts an election if this member may become the leader: it is a voter, and is not installing a snapshot.
+ * After a timeout, it begins with a pre-vote.
+ */
 export function campaign(raft: Raft, cause: 'timeout' | 'transfer'): void {
   const { log, options } = raft
   if (raft.role.kind === 'leader' || raft.isInstalling) return

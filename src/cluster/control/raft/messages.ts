@@ -30,7 +30,10 @@ export interface HardState {
 }
 
 export type Body =
-  /** A `preVote` carries the term that its sender would start (Raft thesis §9.6). */
+  /**
+   * A `preVote` carries the term that its sender would start (Raft thesis §9.6). `isTransfer` means that the
+   * leader is handing over to the sender, so voters need not wait for the leader's lease to end.
+   */
   | { readonly kind: 'vote' | 'preVote'; readonly last: EntryId; readonly isTransfer: boolean }
   | {
       readonly kind: 'voteReply' | 'preVoteReply'
@@ -52,8 +55,10 @@ export type Body =
   | {
       readonly kind: 'heartbeat'
       readonly commit: number
+      /** Numbers the leader's heartbeats. The reply repeats it. */
       readonly round: number
       readonly sentMs: number
+      /** `tick` for a periodic heartbeat, and `read` for one that confirms the leadership before a read. */
       readonly cause: 'tick' | 'read'
     }
   /** The follower will not elect another leader before `leaseUntilMs` on the leader's clock. */

@@ -28,6 +28,8 @@ export function propose(raft: Raft, proposal: Proposal): number | 'notLeader' | 
     return 'notLeader'
   if (leader.uncommittedBytes >= options.uncommittedBytesMax) return 'full'
 
+  // Check a membership change here, unless the driver does. `applyMembershipChange` returns a string for an
+  // invalid one, and the log has no change above `changeIndex`.
   const { change } = proposal
   const isAccepted =
     change === undefined ||

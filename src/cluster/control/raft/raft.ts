@@ -66,6 +66,8 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
       return
     case 'unreachable':
     case 'snapshotFailed': {
+      // If the member was being sent what has failed (a stream of entries, or a snapshot), go back to
+      // probing, which sends one append at a time until the logs match.
       const progress = role.kind === 'leader' ? role.progress.get(event.member) : undefined
       const failedFlow = event.kind === 'unreachable' ? 'streaming' : 'snapshot'
       if (progress?.flow.kind === failedFlow) restartFlow(progress, { kind: 'probing' })
@@ -106,6 +108,8 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
       for (const [id, progress] of leader.progress) progress.isActive = id === options.id
     }
 
+    // Propose the end of a joint membership, in which both the old and the new voters must agree, if it is
+    // due.
     leaveJointIfDue(raft)
   }
 
@@ -117,7 +121,8 @@ function receive(raft: Raft, message: Message, nowMs: number): void {
   const { from, term, body } = message
   if (body.kind === 'vote' || body.kind === 'preVote') return onVoteRequest(raft, message, body)
 
-  // Learn from a rejected vote whatever its term, because the rejecting member's term may be stale.
+  // A rejected vote tells what its sender has committed, which may include a membership change that this
+  // member does not know to be committed. Use that whatever the term, because the sender's term may be stale.
   if ('isGranted' in body && !body.isGranted) learnFromRejection(raft, body)
   if (term < raft.term) return replyWithNewerTerm(raft, message)
 

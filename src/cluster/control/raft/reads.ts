@@ -63,7 +63,8 @@ export function releaseReads(raft: Raft, leader: Leader): void {
 
 /**
  * Returns the index at which a read may be served without a round trip, or undefined if this member holds no
- * leader lease.
+ * leader lease. A leader that has told another member to start an election (`timeoutNow`) holds none for the
+ * rest of its term, because that message may arrive at any time.
  *
  * @param nowMs a clock reading taken after the read arrived
  */

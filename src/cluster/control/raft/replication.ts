@@ -57,6 +57,8 @@ function replicate(raft: Raft, to: MemberId, progress: Progress): boolean {
   const { flow } = progress
   if (to === options.id || progress.isPaused || flow.kind === 'snapshot') return false
 
+  // Offer a snapshot if the log no longer has the member's next entry, but only if the member has responded
+  // recently.
   if (progress.next <= log.baseIndex) {
     if (!progress.isActive) return false
     restartFlow(progress, { kind: 'snapshot', index: snapshot.index }, snapshot.index + 1)
@@ -121,7 +123,8 @@ export function onFollowerReply(
       progress.leaseUntilMs = Math.max(progress.leaseUntilMs, body.leaseUntilMs)
       releaseReads(raft, leader)
 
-      // Resend appends only after a periodic heartbeat, so that the rate of reads does not multiply them.
+      // Reads cause heartbeats too, with which the leader confirms that it still leads. Resend appends only
+      // after a periodic heartbeat, so that many reads do not cause as many appends.
       if (body.cause === 'read') return
       progress.isPaused = false
       if (progress.match < log.lastIndex || progress.flow.kind === 'probing') replicate(raft, from, progress)
@@ -161,7 +164,9 @@ function backOff({ log }: Raft, progress: Progress, { index, hint }: BodyOf<'mis
   if (flow.kind === 'snapshot' || index <= match) return false
   if (flow.kind === 'probing' && index !== progress.next - 1) return false
 
-  // Probe again after the last index that may match. A streaming member falls back to its confirmed index.
+  // Probe again after the last index that may match. That is the index derived from the member's `hint`, but
+  // below the rejected `index` and not below `match`, which the member has confirmed. A streaming member
+  // falls back to `match`.
   const hinted = hint.term === 0 ? hint.index : log.lastPossibleMatch(hint).index
   const common = flow.kind === 'streaming' ? match : Math.max(match, Math.min(hinted, index - 1))
   restartFlow(progress, { kind: 'probing' }, common + 1)
@@ -169,8 +174,8 @@ function backOff({ log }: Raft, progress: Progress, { index, hint }: BodyOf<'mis
 }
 
 /**
- * Starts a leadership transfer (thesis §3.10). The leader accepts no proposals meanwhile, and aborts the
- * transfer after an election timeout.
+ * Starts a leadership transfer (Ongaro's Raft thesis, §3.10). The leader accepts no proposals meanwhile, and
+ * aborts the transfer after an election timeout.
  */
 export function transfer(raft: Raft, leader: Leader, to: MemberId): void {
   const progress = leader.progress.get(to)

@@ -1,9 +1,10 @@
 /**
  * Encodes and decodes the delta section of a frame. Each field is a column: one byte array with a fixed-width
- * value for every changed account or slot.
+ * value for every changed account or slot. `cleared` lists the accounts whose whole storage was removed.
  *
- * The section carries the plain keys (addresses and slot numbers) if the delta has them, because they
- * compress better than their hashes and are of more use to other readers. The decoder then hashes them.
+ * The section carries the plain keys (addresses and slot numbers, the `preimages`) if the delta has them,
+ * because they compress better than their hashes and are of more use to other readers. The decoder then
+ * hashes them.
  */
 import { checkDelta } from '#ethereum/chain/delta/delta-builder.ts'
 import type { Delta, DeltaPreimages } from '#ethereum/chain/delta/delta.ts'

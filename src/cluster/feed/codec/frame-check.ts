@@ -46,6 +46,7 @@ export function checkFrame(
   if (digest !== expected.frameDigest)
     return bad(`its bytes have the digest ${digest}, not ${expected.frameDigest}`)
 
+  // Decode without checking the digests of the frame's sections, which the digest of the whole has `covered`.
   let frame: Frame
   try {
     frame = decodeFrame(bytes, compress, 'covered')

@@ -211,8 +211,9 @@ function decodeTransactions(
     if (equalBytes(transaction.hash, hash)) continue
 
     // The hash in the frame is not the hash of the transaction's bytes. That is an error for a type that is
-    // known to be hashed that way. For any other type the chain may define the hash differently, so adopt the
-    // one in the frame.
+    // known to be hashed that way: with trusted rules any type that this release can decode, and without them
+    // only one with a readable recipient, value and input (`hasMessage`). For any other type the chain may
+    // define the hash differently, so adopt the one in the frame.
     const isHashKnown = message.withoutRules ? hasMessage(transaction) : !isOpaque(transaction)
     if (isHashKnown) throw malformed(`transaction ${i} does not have the hash in the frame`)
     transactions[i] = { ...transaction, hash }

@@ -170,6 +170,7 @@ function encodeBody(body: RecordBody): { case: NonNullable<BodyMessage['case']>;
 
 /** Decodes a record's body, after checking that this release knows its kind and that the body is of that kind. */
 function decodeBody({ kind, body }: RecordMessage): RecordBody {
+  // A `fence` is a kind of record that only earlier releases wrote, so an upgrade would not help.
   if (kind === 'fence') throw removedFeature('a fence')
   if (!KINDS.includes(kind)) {
     throw new Fault(
@@ -436,6 +437,10 @@ function decodeHeartbeat(value: BodyValue<'heartbeat'>): Heartbeat {
   }
 }
 
+/**
+ * Encodes what a master has learned about its rule set by executing blocks: the newest block that it has
+ * proven, a block that has failed, and the unknown forks that make it doubt the rules.
+ */
 function encodeRules({ proven, failed, doubted, matched, isUntrusted }: RulesRecord): object {
   const point = (block: ChainPoint) => encodeOptional(block, ['number', 'timestamp'])
   return {
@@ -456,6 +461,7 @@ function decodeRules(message: RulesMessage): RulesRecord {
     number: number(block.number, 'number'),
     timestamp: number(block.timestamp, 'timestamp'),
   })
+  // `trustedAt` is the value of the option `--trust-rules-at` that the failed block has withdrawn.
   const withdrawn = decodeOptional({ trustedAt: failedTrustedAt }, ['trustedAt'])
 
   return {

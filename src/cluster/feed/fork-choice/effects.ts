@@ -20,7 +20,7 @@ export interface CompleteFrame {
 }
 
 export type FeedEffect =
-  /** The feed's first generation record. It defines the feed. */
+  /** The feed's first `generation` record, which defines the feed and names its cluster. */
   | { readonly kind: 'adopted'; readonly cluster: string; readonly generation: Generation }
   /** This record is the next part of the frame that its producer is publishing: keep its bytes. */
   | { readonly kind: 'partKept'; readonly producer: string; readonly index: number }

@@ -46,6 +46,8 @@ export function evaluateHeadEvent(
   // canonical block at which it ends. The path is `broken` if the tree lacks one of those blocks.
   const path = tree.pathDown(event.head)
   if (path.kind === 'broken') {
+    // Wait for the missing frame if the tree would still keep it: above F, and less than `RETAINED_BLOCKS`
+    // below the highest head so far.
     const mayStillArrive = path.missing.number > sideBlocksRetainedAbove(state.floor.number, state.highest)
     if (mayStillArrive) return undefined
     if (isCutOffByFloor(state, path.missing)) return conflict(state, tree, id, event)
@@ -205,7 +207,7 @@ function move(
 function updateFinality(state: FeedState, tree: BlockTree, id: string, event: StoredHeadEvent): FeedEffect[] {
   const { safe: oldSafe, finalized: oldFinalized } = state
 
-  // Check the old safe block first, because the result depends on the floor, which may rise below.
+  // Check the old safe block first, because the result depends on the floor, which the next step may raise.
   const isOldSafeOnChain = isOnChain(state, tree, oldSafe)
 
   if (isOnChain(state, tree, event.finalized) && event.finalized.number > oldFinalized.number) {

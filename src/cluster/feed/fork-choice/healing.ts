@@ -29,11 +29,12 @@ export function fitsParent(
     if (state.startBlockNumber === null || !hasParent) return false
     if (level === 'healed') return true
 
-    // Refuse a `healing` frame if a child of its block has arrived first.
+    // Refuse a `healing` frame if a child of its block has arrived first, because that child may be ordinary.
     return tree.side().every((side) => side.parent !== block.hash)
   }
 
-  // An ordinary frame always fits once the children of all `healing` blocks are too old to be kept.
+  // An ordinary frame always fits once the children of all `healing` blocks are too old to be kept: at or
+  // below `floor`, which is never undone, or far below the `highest` head so far.
   if (healingTo < sideBlocksRetainedAbove(floor.number, highest)) return true
 
   // Until then, require a parent above all `healing` blocks. It must be present, or it might yet arrive as `healing`.

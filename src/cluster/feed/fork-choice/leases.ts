@@ -201,6 +201,7 @@ export class Leases {
     this.#judged.push(id)
     if (this.#judged.length > KEPT_MAX) this.#judged.shift()
 
+    // An operator can force a lease with `override`.
     const explanation = override ? undefined : this.rejectionReason(holder, client, others, highest)
     if (explanation !== undefined) return [{ kind: 'rejected', id, holder, reason: explanation }]
 

@@ -31,7 +31,7 @@ export interface ProducerState {
   lastPosition: number
   /** Positions of its last three heartbeats, ascending. They determine whether other masters are down. */
   lastHeartbeats: number[]
-  /** The phase in its latest heartbeat. */
+  /** The phase in its latest heartbeat, such as `syncing` or `serving`. */
   phase: Phase | undefined
   /**
    * Its newest head event, with the position of its record. `judged` is false until the event has been

@@ -102,7 +102,10 @@ export interface FeedMachine {
   allowRewind(): boolean
   /** The first block for which two masters have published different changes, if any. */
   mismatch(): Mismatch | undefined
-  /** The highest block that has a frame of level `healing`, or -1. Ordinary frames need a higher parent. */
+  /**
+   * Returns the highest block with a frame that heals a gap, or -1. Other frames need a parent above that
+   * block.
+   */
   healingTo(): number
   /** The accepted frame of a recent block. */
   firstFrame(hash: BlockHash): FirstFrame | undefined
@@ -210,7 +213,11 @@ function machine(restored: MachineState | undefined): FeedMachine {
   }
 }
 
-/** Updates `state.rollbacks` if the record at `position` has lowered the head or the safe block. */
+/**
+ * Updates `state.rollbacks` if the record at `position` has lowered the head or the safe block. For each of
+ * the two, it keeps the position of the last such record, and the highest number from which it was ever
+ * lowered (`headFrom`, `safeFrom`).
+ */
 function recordRollbacks(state: FeedState, before: Pick<FeedState, 'head' | 'safe'>, position: number): void {
   for (const tag of ['head', 'safe'] as const) {
     if (state[tag].number >= before[tag].number) continue
@@ -362,7 +369,10 @@ function evaluateParked(state: FeedState, tree: BlockTree): FeedEffect[] {
   })
 }
 
-/** Runs after each record. Drops frames that can no longer become canonical because of finality or height. */
+/**
+ * Drops the frames that can no longer become canonical, because they are at or below the floor (see
+ * `FeedHeads`), or too far below the highest head so far. It runs after each record.
+ */
 function prune(state: FeedState, tree: BlockTree): FeedEffect[] {
   const effects: FeedEffect[] = []
   for (const [id, producer] of state.producers) {

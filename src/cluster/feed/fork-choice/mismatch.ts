@@ -32,8 +32,9 @@ export function detectMismatch(
   const first = state.firstFrames.find(({ hash }) => hash === block.hash)
   if (first === undefined || first.deltaHash === deltaHash || state.mismatch !== undefined) return []
 
-  // Allow the deltas to differ on a dev node, which can change its state without a block, and while a gap is healed,
-  // because masters may divide the gap's changes among its blocks in different ways.
+  // Allow the deltas to differ on a dev node's feed (`allowRewind`), because such a node can change its state
+  // without a block. Allow it also while a gap is healed, because masters may divide the gap's changes among
+  // its blocks in different ways.
   if (state.allowRewind || isHealFrame(level) || isHealFrame(first.level)) return []
 
   state.mismatch = { block, producer, level, against: first.producer, levelAgainst: first.level }

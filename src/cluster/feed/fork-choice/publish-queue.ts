@@ -309,8 +309,8 @@ export class PublishQueue<F extends ProvenFrame> {
     const turn = context.turn(frame)
     if (turn === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
 
-    // While the block is unclaimed, even the leader waits for its own claim to be read back, for one extra
-    // grace period.
+    // If the block is still unclaimed and this master can send a claim, which takes an earlier head event to
+    // copy, wait one extra grace period for that claim to be read back. This applies even at rank 0.
     const rank = turn.isClaimable && this.#sentHead !== undefined ? turn.rank + 1 : turn.rank
     const claimedMs = this.#claims.find(({ block }) => sameBlock(block, frame.block))?.appendedMs ?? provenMs
     const graceOverMs =
@@ -347,7 +347,10 @@ export class PublishQueue<F extends ProvenFrame> {
     return [{ kind: 'head', event: { ...this.#sentHead, claims } }]
   }
 
-  /** Returns when to claim the block that is being proven. Infinity if there is none, or no proving time is known. */
+  /**
+   * Returns when to claim the block that is being proven: `CLAIM_LEAD_MS` before its proof would end if it
+   * took the shortest recent time. Returns Infinity if there is no such block, or no proving time is known.
+   */
   #claimDueMs(): number {
     return (this.#proving?.sinceMs ?? Infinity) + Math.min(...this.#provingTimesMs) - CLAIM_LEAD_MS
   }

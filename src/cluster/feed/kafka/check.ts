@@ -47,6 +47,8 @@ export async function checkKafka(
     warnings: [],
   }))
 
+  // Measure the bootstrap brokers and those that store the topic (Kafka's `replicas`), or all brokers if
+  // there is no topic.
   const brokers = await Promise.all(
     client.retain(found.topic?.replicas ?? client.brokerIds()).map(async (broker) => {
       const { address } = broker

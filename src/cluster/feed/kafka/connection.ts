@@ -1,9 +1,10 @@
 /**
  * One connection to a Kafka broker. The client library provides TLS, SASL and the wire format. Its producer,
  * consumer and admin clients are not used, because they trust the first broker that accepts a connection
- * (decision 11).
+ * (docs/decisions/0011-kafka-requests-are-not-retried.md).
  *
- * A connection is never reopened. It fails, with all its requests, when the broker stays silent while one is pending.
+ * A connection is never reopened. It fails, with all its requests, when the broker stays silent while one is
+ * pending.
  */
 import { once } from 'node:events'
 import { connect, isIP, type Socket } from 'node:net'

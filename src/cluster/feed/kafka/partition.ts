@@ -246,7 +246,10 @@ export class KafkaPartition {
     return connection
   }
 
-  /** Probes the replicas and bootstrap brokers, and fails the requests in flight if the leader does not respond. */
+  /**
+   * Probes the replicas and bootstrap brokers, by asking each for its *view* of the topic. Fails the requests
+   * in flight if the leader does not respond.
+   */
   #probeAll(): void {
     for (const broker of this.#client.retain(this.#topic.replicas)) {
       if (this.#probing.has(broker)) continue

@@ -12,8 +12,8 @@ import { type BlockTree, sideBlocksRetainedAbove } from '#cluster/feed/fork-choi
 import { fitsParent } from '#cluster/feed/fork-choice/healing.ts'
 
 /**
- * Processes one part, and returns the effects that the feed's reader must execute. If they contain
- * `frameComplete`, the frame is already in the tree.
+ * Processes one part from the producer `id`, and returns the effects that the feed's reader must execute. If
+ * they contain `frameComplete`, the frame is already in the tree.
  */
 export function addPart(
   state: FeedState,
@@ -27,7 +27,7 @@ export function addPart(
     effects.push(...dropUnfinished(id, producer))
 
     // Start a new frame only at its first part, and only if the block needs a frame. Otherwise all its parts
-    // are ignored.
+    // are ignored, but an alarm is still raised if its delta differs from that of the block's first frame.
     if (part.index !== 0) return effects
     effects.push(...detectMismatch(state, id, part))
     if (!isWanted(state, tree, part)) return effects
@@ -63,8 +63,8 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
 
 /**
  * Checks whether the tree would accept a frame: its block is recent enough to become canonical, it has no
- * frame yet, and its level may follow that of its parent, which is restricted only around a gap that is being
- * healed.
+ * frame yet, and its level of verification may follow its parent's (`fitsParent`). Any level may, except
+ * around a gap that is being healed.
  */
 function isWanted(state: FeedState, tree: BlockTree, frame: Omit<CompleteFrame, 'producer'>): boolean {
   const { block } = frame

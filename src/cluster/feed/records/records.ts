@@ -188,7 +188,7 @@ export interface Heartbeat {
 
 /**
  * A master's request for a maintenance lease, during which its node may stall. `fork-choice/leases.ts`
- * decides it.
+ * decides whether it is granted.
  */
 export interface MaintenanceLease {
   readonly kind: 'maintenanceLease'

@@ -62,13 +62,16 @@ const broadcast = v.variant('kind', [
 ])
 
 /**
- * The kinds of work that a member does for its peers. It limits the number of peers separately for each kind.
+ * The kinds of work that a member does for its peers. It limits the number of peers separately for each kind,
+ * and each peer that it admits holds a *slot*.
  */
 const work = v.picklist(['probe', 'fullSync', 'genesis', 'state'])
 const request = v.variant('kind', [
+  // `scan` checks whether the receiver is available for a kind of work.
   v.object({ kind: v.literal('scan'), work }),
   v.object({ kind: v.literal('fullSync') }),
   v.object({ kind: v.literal('genesis'), hash: hashSchema, from: integer() }),
+  // `stateSlot` takes, renews or releases a slot for copying the receiver's state.
   v.object({ kind: v.literal('stateSlot'), action: v.picklist(['hold', 'release']) }),
   v.object({ kind: v.literal('report') }),
   v.object({ kind: v.literal('query'), timeoutMs }),

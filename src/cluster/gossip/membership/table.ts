@@ -2,11 +2,12 @@
  * The membership table: one member's copy of the *facts* that all members gossip about themselves. A member
  * has one fact for each *topic*: its record (name, role and services), its health report, its failure votes
  * against members that it cannot reach, and its most frequent requests. An *entry* is a message with some
- * facts of one member, their *owner*.
+ * facts of one member, their *owner*, and with the owner's uptime (`upMs`).
  *
- * Only its owner changes a fact, so the highest version wins. Two tables converge when each sends the facts
- * that the other's version vector lacks. A member's *incarnation* rises when it restarts, and a new
- * incarnation replaces all facts of the previous one.
+ * A fact's *version* is the owner's uptime in milliseconds when it published the fact. Only its owner changes
+ * a fact, so the highest version wins. Two tables converge when each sends the facts that the other's version
+ * vector lacks. A member's *incarnation* rises when it restarts, and a new incarnation replaces all facts of
+ * the previous one.
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import { gossipLimits } from '#cluster/gossip/limits.ts'
@@ -81,7 +82,8 @@ export class Table {
     const isFull = before === undefined && this.#rows.size >= gossipLimits.membersMax.value
     if (whose !== 'own' && (isFull || allBytes > FACTS_BYTES_MAX)) return 'full'
 
-    // Convert the owner's uptimes to the local clock.
+    // Convert the owner's uptimes to the local clock. A vote's `atMs` is such an uptime, and no vote can be
+    // newer than the owner's latest fact.
     const startedMs = nowMs - upMs
     const lastSeenMs = nowMs - silentMsOf({ upMs, facts })
     const earlier = current?.votes ?? []

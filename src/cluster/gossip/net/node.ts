@@ -1,6 +1,7 @@
 /**
- * Combines two gossip protocols into the state machine of one member, which both call a node. HyParView
- * chooses the member's neighbours, and Plumtree broadcasts over the connections to them.
+ * Combines two gossip protocols into the state machine of one member. HyParView chooses the member's
+ * neighbours, and Plumtree broadcasts over the connections to them. In this file, as in both protocols,
+ * "node" means that member.
  */
 import type { PeerEffect, PeerEvent, PeerMessage } from '#cluster/gossip/hyparview/messages.ts'
 import type { PeerSets } from '#cluster/gossip/hyparview/peer-sets.ts'

@@ -80,6 +80,11 @@ export function ignoreFault(error: unknown): undefined {
   if (!(error instanceof Fault)) throw error
 }
 
+/**
+ * Returns a request's timeout. `scan` and `report` get the short timeout of a check that a member is
+ * available, and a `query` gets that on top of its own. Any other request gets five times as long, because it
+ * may fetch data.
+ */
 function timeoutFor(request: Request): number {
   if (request.kind === 'query') return request.timeoutMs + PROBE_TIMEOUT_MS
   return request.kind === 'scan' || request.kind === 'report' ? PROBE_TIMEOUT_MS : 5 * PROBE_TIMEOUT_MS

@@ -19,6 +19,7 @@ export interface Notice {
    * The broadcast's id. It derives from the origin and a counter, so two equal payloads are two broadcasts.
    */
   readonly id: string
+  /** The name of the spanning tree on which the broadcast travels. By default, each origin has its own. */
   readonly tree: string
   /** Hops from the origin to the receiver. */
   readonly round: number
@@ -26,6 +27,7 @@ export interface Notice {
 
 export type TreeMessage<P, T> = { readonly from: P; readonly to: P } & (
   | { readonly kind: 'gossip'; readonly notice: Notice; readonly payload: T }
+  /** Announces broadcasts without their payloads. */
   | { readonly kind: 'ihave'; readonly notices: readonly Notice[] }
   /** Makes the link eager in these trees, and requests these payloads. */
   | { readonly kind: 'graft'; readonly trees: readonly string[]; readonly ids: readonly string[] }
@@ -64,6 +66,7 @@ export interface TreeOptions {
   readonly treesMax: number
   /** How long notices to one neighbour are batched. */
   readonly batchMs: number
+  /** Maximum number of notices in one batch. */
   readonly batchMax: number
   /** How long to wait for an announced payload before the first graft, plus up to 50 % jitter. */
   readonly graftAfterMs: number
@@ -76,6 +79,7 @@ export interface TreeOptions {
   readonly shorterByRounds: number
   /** Payloads more recent than this are announced to a new neighbour. */
   readonly recentMs: number
+  /** Maximum number of payloads that are kept for neighbours that request them. */
   readonly payloadsMax: number
   /**
    * Maximum number of ids that are kept to detect duplicates. It is larger than `payloadsMax`, because a late

@@ -124,7 +124,8 @@ export class Trees<P, T> {
     this.#missing.delete(id)
     this.#mark(tree, from, 'eager')
 
-    // Make the sender the parent, and forward the payload.
+    // Make the sender the parent, and forward the payload. `rule` chooses the tree on which it travels on,
+    // and `round` counts its hops.
     const next = {
       id,
       tree: this.#options.rule(String(this.#self), tree),

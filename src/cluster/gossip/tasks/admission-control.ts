@@ -47,6 +47,8 @@ export function createAdmissionControl({
   readonly clock: Clock
   readonly random: Random
 }) {
+  // The kinds of work are: checking that a peer is alive (`probe`), and fetching its whole table of members
+  // (`fullSync`), the genesis file, or a replica's state.
   const machines: Record<Work, Admission<string>> = {
     probe: new Admission({ ...SHORT_WORK, scanEveryMs: 2_000, scanPeersMax: 2 }, random),
     fullSync: new Admission(SHORT_WORK, random),

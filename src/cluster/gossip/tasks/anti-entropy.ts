@@ -2,9 +2,9 @@
  * Anti-entropy: keeps a member's table of *facts*, the versioned values that members gossip about themselves,
  * in sync, whichever broadcasts it has missed.
  *
- * Once a second the member starts an *exchange*: it sends its version vector to one neighbour, and two
- * `delta` messages deliver the facts that each side lacks. Routine health reports and request statistics
- * spread only this way.
+ * Once a second the member starts an *exchange*: it sends one neighbour its *version vector*, which tells how
+ * recent its facts about each member are, and two `delta` messages deliver the facts that each side lacks.
+ * Routine health reports and request statistics spread only this way.
  *
  * A member that is new, was disconnected or is far behind runs one *full sync*, which fetches the whole table
  * from a single peer. Until then it requests no deltas, because every neighbour would send the same data.
@@ -121,6 +121,7 @@ export class AntiEntropy {
     }
   }
 
+  /** Sends a peer facts, and requests those in `wanted`. If they are too many, it tells the peer to do a full sync. */
   #sendDelta(peer: string, entries: readonly Entry[], wanted: Vector): void {
     const { membership, send } = this.#deps
     const isTooLarge = JSON.stringify(entries).length > DELTA_BYTES_MAX

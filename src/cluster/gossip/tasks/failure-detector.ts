@@ -110,12 +110,14 @@ export class FailureDetector {
   #healPartitions(alive: readonly KnownMember[], failing: readonly KnownMember[]): void {
     const { gossip, admission, membership } = this.#deps
     const isSeparated = (peer: string): boolean => !alive.some(({ owner }) => owner === peer)
+    // The candidates are this member's contacts, the failing members, and those that it has forgotten (`lost`).
     const separated = [
       ...this.#contacts.all().filter((contact) => isSeparated(this.#contacts.memberAt(contact))),
       ...failing.map(({ owner }) => owner),
       ...membership.lost(),
     ]
 
+    // `toScan` limits the rate: it returns a few of the addresses, or none until the next attempt is due.
     for (const address of admission.toScan('probe', separated))
       if (this.#isSelected(PROBERS_PER_TICK * separated.length, alive)) void gossip.join(address, isSeparated)
   }

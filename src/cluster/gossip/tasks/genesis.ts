@@ -31,6 +31,7 @@ export function fetchGenesis(
     .filter(({ record }) => record.genesis === hash)
     .map(({ owner }) => owner)
 
+  // Try the members that have the file one after another, until one delivers it.
   return admission.syncFromAny('genesis', servers, async (peer) => {
     let text = ''
     for (let pieces = 0; pieces < PIECES_MAX; pieces++) {
@@ -57,6 +58,8 @@ export function serveGenesis(
   if (membership.own.record.genesis !== hash)
     throw new Fault('member/genesis', 'this member has no genesis file with that hash')
 
+  // A member serves only a few transfers at once. The peer takes or renews a slot, and frees it at the end of
+  // the file.
   admission.admit('genesis', 'sync', peer)
 
   const text = read()

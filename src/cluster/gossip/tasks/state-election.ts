@@ -56,7 +56,9 @@ export class StateElection {
     { progress, rethPermille = NO_ACCESS }: OwnProgress,
     nowMs: number,
   ): void {
-    // Find the replicas that this one should follow, by the rules in the file header.
+    // Find the replicas that this one should follow, by the rules in the file header. Those that offer
+    // snapshots are not followed. `owner` is the other replica's address, and `lead` is how far its copy of
+    // reth's database is ahead of this one's.
     const leaders = stateServers(membership).filter(({ health, owner, record }) => {
       if (health !== 'alive' || record.snapshots) return false
       if (record.state === 'full') return true

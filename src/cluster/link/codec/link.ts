@@ -159,8 +159,8 @@ export interface ReplicaStatus {
    */
   readonly conditions?: readonly ConditionCode[] | undefined
   /**
-   * The most recent heads that were decided and superseded since the last status. Gateways compare what
-   * replicas report for each position.
+   * The most recent heads that the replica has moved past since its last status, each with the feed position
+   * that made it the head. Gateways compare what replicas report for each position.
    */
   readonly passed: readonly LinkHead[]
   /**
@@ -258,7 +258,11 @@ const TO_CALLER = [
   'fetching',
 ] as const
 
-/** Encodes a request without its body, which must follow in the same message. This spares a copy of the body. */
+/**
+ * Encodes a request without its body, which must follow in the same message. This spares a copy of the body.
+ *
+ * @param memo caches the head of the connection's previous request, and its encoding
+ */
 export function encodeRequestEnvelope(message: ToServer & { kind: 'request' }, memo?: HeadMemo): Uint8Array {
   let flags = 0
   if (message.head !== undefined) flags |= HAS_HEAD

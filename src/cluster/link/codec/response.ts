@@ -61,6 +61,8 @@ export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 /**
  * Encodes a response as consecutive byte arrays, without copying long encoded items. The bytes of a streamed
  * item follow these arrays, up to the last piece.
+ *
+ * @param memo caches the encoding of the connection's last block reference
  */
 export function encodeResponse(response: RpcResponse, memo?: BlockMemo): Uint8Array[] {
   const done: Uint8Array[] = []

@@ -46,8 +46,8 @@ export const RECORD_TRANSACTION = 'drover_recordTransaction'
 export const PROVE_ABSENCE = 'drover_proveAbsence'
 
 /**
- * Asks whether a transaction is absent from all blocks below `chainFrom`, the oldest block that a replica has
- * searched, on the chain that ends in `head`.
+ * Asks whether a transaction is absent from all blocks below `chainFrom`, on the chain that ends in `head`. A
+ * replica has already looked for the transaction in the blocks from `chainFrom` on.
  */
 export interface AbsenceQuery {
   /** The transaction's hash, in lower case. */

@@ -33,6 +33,8 @@ export async function writeBlocks(
   { before, start }: { readonly before: Run; readonly start: number },
   { repository, step }: Omit<LayerDeps, 'base'>,
 ): Promise<Run> {
+  // Find the oldest block that can be written: the store's oldest (`chainFrom`), but none up to the start
+  // block.
   const oldest = pinned.read(({ chainFrom }) => Math.max(chainFrom, start + 1))
   const rows = (from: number, to: number): SortedRows => blockRows(pinned, { from, to }, step)
 

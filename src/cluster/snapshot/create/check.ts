@@ -68,13 +68,18 @@ export async function needsCheck(
   if (!isRecent(checked.takenAtMs)) return true
   if (failed && isRecent(Number(fromUtf8(failed)))) return true
 
-  // Also run it if the store has applied an unproven block, or has been repaired, since the last snapshot.
+  // Also run it if the store has applied an unproven block since the last snapshot. The levels `root` and
+  // `hash` prove a whole block. A block whose level is no longer stored counts as proven up to the `verified`
+  // head, below which all blocks have reached the cluster's level.
   return read((view) => {
     for (let number = last.block.number + 1; number <= point.header.number; number++) {
       const level = view.provenance(number)?.level
       const isProven = level ? level === 'root' || level === 'hash' : number <= view.heads.verified.number
       if (!isProven) return true
     }
+
+    // `repairedAt` is the head at which the store's state was last found to be wrong, or to be right again.
+    // If that is after the last snapshot, that snapshot may have wrong state.
     return view.repairedAt > last.block.number
   })
 }

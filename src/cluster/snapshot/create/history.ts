@@ -50,7 +50,10 @@ interface HistoryDeps extends VerifyDeps {
 type Range = { readonly from: number; readonly to: number }
 
 /**
- * Returns the segments of the new snapshot's history, in ascending order.
+ * Returns the segments of the new snapshot's history, in ascending order. It writes those that no earlier
+ * snapshot has, from the store's oldest block (`chainFrom`) to the start block.
+ *
+ * @param pinned the snapshot's block, through which the running store is read
  * @throws Fault snapshot/*
  */
 export async function writeHistory(

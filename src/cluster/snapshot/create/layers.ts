@@ -20,7 +20,7 @@ const LAYERS_MAX = 3
 
 export interface LayerDeps {
   readonly repository: Repository
-  /** The replica's local chunks, which save a download. */
+  /** The replica's local chunk directory (not a snapshot's base). It is read first, to save downloads. */
   readonly base: Repository
   readonly step: ProgressCallback
 }

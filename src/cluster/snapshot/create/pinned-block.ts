@@ -42,8 +42,9 @@ export function pinHead(store: Pick<Store, 'view'>): PinnedBlock {
         if (view.catchingUpTo !== undefined && plan === undefined)
           throw storeMoved('replica is in the middle of a catch-up batch')
 
-        // Abort even if the block was reorged out only briefly. A store that is restored from the snapshot
-        // would replay that reorg, and it cannot undo the block at which it starts.
+        // Abort even if the block was reorged out only briefly, which `removedFrame` shows, because the store
+        // retains the frames of removed blocks. A store that is restored from the snapshot would replay that
+        // reorg, and it cannot undo the block at which it starts.
         const willBeUndone = plan !== undefined && commonAncestorNumber(plan) < number
         if (willBeUndone || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
           throw storeMoved(`block ${describeBlock(point.header)} was reorged out`)
@@ -67,6 +68,8 @@ function pointOf(view: StoreView): JoinPoint {
   if (readForkChoiceState(view).mismatch !== undefined)
     throw notReady('masters differ about a block, so the state may be wrong: start a new generation')
 
+  // Require the full state. A store that began after genesis has only the keys that have changed since. It
+  // gets the others from a snapshot (`baseMarker`), or from a state sync that has reached the last key.
   const syncMarker = view.stateSyncMarker()
   const hasFinishedSync = syncMarker && isEnd(syncMarker.next)
   if (view.hasPartialState && !view.baseMarker() && !hasFinishedSync)

@@ -60,7 +60,7 @@ export interface StateDeps {
   readonly copy: Reads | undefined
   /** Holds the snapshot that the store is based on. */
   readonly base: Repository
-  /** A temporary database that receives the store's own rows, sorted by hashed key. */
+  /** A temporary database that receives the store's own rows in its table `OVERLAY`, sorted by hashed key. */
   readonly scratch: KeyValue
   readonly step: ProgressCallback
   readonly rowsMax?: number
@@ -72,7 +72,7 @@ export interface StoreState {
   readonly baseId: string | undefined
   /**
    * A block number such that every key that has changed since that block is in `ownRows`. Infinity if there
-   * is no such block.
+   * is no such block. An unfinished snapshot can be continued only if it was begun at this block or later.
    */
   readonly unchangedSince: number
   /** Streams the full state, from above the key `after`. */
@@ -89,9 +89,10 @@ export interface StoreState {
 }
 
 /**
- * Copies the store's own rows at block `number` into the scratch database. After that, the store may prune the
- * block's history.
+ * Copies the store's own rows at block `number` into the scratch database, and returns the streams of the
+ * state at that block. After that, the store may prune the block's history.
  *
+ * @param read runs a function on a view of the store, and throws if the block is no longer valid
  * @throws Fault snapshot/*
  */
 export async function readState(
@@ -106,7 +107,9 @@ export async function readState(
   }))
   const layers = mark && (await base.manifest(mark.id)).layers
 
-  // Abort any read once the store has pruned the block's state, or has moved to another base.
+  // Abort any read once the store has pruned the block's state, or has moved to another base. After such a
+  // rebase, a background *sweep* deletes the own rows whose values the new snapshot also has. The remaining
+  // rows and the base then give the right state only from block `sweptAt` on.
   const readKept: PinnedBlock['read'] = (use) =>
     read((view) => {
       if (view.historyFrom > number) throw storeMoved(`replica has pruned the state of block ${number}`)
@@ -119,7 +122,8 @@ export async function readState(
   await copyLocalLayer({ number, hasPartialState }, readKept, deps)
   if (!hasPartialState) await addPreimages(readKept, deps)
 
-  // The state beneath the store's own rows comes from its base snapshot, or else from state sync.
+  // The state beneath the store's own rows comes from its base snapshot, or else from state sync. A store has
+  // *partial state* if it started at a recent block. One that started at genesis has nothing beneath.
   const below = (after: Hex, from: Uint8Array): SortedRows[] => {
     if (layers !== undefined) return [base.state(layers, after)]
     return hasPartialState && copy ? [syncedRows(copy, from), codesIn(copy, from)] : []
@@ -127,6 +131,13 @@ export async function readState(
 
   return {
     baseId: mark?.id,
+    // The own rows have every change since the latest of three blocks:
+    // - `sweptAt`, because the sweep may have deleted the rows of older changes. Without a base snapshot, the
+    // rows go back to the store's start block.
+    // - `lastClearedAt`, the last block that may have cleared an account's storage, because the slots that
+    // this deletes from the base state get no rows.
+    // - `repairedAt`, the head when the state was last found to mismatch its root, or to match it again,
+    // because any older state may be wrong.
     // A store that started at genesis has no such block, because it keeps no row for a deleted key.
     unchangedSince: readKept((view) =>
       hasPartialState
@@ -198,7 +209,10 @@ async function copyLocalLayer(
   }
 }
 
-/** Estimates the fraction of the store's rows that precede a key. Accounts come before slots. */
+/**
+ * Estimates the fraction of the store's rows that precede a key. The key's first byte is a tag for its kind:
+ * the few markers of cleared storage come first, then accounts, then slots.
+ */
 function progressAt(key: Uint8Array): number {
   if (key[0] === Tag.cleared) return 0
 
@@ -288,6 +302,8 @@ function* sortedRows(scratch: Reads, first = FIRST_KEY): SortedRows {
 function* syncedRows(copy: Reads, first: Uint8Array): SortedRows {
   for (let from = first; !isEnd(from); ) {
     const packed = reading(copy, (tx) => {
+      // The marker's `next` is the key at which state sync continues, so the copy is complete only if that is
+      // the end.
       const mark = readSyncMarker(tx)
       if (mark === undefined || !isEnd(mark.next)) throw storeMoved('replica has restarted state sync')
       return readPacks(tx, mark, { from, packsMax: PACKS_MAX })
@@ -305,7 +321,8 @@ function* codesIn(kv: Reads, first = FIRST_KEY): SortedRows {
       while (from !== undefined && rows.length < CODES_MAX) {
         const hash: Uint8Array | undefined = tx.seek('code', from)?.key.slice(0, HASH_BYTES)
         if (hash) rows.push({ key: codeKey(hash), value: getParts(tx, 'code', hash) as Uint8Array })
-        // Continue above all parts of this code.
+        // Continue above all rows of this code. Long code is stored in several parts, whose keys begin with
+        // its hash.
         from = hash && concatBytes(hash, Uint8Array.of(0xff))
       }
       return rows

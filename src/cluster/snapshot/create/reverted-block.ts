@@ -27,6 +27,8 @@ export async function wasReverted(point: JoinPoint, feed: RecordLog): Promise<bo
   const machine = restoreFeedMachine(decodeFeedProgress(joined.machine).machine, chainOf(point))
 
   for await (const { position, bytes } of recordsBetween(feed, joined.position, (await feed.bounds()).next)) {
+    // Nothing at or below the `floor` is ever undone. A head change undoes the blocks above `join`, the common
+    // ancestor of both branches.
     if ((machine.heads()?.floor.number ?? 0) >= header.number) break
     for (const effect of machine.step(position, decodeRecord(bytes)))
       if (effect.kind === 'headMoved' && effect.join.number < header.number) return true

@@ -83,7 +83,10 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
    * records.
    */
   readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
-  /** The store's feed. Without it, a reorg that the replica has skipped goes unnoticed. */
+  /**
+   * The store's feed. Without it, a reorg that has briefly removed the snapshot's block goes unnoticed if the
+   * replica has skipped that reorg.
+   */
   readonly feed?: RecordLog | undefined
   readonly retry: Retry
   readonly lock: Pick<WriteLock, 'confirm'>
@@ -181,7 +184,8 @@ async function finishCheck(options: TakeOptions, deps: RunDeps): Promise<Manifes
 
 /** Takes a new snapshot of the store's current head. */
 async function takeHead(options: TakeOptions, deps: RunDeps): Promise<Manifest> {
-  // Keep the replica from pruning the block's state until the store's rows have been copied.
+  // Keep the replica from pruning any more of its state history, which begins at `prunedTo`, until the
+  // store's rows have been copied.
   await deps.holdHistory(withView(deps.store, ({ prunedTo }) => prunedTo))
   const pinned = pinHead(deps.store)
   const takenAtMs = Math.floor(deps.clock.wallMs())

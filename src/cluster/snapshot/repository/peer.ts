@@ -65,6 +65,8 @@ export function objectReadHandlers(
     }),
     getObject({ name, offset, callerName }) {
       checked(name)
+
+      // Only a replica sends its name, so other members download without a slot.
       const needsSlot = callerName !== '' && isLongChunk(name)
       if (needsSlot && !slots.acquire(callerName.slice(0, CALLER_NAME_LENGTH_MAX), clock.nowMs()))
         return { piece: new Uint8Array(), isLast: false, isBusy: true }

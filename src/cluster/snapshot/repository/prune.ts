@@ -60,6 +60,9 @@ export async function prune(
 
   const isStored = await repository.inventory()
   const kept = snapshotsToKeep(snapshots.found, options, isStored)
+
+  // Keep what an interrupted job may continue with. That is either an unpublished snapshot whose state root
+  // is being checked (`check`), or the chunks written so far of a full copy of the state (`base`).
   const unfinished = await readUnfinished(repository)
   const needed = unfinished?.kind === 'check' ? [...kept, unfinished.draft] : kept
   const history = await blobsOfHistory(needed, repository)

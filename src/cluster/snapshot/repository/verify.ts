@@ -52,7 +52,8 @@ export async function verifySnapshot(
   const { repository, step, prover = new Prover(manifest) } = deps
   const { layers, trie, hasPlainKeys } = manifest
 
-  // Skip the blocks when continuing an interrupted check, which has verified them already.
+  // Skip the blocks when continuing an interrupted check, which has verified them already. `prover.after` is
+  // the last state key that has been read, or `0x` in a new check.
   if (prover.after === '0x') await verifyChain(manifest, deps, proven)
 
   const rest = repository.state(layers, prover.after)
@@ -64,8 +65,9 @@ export async function verifySnapshot(
 }
 
 /**
- * Verifies that a snapshot's join point matches its manifest, that any checkpoint for masters is intact, and
- * that its ordinary blocks are valid. `proven` is as in `verifySnapshot`.
+ * Verifies that a snapshot's join point matches its manifest, and that its ordinary blocks are valid. Also
+ * reads back its checkpoint, if it has one, which is the saved view of the feed from which a master can
+ * start. `proven` is as in `verifySnapshot`.
  */
 export async function verifyChain(manifest: Draft, deps: VerifyDeps, proven: Run): Promise<void> {
   const { repository } = deps
@@ -143,6 +145,8 @@ export async function verifyBlocks(
         const number = getU32(key, 0)
         await step('verifying blocks', (number - first) / (block.number + 1 - first))
 
+        // Skip the inner blocks of a proven chunk. Their hashes stay unknown, so the parent hash of the
+        // chunk's last block is not checked.
         const isInner = number > Number(chunk.first) && number < Number(chunk.last)
         if (isInner && proven?.has(chunk.hash)) parent = undefined
         else parent = provenHash(decodeFrame(value, compress, 'covered'), number, parent)

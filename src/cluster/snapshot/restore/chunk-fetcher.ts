@@ -126,6 +126,8 @@ function reportFaults(faults: readonly Fault[], hasAllChunks: boolean, deps: Chu
 /** Repairs the damaged chunks of the base snapshot and downloads the missing ones, while reporting the progress. */
 async function complete(id: string, deps: ChunkFetcherDeps, signal: AbortSignal): Promise<void> {
   const { base, repository, sharedStatus, clock } = deps
+
+  // Read the local manifest. If that fails, copy it from a remote location.
   const manifest =
     (await collectFault([], base.manifest(id))) ?? (await base.publish(await repository.manifest(id)))
   const [unrepaired] = await repairDamaged(manifest, deps)
@@ -211,8 +213,9 @@ async function prepareRebase(
   const storageFault = remote.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
   if (target === undefined && storageFault !== undefined) throw storageFault
 
-  // Change nothing while a rebase is under way. A rebase ends with a sweep, which deletes the store's rows
-  // that the new snapshot covers. Until then, a power cut could still take the store back to the previous
+  // Change nothing if the base snapshot has just been replaced, or while the store is in the middle of a
+  // commit of several transactions or of a *sweep*. A sweep ends a rebase, and deletes the store's rows that
+  // the new snapshot covers. Until then, a power cut could still take the store back to the previous
   // snapshot, whose chunks must therefore stay.
   if (!hasSameBase || isCatchingUp || isSweeping) return
 

@@ -12,7 +12,10 @@ import { localBlobsOf, bytesOf, chunkName, type Manifest } from '#store/chunks/m
 export interface FetchDeps {
   readonly repository: Repository
   readonly base: Repository
-  /** Names of chunks that reads have missed. They are fetched first, and each is removed when it arrives. */
+  /**
+   * Names of chunks that reads of the state have needed but not found. They are fetched first, and each is
+   * removed when it arrives.
+   */
   readonly wanted?: Set<string>
   readonly step: ProgressCallback
 }
@@ -45,6 +48,9 @@ export async function fetchChunks(
 
   await inParallel(queue(), async (blob) => {
     await step('fetching chunks', 1 - leftBytes / allBytes)
+
+    // Reserve disk space for the remaining chunks, until the download ends. `base.first` is the local
+    // directory.
     base.first.space?.hold(leftBytes)
     const content = await repository.get(blob).catch((error: Fault) => {
       if (error.code !== 'snapshot/damaged') throw error

@@ -101,8 +101,8 @@ export class SnapshotBlocks {
 
     const hasBlock = ({ first, last }: Chunk): boolean => Number(first) <= number && number <= Number(last)
     for (const { blocks, history = [] } of this.#snapshots) {
-      // Search the matching segments of the snapshot's history, and then its blocks from after the feed's
-      // start.
+      // Search the segments that contain the block, and then `blocks`, the chunks with the snapshot's blocks
+      // from after the feed's start.
       const segments = history.filter((one) => one.first <= number && number <= one.last.number)
       for (const part of [...segments, blocks]) {
         const run = 'index' in part ? await this.#unlessDamaged(part.index, () => this.#chunksOf(part)) : part
@@ -182,6 +182,8 @@ export async function restoreHistory(
   const newest = next()
   const oldest = history[0]?.first ?? 0
 
+  // Work downwards, one segment at a time. `next` returns the block just below the store's oldest one, and so
+  // falls as chunks are stored.
   for (let number = newest; ; number = next()) {
     const segment = history.find(({ first, last }) => first <= number && number <= last.number)
     if (segment === undefined) return

@@ -29,6 +29,8 @@ export interface TrieImportDeps {
  */
 export async function importTrie(deps: TrieImportDeps, signal: AbortSignal): Promise<void> {
   const { store, repository, pace, log } = deps
+
+  /** Returns the id of the base snapshot, or undefined if there is none or the store's state is known to be wrong. */
   const trustedBase = (): string | undefined =>
     withView(store, (view) => {
       const { verdict } = view.repairMarker()

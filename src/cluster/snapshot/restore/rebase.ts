@@ -66,20 +66,26 @@ export interface RebaseDeps extends BlockDeps {
  * Checks whether the store can rebase onto a snapshot. The cluster must be attached, and the snapshot's block
  * must be finalized, on this chain, and newer than that of the current base. A block has only one state, so
  * the snapshot may come from any feed.
- *
- * A snapshot from before the last repair of the store's state is refused, because it may have the same error.
  */
 export function canRebaseOnto(
   { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,
   view: StoreView,
 ): boolean {
+  // Refuse a store that started from genesis, a snapshot of such a cluster (`hasPlainKeys`), and a store that
+  // is in the middle of a move that takes several transactions (`catchingUpTo`).
   if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
 
-  // Finish the sweep of the previous rebase first.
+  // Finish the sweep of the previous rebase first. `next` is the key at which it resumes, and is empty once
+  // it is done.
   const mark = view.baseMarker()
   if (mark !== undefined && mark.next.length > 0) return false
 
+  // A first base must not be older than the store's start block (`headersFrom`). A later one must not be
+  // older than `sweptAt`, or it could lack changes whose rows the sweep has deleted.
   const oldest = mark === undefined ? view.headersFrom : Math.max(mark.sweptAt, mark.block.number + 1)
+
+  // `repairedAt` is the head at which the state was last found to be wrong, or right again. An older snapshot
+  // may have the same error.
   if (block.number < Math.max(oldest, view.repairedAt)) return false
   if (block.number > view.heads.finalized.number) return false
 
@@ -202,6 +208,7 @@ export async function storeBlocks(
   }
 }
 
+/** Returns the number of the oldest block in the store. */
 function oldestStored({ store }: BlockDeps): number {
   return withView(store, ({ chainFrom }) => chainFrom)
 }
@@ -227,7 +234,8 @@ async function readFrames(
     const response = isPeer(location) ? await collectFault(faults, location.blocks(range)) : undefined
     isPruned ||= response !== undefined && newest < response.from
 
-    // Take the peer's frames up to the first one that does not match its header.
+    // Take the peer's frames up to the first one that does not match the roots in its header. The mode
+    // `covered` skips the digests of the frame's sections.
     const frames = new Map<number, Uint8Array>()
     for (const frame of response?.frames ?? []) {
       if (findRootMismatch(decodeFrame(frame, compress, 'covered')) !== undefined) break

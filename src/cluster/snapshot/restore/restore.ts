@@ -85,7 +85,8 @@ function importInFull(
   const trieLayers = trie ? TRIE_PARTS.flatMap((part) => manifest.trie?.[part] ?? []) : []
   const bytes = bytesOf([...manifest.layers, ...trieLayers, manifest.blocks].flat())
 
-  // Before each write, reserve the part of that size which the store's file does not have yet.
+  // Before each write, reserve the part of that size which the store's file does not have yet. That excludes
+  // the tables' current size, and the file's free pages.
   const reserveRemainder = (): void =>
     space?.hold(TABLES.reduce((left, table) => left - kv.bytes(table), bytes - (kv.reusableBytes?.() ?? 0)))
   const write: KeyValue['write'] = (...args) => {

@@ -59,6 +59,8 @@ async function readWhole(path: string): Promise<Uint8Array> {
 async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): Promise<void> {
   const made = makeDirectory(dirname(path))
   if (made !== undefined) await inheritPermissions(dirname(path))
+
+  // Exempt small files from the check of free space, because deleting old data needs some, such as locks.
   if (bytes.length > SMALL_FILE_BYTES_MAX) requireFreeSpace(dirname(path), freeBytesMin, bytes.length)
 
   const unfinished = `${path}.${randomUUID()}`

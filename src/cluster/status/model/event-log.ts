@@ -32,6 +32,7 @@ export interface MemberObservation {
   readonly id: string
   /** Distinguishes members that have the same id. */
   readonly address?: string | null
+  /** The role `client` stands for a node. */
   readonly role: MemberRole
   readonly state: MemberState
   /**

@@ -75,6 +75,8 @@ function failuresOf(status: GatewayReport): Gateway['failures'] {
   const isStalled =
     conditions.includes('gateway/head-stalled') && !conditions.includes('gateway/following-node')
 
+  // Reads are stale if the head lags (`syncing`), or has stalled and does not follow the node. `head-held`
+  // means that the load or `--follow-node` keeps it from doing so.
   const failures: Gateway['failures'][number][] = []
   if (syncing !== undefined || isStalled || conditions.includes('gateway/head-held'))
     failures.push('stale reads')
@@ -84,7 +86,11 @@ function failuresOf(status: GatewayReport): Gateway['failures'] {
   return failures
 }
 
-/** Returns true if a master can take transactions, or has been unavailable so briefly that they are still queued. */
+/**
+ * Returns true if a master can take transactions, or has been unavailable so briefly that they are still
+ * queued. `client` is the state of its node, which has lasted for `clientSeconds`. A node that is behind the
+ * cluster's head does not count.
+ */
 function isUsable({ client, clientSeconds, conditions = [] }: MasterReport): boolean {
   if (conditions.includes('master/client-behind')) return false
   if (client === 'connected' || client === 'maintenance') return true
@@ -217,7 +223,10 @@ function replicaPhaseOf(report: Peer['report']): ReplicaReport['phase'] {
   return report.conditions.includes('replica/catching-up') ? 'catchingUp' : 'ready'
 }
 
-/** Derives the state of a master's connection to its node from the master's own report. */
+/**
+ * Derives the state of a master's connection to its node from the master's own report. It is `unlinked` if
+ * the master itself is not reached.
+ */
 function clientPhaseOf(report: Peer['report']): MasterReport['client'] {
   if (report === undefined) return 'unlinked'
   return report.conditions.includes('master/client-unreachable') ? 'unreachable' : 'connected'

@@ -30,12 +30,15 @@ export function independenceOf({
     })),
   )
 
+  // Find what the replicas cannot serve yet: those that are `lacking` state, whether any has built its trie,
+  // and the oldest block whose logs any has (`chainFrom`). A replica that holds only `state` has no logs.
   const lacking = hasFullState ? [] : attached.filter(lacksState).map(({ id }) => id)
   const hasTrie = syncProgress.some(({ what, share }) => what === 'trie' && share === 1)
   const withLogs = attached.filter(({ holds }) => holds !== 'state')
   const chainFrom = Math.min(...withLogs.map((replica) => replica.chainFrom ?? Infinity))
 
-  // Group the masters by the change source with which they prove blocks.
+  // Group the masters by how they prove blocks (docs/internals/change-sources.md): by executing them on a
+  // local store, by executing them on state from the node, or from the state changes that the node reports.
   const mastersUsing = (...sources: string[]): string =>
     masters
       .filter(({ profile }) => sources.includes(profile?.source ?? ''))
@@ -46,6 +49,8 @@ export function independenceOf({
   const needingChanges = mastersUsing('notification', 'outcome', 'keys', 'walk', 'hints')
 
   const needsClient: string[] = []
+
+  // `rules` is present only while a master lacks trusted rules.
   if (rules) needsClient.push('some calls, and all traces and fees')
   if (lacking.length > 0) needsClient.push(`state that is not stored on ${lacking.join(', ')}`)
   if (needingProofs !== '') needsClient.push(`witnesses or proofs of new blocks for ${needingProofs}`)

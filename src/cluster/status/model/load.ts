@@ -47,8 +47,8 @@ export function summarizeLoad(
   const entries = new Map(gateway?.replicas.map((entry) => [entry.id, entry]))
   const replicas = replica.map((report) => describeReplica(report, kindOf(entries.get(report.name))))
 
-  // Omit the rate of calls if a gateway does not report its load. Shown beside all requests to the nodes, a
-  // partial sum would suggest that Drover amplifies the traffic.
+  // Omit the rate of calls if a gateway does not report its load. The rate is shown beside that of all
+  // requests to the nodes, so a partial sum would suggest that Drover amplifies the traffic.
   const hasOlderGateway = reports.some(({ role, load }) => role === 'gateway' && load === undefined)
   const hasConsumers = reports.some(({ consumers }) => consumers !== undefined)
   const consumers = reports.flatMap((report) => report.consumers ?? [])

@@ -61,6 +61,7 @@ export function describeMembers(facts: MemberInputs): readonly MemberRow[] {
     describeNode(masters, facts),
     ...masters.map((entry) => describeMaster(entry, facts)),
     ...replicas.map((entry) => describeReplica(entry, facts)),
+    // Mark the first gateway by name as active, which makes it represent all gateways in the dashboard's timeline.
     ...gatewaysIn(reachability.peers).map((peer, index) => ({
       ...describeGateway(peer, facts),
       active: index === 0,
@@ -68,7 +69,10 @@ export function describeMembers(facts: MemberInputs): readonly MemberRow[] {
   ]
 }
 
-/** Describes the nodes of all masters as a single member. */
+/**
+ * Describes the nodes of all masters as a single member. If the chain has stalled, the stall is dated from
+ * when its last block was first seen.
+ */
 function describeNode(masters: readonly MasterReport[], { at, report, blocks }: MemberInputs): MemberRow {
   const state = clientState(
     masters.map(({ client }) => client),
@@ -90,6 +94,9 @@ function describeMaster(entry: MasterReport, facts: MemberInputs): MemberRow {
   const { peers, find } = facts.reachability
   const peer = find('master', address, id)
   const isUp = peer?.state === 'up'
+
+  // A master is joining while it still reads the feed, and has never connected to a gateway (`clientSeconds`
+  // is null).
   const isJoining = isUp && entry.clientSeconds === null && isStarting(peer)
 
   // A master's lag is the number of blocks that its node has beyond the feed's head.
@@ -123,9 +130,9 @@ function describeMaster(entry: MasterReport, facts: MemberInputs): MemberRow {
 }
 
 /**
- * Returns true if a master is overdue with publishing. Both of two times must exceed `UNPUBLISHED_BLOCKS`
- * block times (at least `UNPUBLISHED_MS_MIN`): the time since it saw its first block above `feedHead`, and
- * the time since any master last published.
+ * Returns true if a master is overdue with publishing a block above `feedHead`. The timeout is
+ * `UNPUBLISHED_BLOCKS` block times, and at least `UNPUBLISHED_MS_MIN`. It starts when the master first sees
+ * such a block, and starts again whenever any master publishes.
  */
 function isOverdue({ report }: Peer, feedHead: number, { at, blocks, blockTimeMs }: MemberInputs): boolean {
   const next = report?.blocks?.find(({ number }) => number > feedHead)

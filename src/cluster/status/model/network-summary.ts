@@ -24,7 +24,8 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
     return `Host ${host} is unreachable, with ${listNames(names, HOST_NAMES_MAX)}`
   })
 
-  // Describe the paths that are cut although their target is up. Each master's node gets its own sentence.
+  // Describe the paths that are cut although their target is up. Each master's node (the role `client`) gets
+  // its own sentence. `targets` has no entry for a node, so a path to one always counts as cut.
   const isCut = (path: UnreachablePath): boolean => (targets.get(path)?.state ?? 'up') === 'up'
   const cutSentences = (paths: readonly UnreachablePath[]): string[] =>
     groupPaths(paths, reachability).map(({ from, to }) =>

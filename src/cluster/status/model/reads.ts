@@ -21,6 +21,9 @@ export function readsOf({
   if (total === 0) return { total, withoutNode: null, compared: 0, sources: [], forwarded: [] }
 
   const local = counts.reduce((sum, [source, count]) => sum + (LOCAL_SOURCES.includes(source) ? count : 0), 0)
+
+  // Check whether all replicas that keep state are on-demand replicas. One that holds only the `index`
+  // (transactions, receipts and logs) keeps none.
   const withState = replicas.filter(({ holds }) => holds !== 'index')
   const isOnDemand = withState.length > 0 && withState.every((replica) => replica.isOnDemand)
 

@@ -14,7 +14,7 @@ import { computeVerdict, type VerdictInput } from '#cluster/status/verdict.ts'
 const RECOVERY_MS = 5_000
 /** The problems that are observed directly, and so are remembered as the cause of an outage. */
 const CAUSES: readonly Problem[] = ['mastersDiffer', 'clientDown', 'feedStalled', 'noMaster']
-/** The problems that may be only a consequence of one of the `CAUSES`. */
+/** The problems that may be only a consequence of one of the `CAUSES`. A problem can be in both lists. */
 const SYMPTOMS: readonly Problem[] = [
   'clientDown',
   'chainStalled',

@@ -43,6 +43,7 @@ export interface ClusterView {
  * Builds the status from one collection of reports, for `drover status`.
  *
  * @param at when the collection ended, in Unix milliseconds
+ * @param expected the members that should exist, whether or not they have reported
  */
 export function statusFromReports(
   reports: ClusterReports,
@@ -50,8 +51,8 @@ export function statusFromReports(
   expected: readonly ExpectedMember[] = [],
 ): ClusterView {
   const { status, report } = new ViewModel(expected).update(reports, at)
-  // Drop a start time that only defaults to now, because a single collection does not show when a problem
-  // began.
+  // The `verdict` is the cluster's overall health. Drop its start time if that only defaults to now, because
+  // a single collection does not show when a problem began.
   const since = status.verdict.since === at ? null : status.verdict.since
   return { status: { ...status, verdict: { ...status.verdict, since } }, report }
 }
@@ -228,7 +229,8 @@ export class ViewModel {
         if (published) timelines.published(block.hash, { ...published, at: toLocal(published.at), by: name })
       }
 
-    // Gateways report when they served each block, and when each replica applied it.
+    // Gateways report when they served each block, and when each replica applied it. Such an event also
+    // covers the block's ancestors, back to the oldest block in the report, which is the last argument.
     for (const { gateway, wallMs, toLocal } of timed) {
       const { heads = [], applied = [] } = gateway ?? {}
       for (const { hash, ageMs } of heads) timelines.served(hash, toLocal(wallMs) - ageMs, heads.at(-1)?.hash)

@@ -164,7 +164,10 @@ function isRefusal(fault: Fault): boolean {
   return isStarting || ['ECONNREFUSED', 'ENOENT'].includes(errnoOf(fault))
 }
 
-/** Lists the addresses of the members that a report mentions. */
+/**
+ * Lists the addresses of the members that a report mentions. It leaves out members that have left,
+ * third-party services such as Kafka, which send no report, and the peers of short-lived connections.
+ */
 function addressesIn({ members, peers, gateway, control }: MemberReport): string[] {
   return [
     ...members.filter(({ hasLeft }) => !hasLeft),

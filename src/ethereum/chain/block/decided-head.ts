@@ -100,7 +100,11 @@ export function mayFollowNodeHead(served: DecidedHead, next: DecidedHead): boole
   return isLater && (isAsHigh || next.head.number > served.head.number)
 }
 
-/** Returns the step of a node head at this block that directly follows `served`. */
+/**
+ * Returns the step of a node head at this block that directly follows `served`. It exceeds the step of
+ * `served`, and is at least the lowest step of the new block. It also exceeds the lowest step of the served
+ * block, which matters if `served` comes from the feed and so has no step.
+ */
 export function stepAfter(served: DecidedHead, { number }: BlockRef): number {
   return Math.max(served.step ?? 0, STEPS_PER_BLOCK * served.head.number + 1, STEPS_PER_BLOCK * number) + 1
 }

@@ -70,7 +70,8 @@ function withdrawalsDifference(block: SenderlessBlock, { set, omit }: FieldChang
   const { header, transactions, withdrawals } = block
 
   // Find the root. The node's JSON overrides the header field at Ethereum's position, because a chain may
-  // order its fields differently.
+  // order its fields differently. `set` has the fields for which the JSON has another value, and `omit` those
+  // that it lacks.
   const inPosition = omit?.includes('withdrawalsRoot') ? undefined : header.withdrawalsRoot
   const root = set?.['withdrawalsRoot'] ?? (inPosition && toHex(inPosition))
 

@@ -30,7 +30,8 @@ export function blockDifference(block: Block): Difference | undefined {
   // On the OP Stack, `withdrawalsRoot` and `blobGasUsed` can have another meaning. The type of the first
   // transaction identifies such a chain, and supplies the values to expect.
   const redefined = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
-  // A genesis has no withdrawals, so any `withdrawalsRoot` is accepted.
+  // Accept any `withdrawalsRoot` in a genesis block with an empty list of withdrawals. In other blocks,
+  // expect the chain's own value if it has one, and otherwise the root of the block's withdrawals.
   const isGenesis = header.number === 0 && withdrawals?.length === 0
   const computedRoot =
     (isGenesis ? header : redefined)?.withdrawalsRoot ?? (withdrawals && withdrawalsRoot(withdrawals))

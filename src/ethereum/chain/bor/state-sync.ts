@@ -25,8 +25,9 @@ export const STATE_SYNC: SystemType = {
   },
   rpcFields: () => ({ maxFeePerGas: 0n, maxPriorityFeePerGas: 0n, yParity: 0n }),
   isUntraced: true,
-  // List the calls of `onStateReceive` and not those of `commitState`, because `commitState` accepts only the
-  // next event and so cannot be repeated.
+  // A node cannot trace this transaction, so a master has it trace these calls instead, to learn which keys
+  // the transaction writes. List the calls of `onStateReceive` and not those of `commitState`, because
+  // `commitState` accepts only the next event and so cannot be repeated.
   innerCalls: (raw) =>
     eventsIn(raw).map(([id = NO_BYTES, receiver = NO_BYTES, data = NO_BYTES]) => ({
       from: STATE_RECEIVER,

@@ -37,6 +37,7 @@ import type {
 export interface HashedStateChanges {
   readonly accounts: readonly HashedAccount[]
   readonly slots: readonly HashedSlot[]
+  /** The accounts whose whole storage is removed. */
   readonly cleared: readonly AccountKey[]
   readonly codes: readonly Code[]
 }

@@ -73,6 +73,10 @@ export class LayeredState implements StateView {
     return Lookup.absent
   }
 
+  /**
+   * Returns whether the account may have a non-zero slot. It errs towards true if `base` cannot tell, or if the
+   * deltas have set all of the account's slots in `base` to zero one by one.
+   */
   hasStorage(address: Address): boolean {
     const storage = this.#storages.get(hashedKey(address))
     if (storage !== undefined && ![...storage.slots.values()].every(isZero)) return true

@@ -24,8 +24,8 @@ export const ETHEREUM: RuleSet = {
 }
 
 /**
- * The rule set for blocks of a Clique chain before its Merge. Drover cannot execute them, so it fails every
- * block.
+ * The rule set for blocks of a Clique chain before its Merge. Drover cannot execute them, so `after`, the
+ * hook that runs after a block's transactions, fails every block by returning a reason.
  */
 export const CLIQUE: RuleSet = {
   ...ETHEREUM,

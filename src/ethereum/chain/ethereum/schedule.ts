@@ -178,6 +178,7 @@ export function checkForkOrder(value: unknown): void {
   }
 }
 
+/** Lists the block numbers and the timestamps at which forks activate, each in ascending order. */
 function scheduleOf(
   config: JsonObject,
   blobs: readonly { readonly at: number; readonly key: string; readonly parameters: BlobParameters }[],

@@ -57,8 +57,9 @@ export function agreeWithReport(candidate: ChainConfig, report: Report, chain: R
   )
   const currentUnknown = activeUnknown.filter(({ at }) => Math.max(at, genesisTime) === currentForkTime)
 
-  // Remove the latter and identify them again from the report, because an older release may have added them
-  // without a name. If one of them has a name, the config cannot be completed.
+  // Remove the latter, by scheduling them for `NEVER`, and identify them again from the report, because an
+  // older release may have added them without a name. If one of them has a name, the config cannot be
+  // completed.
   if (currentUnknown.every(isUnnamed)) {
     const cancelled = currentUnknown.map(({ key }) => ({ key, at: NEVER }))
     const agreement = complete(withForks(candidate, cancelled), report, chain)
@@ -89,8 +90,9 @@ function complete(
 ): Agreement {
   const now = Math.max(current.at, genesis.timestamp)
 
-  // Remove the forks after the current one, to add them again from the report. Keep unknown forks that have a name,
-  // because `eth_config` does not show every kind of fork.
+  // Remove the forks after the current one, to add them again from the report. Keep unknown forks that have a
+  // name, because `eth_config` does not show every kind of fork. `NEVER` is a number above that of any block
+  // or time, so only forks that activate by time count as later.
   const later = forksAfter(candidate.json, { number: NEVER, timestamp: now }).filter(
     (fork) => isUnnamed(fork) || !candidate.unknownForks.some(({ key }) => key === fork.key),
   )
@@ -99,7 +101,8 @@ function complete(
     ...Object.fromEntries(later.map(({ key }) => [key, undefined])),
   })
 
-  // Apply the current fork, and compare the resulting fork id with the reported one.
+  // Apply the current fork, and compare the resulting fork id with the reported one. A config describes the
+  // chain from genesis or, if it was built from `eth_config`, from `reportedSince`.
   const isFirst = now <= Math.max(genesis.timestamp, reportedSince(candidate) ?? 0)
   const active = withEntry(past, { ...current, at: now }, isFirst ? 'first' : 'later')
   if (typeof active === 'string') return { difference: active }

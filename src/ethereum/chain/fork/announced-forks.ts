@@ -68,10 +68,16 @@ export function forksToAnnounce(
   const named = new Set([...feedForks, ...known.named].map(({ key }) => key))
   const announced = (fork: ScheduledFork): ScheduledFork =>
     /^bpo\d/.test(fork.key) && !named.has(fork.key) ? { ...fork, key: UNNAMED_FORK_KEYS.blobs } : fork
+
+  // A config that was built from `eth_config` is right only from some time on, so compare the two configs
+  // only from the time at which both are.
   const since = Math.max(reportedSince(config) ?? 0, reportedSince(feed.config) ?? 0)
   const differenceAfter = (forks: readonly ScheduledFork[]) =>
     disagreementFrom(withForks(feed.config, forks), config, since)
 
+  // Collect the entries. `cancelled` has the forks that replicas know of but `config` lacks, and `later`
+  // those after the feed's first block. `open` has the unknown and untested forks that `later` does not
+  // cover. `noRules` is set if the chain has no rule set at all.
   const schedule = forksIn(config.json).filter(isTimeFork)
   const cancelled = [...new Set([...feedForks.filter(isTimeFork).map(({ key }) => key), ...known.activated])]
     .filter((key) => !schedule.some((fork) => fork.key === key))
@@ -81,6 +87,9 @@ export function forksToAnnounce(
     (fork) => hasReached(feed.base, fork) || !later.some(({ key }) => key === fork.key),
   )
   const usual = [...open, ...later, ...cancelled]
+
+  // Give up if there is no room for two more entries: a replacement config or a mismatch entry, and the
+  // caller's.
   if (usual.length > ANNOUNCED_FORKS_MAX - 2) return [mismatchFrom(0)]
 
   const differsFrom = differenceAfter(usual)
@@ -102,6 +111,8 @@ export function forksToAnnounce(
  * another parameter of the chain, it returns `since`, the time from which both configs are meant to be right.
  */
 function disagreementFrom(result: ChainConfig, config: ChainConfig, since: number): number | undefined {
+  // Compare what does not depend on time: whether all announced forks fitted the config, whether the chain
+  // has rules at all, and the ways in which its rules differ from Ethereum's.
   if (hasIncompleteForks(result) || result.noRules !== config.noRules) return since
   if (configText(ownRulesIn(result.json)) !== configText(ownRulesIn(config.json))) return since
 
@@ -115,6 +126,7 @@ function disagreementFrom(result: ChainConfig, config: ChainConfig, since: numbe
   )
   const unsharedFrom = unshared && (isTimeFork(unshared) ? unshared.at : since)
 
+  // Compare the schedules with the unknown forks left out (`nearestConfig`).
   return firstDifference(nearestConfig(result), nearestConfig(config), since) ?? unsharedFrom
 }
 
@@ -141,6 +153,7 @@ export function firstDifference(one: ChainConfig, other: ChainConfig, since = 0)
   return undefined
 }
 
+/** Returns a config's rules at a timestamp, or why it has none. The highest block number (`NEVER`) makes all block-number forks past. */
 function rulesAt(config: ChainConfig, timestamp: number): Rules | 'unknown' | 'mismatch' {
   if (config.unknownForks.some(({ key, at }) => key === MISMATCH_KEY && at <= timestamp)) return 'mismatch'
 

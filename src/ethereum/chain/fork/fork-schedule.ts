@@ -58,6 +58,9 @@ export function parseChainConfig(value: unknown): ChainConfig {
 
   const family = familyOf(json)
   const trusted = trustedForksOf({ json })
+
+  // List the forks. If the config schedules EIP-170 apart from EIP-158, which Drover's EVM cannot follow,
+  // that counts as an unknown fork.
   const forks = new Map([...forksIn(json), ...separateEip170(json)].map((fork) => [fork.key, fork]))
   const untrusted = [...forks.values()].filter((fork) => !trusted.includes(describeFork(fork)))
   const untestedForks = untrusted.filter(({ key }) => family.untestedKeys?.includes(key))
@@ -233,6 +236,8 @@ function knownUntil(forks: readonly ScheduledFork[], known: ChainConfig): ChainC
     const fork = unknownForks.find((one) => hasReached(block, one))
     if (fork === undefined) return
 
+    // `MISMATCH_KEY` is no real fork. A master announces it if its node may have other rules than the
+    // replicas.
     throw new Fault(
       'chain/unknown-fork',
       fork.key === MISMATCH_KEY

@@ -114,8 +114,9 @@ function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields
     const first = firstFields(fields, config)
     checkTrie(config, first.timestamp)
 
-    // Build the header with the nearest rules, because block 0 most likely has the fields of the known forks
-    // even if the chain has no rules. A master later compares this header with its node's.
+    // Build the header with the nearest rules, or with Ethereum's if the chain has no rule set (`noRules`).
+    // Block 0 most likely has the fields of the known forks even then, and a master later compares this
+    // header with its node's.
     const nearest = config.noRules === undefined ? nearestConfig(config) : ethereumFamily.read(config.json)
     const rules = nearest.rulesAt(0, first.timestamp)
     checkLondon(config, rules)
@@ -185,9 +186,11 @@ function checkLondon({ json }: ChainConfig, rules: Rules): void {
 function ownFields(fields: GenesisFields, rules: Rules, alloc: GenesisAlloc): Partial<HeaderFields> {
   const { requests, withdrawalsAccount } = rules.set
   const { requestsHash: hash, ...others } = laterFields(fields, rules)
-  // Drop only `requestsHash` on a chain that lacks it. bor gives block 0 the fields of Shanghai and Cancun,
-  // although no later header has them.
+  // Drop `requestsHash` on a chain that lacks it, but keep the other fields. Polygon's bor gives block 0 the
+  // fields of Shanghai and Cancun, although no later header has them.
   const kept = hash === undefined || requests === 'absent' ? others : { ...others, requestsHash: hash }
+
+  // On some chains, `withdrawalsRoot` is the storage root of one account, and not the root of a list.
   if (withdrawalsAccount === undefined) return kept
   return { ...kept, withdrawalsRoot: alloc.storageRoot(withdrawalsAccount) ?? new Uint8Array(32) }
 }

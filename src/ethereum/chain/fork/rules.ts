@@ -151,7 +151,11 @@ export function isActive(rules: Pick<Rules, 'fork'>, fork: Fork): boolean {
   return FORK_INDEX[rules.fork] >= FORK_INDEX[fork]
 }
 
-/** Formats a fork for logs, such as `osakaTime 1764798551`. The text also identifies the fork. */
+/**
+ * Formats a fork for logs, such as `osakaTime 1764798551`. The text also identifies the fork. A fork whose
+ * name is unknown has the placeholder key `unnamedTime` or `unnamed<timestamp>Time`, and both are shown
+ * alike.
+ */
 export function describeFork({ key, at }: ScheduledFork): string {
   return `${key.replace(/^unnamed\d+/, 'unnamed')} ${at}`
 }

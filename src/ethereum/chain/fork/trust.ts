@@ -136,6 +136,7 @@ export class RulesTrust {
     this.#hasReachedTrusted ||= block.number >= (this.#trustedAt ?? Infinity)
     if (block.number === this.#trustedAt) this.locate(block)
 
+    // A fork that is known to bring rules which this release lacks (`lacksRules`) is never harmless.
     for (const fork of config.unknownForks)
       if (lacksRules(fork, config.json) || !this.#isProvenHarmless(fork))
         this.#doubt(fork, { isReached: hasReached(block, fork) })
@@ -222,8 +223,14 @@ export class RulesTrust {
     return this.#hasReachedTrusted ? { number, timestamp: this.#timestamps.get(number) ?? -1 } : undefined
   }
 
-  /** Returns whether a block has reached a known fork that came after `fork`, and that changes more than blob limits. */
+  /**
+   * Returns whether a block has reached a known fork that came after `fork`. Minor forks do not count: those
+   * that change only blob parameters (`bpo`), the limit on code size (`eip170`) or the fork id
+   * (`mergeNetsplit`).
+   */
   #isSuperseded(config: ChainConfig, fork: ScheduledFork, block: ChainPoint): boolean {
+    // Express the fork as a point on the chain. A coordinate that is not known is Infinity, so that no known
+    // fork counts as later by that coordinate.
     const activation = isTimeFork(fork)
       ? { number: Infinity, timestamp: Math.max(fork.at, this.#timestamps.get(0) ?? 0) }
       : { number: fork.at, timestamp: this.#timestamps.get(fork.at) ?? Infinity }

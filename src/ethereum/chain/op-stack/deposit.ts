@@ -43,6 +43,8 @@ export const DEPOSIT: SystemType = {
   isInRoot: ({ length }) => length > 1,
   nonceIn: ([nonce]) => nonce,
   commitments({ header: { requestsHash, withdrawalsRoot }, transactions, withdrawals }) {
+    // From the Jovian fork on, `blobGasUsed` is the total *footprint* of all transactions but deposits: their
+    // estimated compressed size times the gas per byte, which the first deposit sets. Before, it is 0.
     const scalar = footprintScalar(transactions[0]?.data ?? new Uint8Array(0))
     return {
       blobGasUsed: transactions.reduce(

@@ -50,6 +50,7 @@ export function surcharges(fork: OpFork, slot: (key: bigint) => bigint): (raw: U
   }
 }
 
+/** Reads the L1 prices from the L1Block contract. */
 function storedPrices(fork: OpFork, slot: (key: bigint) => bigint): Prices {
   const baseFee = slot(SLOT.baseFee)
   if (isAtLeast(fork, 'ecotone')) {
@@ -65,6 +66,7 @@ function storedPrices(fork: OpFork, slot: (key: bigint) => bigint): Prices {
   return { baseFee, scalar: slot(SLOT.scalar), overhead: slot(SLOT.overhead) }
 }
 
+/** Computes the L1 gas and the L1 fee of an encoded transaction, by the formula that belongs to the form of `prices`. */
 function l1Cost(raw: Uint8Array, prices: Prices, fork: OpFork): { l1GasUsed: bigint; l1Fee: bigint } {
   if ('overhead' in prices) {
     // Before Regolith, 68 bytes were added for a signature that the bytes already contain.
@@ -72,6 +74,8 @@ function l1Cost(raw: Uint8Array, prices: Prices, fork: OpFork): { l1GasUsed: big
     return { l1GasUsed: gas, l1Fee: (gas * prices.baseFee * prices.scalar) / MILLION }
   }
 
+  // From Ecotone on, the fee is a size times a price. The scalars make the price that of a million bytes, and
+  // `size` is in millionths of a byte.
   const perMillionBytes = BYTE_GAS * prices.baseFee * prices.scalar + prices.blobBaseFee * prices.blobScalar
   const size = isAtLeast(fork, 'fjord') ? estimatedSize(raw) : (calldataGas(raw) * MILLION) / BYTE_GAS
   return { l1GasUsed: (size * BYTE_GAS) / MILLION, l1Fee: (size * perMillionBytes) / MILLION ** 2n }

@@ -46,6 +46,9 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
       const fieldsOf = first[0] === DEPOSIT.type ? feeFields(fork, DEPOSIT.decode(first).data) : undefined
       return (raw) => {
         if (raw[0] !== DEPOSIT.type) return fieldsOf?.(raw)
+
+        // A deposit's receipt has the fee fields only if the node treats deposits as ordinary transactions,
+        // as op-reth does.
         if (!inDialect(dialect, 'ordinaryDeposits') || !fieldsOf) return undefined
         return { ...fieldsOf(raw), l1Fee: 0n }
       }
@@ -104,6 +107,7 @@ function marketOf(extraData: Uint8Array): FeeMarket | undefined {
   return { denominator, elasticity, baseFeeMin: bigintFrom(extraData.subarray(9)) }
 }
 
+/** Returns a mismatch unless `extraData` is empty before Holocene, or holds fee parameters in the fork's version from then on. */
 function extraDifference(extraData: Uint8Array, fork: OpFork): Difference | undefined {
   if (!isAtLeast(fork, 'holocene')) return compareField('extraData', '0x', toHex(extraData))
   const version = isAtLeast(fork, 'jovian') ? 1 : 0
@@ -133,6 +137,7 @@ const INPUT_BYTES_MAX: readonly (readonly [OpFork, Readonly<Record<number, numbe
   ['granite', { 8: 112_687 }],
 ]
 
+/** Returns how a fork's precompiles differ from Ethereum's: P256VERIFY at 0x100 from Fjord on, and the limits on input lengths. */
 function precompilesAt(fork: OpFork): PrecompileRule[] {
   if (!isAtLeast(fork, 'fjord')) return []
   const limits = Object.entries(INPUT_BYTES_MAX.find(([first]) => isAtLeast(fork, first))?.[1] ?? {})

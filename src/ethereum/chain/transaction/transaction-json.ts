@@ -51,6 +51,7 @@ export function transactionFromJson(value: unknown, raw?: Uint8Array): Transacti
 
 /** Rebuilds a transaction's canonical bytes from its JSON. */
 function bytesOf(type: number, json: JsonObject): Uint8Array {
+  // A chain's system transactions, such as OP Stack deposits, have their own encoders.
   const own = systemTypeOf(type)?.fromJson?.(json)
   if (own !== undefined) return own
   assertKnownType(type)

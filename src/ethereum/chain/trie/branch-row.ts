@@ -2,7 +2,8 @@
  * The format in which a branch node of a trie is stored as a database row. For each child, the row holds a
  * *reference* (`reference.ts`), which has two parts. The *embedding* is the child as the branch's RLP
  * contains it: its hash, or its own RLP if that is shorter. The *rest* is what the hash does not reveal: a
- * leaf's key and value, or the nibbles of the extension that leads to the next branch.
+ * leaf's key and value, or the nibbles of the extension that leads to the next branch. A reference starts
+ * with two bytes: the embedding's length, whose top bit is the kind of child, and the length of the rest.
  *
  * With sizes in bytes, a row is `RLP length 2 ‖ bitmap of leaf children 2 ‖ RLP ‖ for each present child:
  * length 1, rest`.

@@ -31,6 +31,8 @@ export function prove(rows: TrieReader, owner: Owner, key: Uint8Array): Uint8Arr
     if (nodes.length === 0 || rlp.length >= 32) nodes.push(rlp)
   }
 
+  // Only branches have rows. A *reference* is what a row holds about one child: a whole leaf, or the nibbles
+  // of the extension (if any) that leads to the next branch.
   let reference: Reference | undefined = rows.get(rootKey(owner))?.slice()
   for (let depth = 0; reference !== undefined; ) {
     if (isLeaf(reference)) {

@@ -111,6 +111,7 @@ export function hashChanges({ accounts, slots, cleared }: StateChanges): HashedC
   return hashed.sorted()
 }
 
+/** Sets an account's new record. Without one, it deletes the account and its storage. */
 function setAccount(changes: HashedChanges, record: Uint8Array | undefined): void {
   if (record !== undefined) changes.account = record
   else {

@@ -387,6 +387,8 @@ class Update {
     setNibble(whole, at, nibble)
     below.forEach((next, i) => setNibble(whole, at + 1 + i, next))
 
+    // Without an extension, the child's reference already has the hash of its branch. Otherwise it has the hash of
+    // the extension, so read the branch and hash it again.
     const to = at + 1 + below.length
     const branch =
       below.length === 0

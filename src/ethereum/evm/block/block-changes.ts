@@ -66,8 +66,8 @@ export function changesFrom(changes: BlockChanges, view: StateView, rules: Rules
     const { address } = change
     if (change.changed || removesEmpty(change, view))
       accounts.push({ address, after: change.exists ? change : undefined })
-    // The EVM may have wiped an account that had no storage, which then does not count as cleared. Its listed
-    // slots are still all changes, because each was zero before.
+    // `wiped` means that one of the block's transactions deleted the account. If it had no storage, it does
+    // not count as cleared. Its listed slots are still all changes, because each was zero before.
     if (clears(change, view, rules)) cleared.push(address)
     for (const { key, value } of change.slots) slots.push({ address, key, value })
   }

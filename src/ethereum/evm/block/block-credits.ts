@@ -31,7 +31,8 @@ function withdrawals({ withdrawals: list = [] }: Block): Credit[] {
 
 /**
  * Computes the proof-of-work rewards in wei: the miner's first, then each ommer's (Yellow Paper §11.3,
- * EIP-649, EIP-1234).
+ * EIP-649, EIP-1234). The miner gets the block reward, plus 1/32 of it for each ommer. An ommer gets the
+ * block reward, less 1/8 of it for each block by which it is older.
  */
 export function rewardsOf({ header, ommers }: Pick<Block, 'header' | 'ommers'>, rules: Rules): Credit[] {
   if (rules.set.sealing !== 'work') return []

@@ -59,6 +59,7 @@ export function runInSteps(
   const state = new StagedState(view)
   const rows = stagedRows(trie ?? { get: () => undefined })
   const branches = new BranchRows()
+  /** Applies changes to the trie and returns its new root. Does nothing unless the receipts need roots. */
   const rootAfter = (changes: StateChanges) =>
     hasRoots ? updateHashedState(rows, hashChanges(changes), branches) : undefined
 
@@ -92,6 +93,8 @@ export function runInSteps(
   const receipts: Receipt[] = []
   for (const [i] of block.transactions.entries()) {
     pace()
+
+    // Discard the two gas totals of EIP-8037, which matter only from Amsterdam on.
     const changes = step(() => transact(run, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
     if ('reason' in changes) return changes
 

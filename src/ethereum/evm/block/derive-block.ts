@@ -52,8 +52,8 @@ export function deriveBlock(
   const difference = rootDifference(block, view, checked.delta)
   if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame }
 
-  // If the view had to guess at a trie node that the witness lacks, report that node instead of the wrong
-  // root.
+  // A deletion can leave a branch with one child, which the view assumes to be a branch too if the witness
+  // lacks it. That guess may have caused the wrong root, so report the missing node instead.
   const [assumed] = view.assumed()
   return {
     difference: assumed === undefined ? difference : missingFromWitness(`the trie node ${assumed.hash}`),

@@ -72,6 +72,7 @@ export function executeBlock(
   const impossible = checkHeaderLimits(block, rules)
   if (impossible !== undefined) return { kind: 'rejected', ...impossible }
 
+  // Blocks before Byzantium and the block of the DAO fork need a separate EVM session for each transaction.
   const run = needsSteps(rules)
     ? runInSteps(block, rules, view, { trie, pace })
     : runAtOnce(block, rules, view, pace)
@@ -132,6 +133,9 @@ function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | O
   const gas = { regular: 0n, state: 0n }
   for (const [i] of block.transactions.entries()) {
     pace()
+
+    // The block access list (EIP-7928) numbers the transactions from 1. The work after them gets the next
+    // index.
     evm.accessIndex(i + 1)
     const failure = transact(run, block, i, { receipts, gas }, rules)
     if (failure !== undefined) return failure

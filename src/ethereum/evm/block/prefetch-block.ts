@@ -1,8 +1,8 @@
 /**
- * Loads the state that a block will read from disk into the page cache, with many reads in flight (decision
- * 96). Each transaction runs as a call on the parent's state. It does not wait for a page that is not in
- * memory, but requests it, and is repeated until all the pages that it reads are there. All outcomes are
- * discarded.
+ * Loads the state that a block will read from disk into the page cache, with many reads in flight. Each
+ * transaction runs as a call on the parent's state. It does not wait for a page that is not in memory, but
+ * requests it and continues with a guessed value. It is repeated until all the pages that it reads are there,
+ * or is cut short if it guesses for too long (`limitGuessing`). All outcomes are discarded.
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'

@@ -37,7 +37,8 @@ const DEPOSIT_BYTES = 576
 
 /**
  * Returns the block's requests, each as type ‖ data, ordered by type. Requests without data are included,
- * although the requests hash skips them.
+ * although the requests hash skips them. On a chain that collects no requests, the result is empty if its
+ * headers hash an empty list, and undefined if they have no requests hash.
  */
 export function collectRequests(
   evm: Evm,

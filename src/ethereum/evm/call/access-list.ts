@@ -33,6 +33,8 @@ export function* findAccessList(
   input: CallInput,
   context: CallContext,
 ): Steps<AccessListResult> {
+  // From Amsterdam on, execution may use at most a transaction's gas cap. The rest of the limit is for state
+  // (EIP-8037).
   const blockEnvironment = environmentOf(context.header, context.rules, 'call')
   const environment = {
     ...blockEnvironment,

@@ -52,6 +52,7 @@ interface Gas {
   /** The gas that the run needed, before refunds. */
   readonly gasSpent: bigint
   readonly settlement: GasSettlement
+  /** What the run depended on. Only a portable call records this. */
   readonly usage?: Usage | undefined
 }
 
@@ -87,6 +88,8 @@ export function createCallRunner(evm = callEvm()): CallRunner {
     const message = messageFrom(input, block, gas)
     if ('kind' in message) return message
 
+    // Make geth's checks before execution. A tracer's `isFree` exempts the sender from fees, so it needs no
+    // funds.
     const seen = environments.seenBy(message, block)
     const rejection = preCheck(
       message,

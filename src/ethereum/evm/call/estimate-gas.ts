@@ -62,8 +62,8 @@ export function* estimateGas(caller: CallRunner, input: CallInput, context: Call
 }
 
 /**
- * The options of a gas search. `bound` is the highest limit to try, and `isTransfer` is the result of {@link
- * isPlainTransfer}.
+ * The options of a gas search. `bound` is the highest limit to try, and `isTransfer` is true for a call
+ * without input to an account without code.
  */
 interface SearchOptions extends Pick<CallContext, 'isSliceOver'> {
   readonly bound: bigint
@@ -105,7 +105,8 @@ function* bisect(
 
   /** Runs the call with this limit, and moves one of the bounds. Returns a failure that more gas cannot fix. */
   function* tryAt(gas: bigint): Steps<Failed | undefined> {
-    // Check the time slice between runs too, because a short run ends before the EVM checks it.
+    // Yield to other requests if this one has used up its time slice. The EVM checks that too, but a short
+    // run ends before it does.
     if (isSliceOver?.()) yield
 
     const outcome = yield* attempt(gas)

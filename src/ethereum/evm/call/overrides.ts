@@ -16,7 +16,8 @@ import type { BlockOverrides, StateOverrides } from '#ethereum/chain/call-input.
 
 /**
  * Returns a copy of the environment with block overrides applied. `difficulty` is ignored after the Merge,
- * and `blobBaseFee` if the block has no blob pricing.
+ * and `blobBaseFee` if the block has no blob pricing. A block without a base fee (`legacyFees`) stops using
+ * legacy fees if the overrides give it one.
  */
 export function overrideEnvironment(environment: EvmEnvironment, overrides: BlockOverrides): EvmEnvironment {
   const { blobBaseFee, difficulty, ...fields } = overrides
@@ -116,6 +117,7 @@ function changesOf(view: StateView, overrides: StateOverrides): StateChanges | M
     const found = view.account(address, before)
     if (found === Lookup.missing) return { kind: 'missing', keys: [{ kind: 'account', address: key }] }
 
+    // `before` has the account's nonce (8 bytes), balance (32) and code hash (32), or zeros if it is absent.
     const codeHash =
       code === undefined && found === Lookup.found ? before.subarray(40) : keccak256(code ?? NO_CODE)
     accounts.push({

@@ -84,7 +84,11 @@ export function sameResultFact(run: GuardedRun): string {
   return `result ${toHex(digest, 0, 16)}`
 }
 
-/** Lists the keys under which a sample may have refuted something that a run depends on. */
+/**
+ * Lists the keys under which a sample may have refuted something that a run depends on: its sender, its
+ * recipient and its callees. A call with state overrides also has separate keys for the last two
+ * (`scopeKey`).
+ */
 export function refutableKeysOf(run: GuardedRun): string[] {
   const keys = [recipientKey(run), ...calleesOf(run).map(addressOf)]
   const scoped = keys.map((key) => scopeKey(key, run))
@@ -209,9 +213,12 @@ function formProgram(form: CallForm, { call, feeCap }: GuardedRun['prepared'], b
   expressions.push('CALLVALUE', 'BLOBBASEFEE', 'ADDRESS')
   const code = observe(expressions, block)
 
-  // Use a sender that can pay, that is on no chain's allowlist, and whose nonce differs from `EXAMPLE.nonce`.
+  // Use a funded sender whose nonce differs from the one in the call's fields (`EXAMPLE.nonce`), to show
+  // whether the node checks nonces. Keep the default sender (`origin`) if the call does, and otherwise use an
+  // example address, which is on no chain's allowlist.
   const from = equalBytes(call.from, block.origin) && !form.senderCreates ? undefined : EXAMPLE.sender
   const sender = { [from ?? toHex(block.origin)]: { balance: EXAMPLE.balance, nonce: '0x3' } } as const
+  // Pick a gas limit of the same kind as the call's.
   const limits = {
     default: undefined,
     low: quantityOf(PROBED_GAS),
@@ -315,6 +322,7 @@ interface DriverRun {
   readonly shown: ReadonlySet<string>
 }
 
+/** Runs a driver's program under the guard, and finds the system callees whose gas its output shows. */
 function* runDriver(program: Program, site: CheckSite): Steps<DriverRun> {
   const outcome = yield* runAt(program, site, site.block.guarded)
   const usage = outcome.kind === 'returned' ? outcome.usage : undefined
@@ -327,9 +335,10 @@ function confirmByDriver(driver: DriverRun, facts: string[], checking: Checking)
   const { confirmed, failureKey } = checking
   for (const key of facts) confirmed.add(key)
 
-  // Find out whether a failure could have a cause other than these facts. The measured gas depends on whether
-  // a system account is warm, and under the driver a callee may take another path and call an unconfirmed
-  // account.
+  // Find out whether a failure could have a cause other than these facts. One is an access to a system
+  // account without a call (`inspectsSystem`), because the measured gas depends on whether that account is
+  // warm. Another is a call to an unconfirmed account, because a callee may take a different path under the
+  // driver.
   const { inspectsSystem, systemCallees } = driver.usage as Usage
   const callees = systemCallees.filter((callee) => addressOf(callee) !== driver.program.call.to)
   const hasOtherCause = inspectsSystem || callees.some(({ key }) => !confirmed.has(key))
@@ -364,6 +373,7 @@ function confirmByCall(run: GuardedRun, facts: string[], { confirmed, failureKey
   }
 }
 
+/** Runs a program on Drover's EVM at the block of the checks, with the default sender and the node's gas cap. */
 function* runAt(
   program: Program,
   { block, context }: CheckSite,

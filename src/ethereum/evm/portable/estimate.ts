@@ -77,7 +77,10 @@ export function* estimateGuarded(
   return { ...run, estimate: isFound ? found.gas : undefined }
 }
 
-/** Returns a limit that every node allows. A call that needs more is forwarded. */
+/**
+ * Returns a gas limit that every node allows: the lowest of the caller's limit, the block's, the gas cap for
+ * calls, and the maximum for one transaction. A call that needs more is forwarded.
+ */
 function upperBound({ call }: PortableRequest, block: GuardedBlock, context: GuardContext): bigint {
   const given = call.gas !== undefined && call.gas >= TRANSACTION_GAS ? call.gas : block.header.gasLimit
   const limits = [given, block.header.gasLimit, gasCapOf(block, context), TRANSACTION_GAS_MAX]
@@ -104,6 +107,7 @@ function dependsOnBound({ gas, outcome }: Tried, { call }: PortableRequest): boo
   return seesGas && isNearLimit && gas !== call.gas
 }
 
+/** Decides whether a run of the search could be served as a portable call with its gas limit. */
 function judgeWithLimit(prepared: PreparedCall, block: GuardedBlock, { gas, outcome }: Tried) {
   // For a revert, the sender need only afford the gas that was spent, because the node lowers its limit to
   // what the sender can pay.

@@ -196,6 +196,7 @@ export function judge(
 
   const { prepared, block, gas } = attempt
   const { usage, gasSpent, output } = outcome
+  // `unconfirmed` lists the features in which the probe has not found the node to agree with Drover's EVM.
   const { unconfirmed } = block.profile
   const { inputBytes } = prepared
 
@@ -255,6 +256,7 @@ function needsOf(attempt: Attempt, usage: Usage, needsExactGas: boolean): Needs 
   const { from, to } = attempt.prepared.call
   const { ordinary } = attempt.prepared.overridden
 
+  // Leave out the `ordinary` accounts, which look like system accounts only because of a state override.
   const callees = usage.systemCallees.filter((callee) => !ordinary.has(addressOf(callee)))
   const [first] = callees
   const isRecipient = first !== undefined && to !== undefined && addressOf(first) === toHex(to)

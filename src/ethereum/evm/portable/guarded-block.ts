@@ -40,12 +40,14 @@ export function guardBlock<Profile extends CallProfile>(
   header: Header,
 ): GuardedBlock<Profile> {
   // Leave BLOCKHASH unconfirmed on a chain whose opcodes return the numbers or hashes of another chain,
-  // because the store does not have those.
+  // because the store does not have those. `profile.environment` has what the opcodes returned at the node,
+  // with BLOCKHASH applied to the previous block.
   const { NUMBER, BLOCKHASH } = profile.environment
   const hasOwnHashes = Number(NUMBER) === header.number && BigInt(BLOCKHASH) === BigInt(header.parentHash)
   const unconfirmed = new Set([...profile.unconfirmed, ...(hasOwnHashes ? [] : ['BLOCKHASH'])])
 
-  // Build a bitmap with one bit for each opcode.
+  // Build a bitmap with one bit for each opcode. Set it for those that the master's probe tests and that are
+  // confirmed.
   const confirmedOpcodes = new Uint8Array(32)
   for (const name of blockProbe().items.flatMap((item) => item.name?.split(' ') ?? [])) {
     const opcode = OPCODES.get(name)
@@ -74,7 +76,8 @@ export function borrowBlock<Profile extends CallProfile>(
   if (profile.laterForks.some((fork) => hasReached(header, fork))) return undefined
 
   // Take the timestamp from this block's header. It counts as confirmed only if, at the ancestor, the node's
-  // TIMESTAMP returned the timestamp in the header.
+  // TIMESTAMP returned the timestamp in the header. The ancestor's confirmations of how the node estimates
+  // gas (`hasEstimates`) and of a call's minimum gas (`hasGasFloor`) are not borrowed.
   const hasHeaderTime = Number(profile.environment.TIMESTAMP) === lender.header.timestamp
   const borrowed: Profile = {
     ...profile,

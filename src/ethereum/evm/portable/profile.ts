@@ -96,6 +96,8 @@ export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: Ca
   const stillFits = withLastFit !== undefined && withLastFit.fingerprint === last?.fingerprint
   const profile = stillFits ? withLastFit : bestFit(rows, attempt)
 
+  // The probe has three gas estimates. `transfer` and `refund` show whether the node estimates as Drover
+  // does, and `floor` whether it requires the same minimum gas for large input (EIP-7623).
   const equal = equalEstimates(profile, estimates)
   return {
     ...profile,
@@ -175,8 +177,9 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
     return outcome.kind === 'returned' ? toHex(outcome.output) : '0x0'
   }
 
-  // Derive the node's gas cap from the gas that its driver started with, compared with a local run at a known
-  // limit.
+  // The probe has three programs. The first runs the snippets, and the others show the gas that a call starts
+  // with, without and with a gas limit. Derive the node's gas cap from the second, by comparing its start gas
+  // with that of a local run at a known limit.
   const startGas = (output = '0x0'): bigint => BigInt(output.slice(0, 66))
   const gasCap = BigInt.asUintN(64, TRIAL_GAS + startGas(outputs[1]) - startGas(run(programs[1], TRIAL_GAS)))
 
@@ -184,8 +187,8 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
   const theirs = rowsOf(outputs[0] ?? '')
   const rows = rowsOf(output)
 
-  // Compare only the gas and the first word for a precompile, because its code hash depends on whether
-  // someone has sent it ether.
+  // The items without a name are calls to precompiles. Compare only their gas and first word, because the
+  // rest of a row includes the callee's code hash, which depends on whether someone has sent it ether.
   const textOf = (row: Row | undefined, i: number) =>
     items[i]?.name ? row?.text : `${row?.gasUsed} ${row?.word}`
   const isEqual = items.map((_, i) => textOf(theirs[i], i) === textOf(rows[i], i))
@@ -195,9 +198,13 @@ function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string
     // Do not confirm a snippet that used all its gas, because every such failure looks the same.
     return isEqual[i] && Number(rows[i]?.gasUsed) < gas ? [] : name.split(' ')
   })
+
+  // Compare the gas at the start of a call without a gas limit (`defaultGas`), and with one (`givenGas`).
   if (startGas(output) !== startGas(outputs[0])) unconfirmed.push('defaultGas')
   if (startGas(run(programs[2], gasCap)) !== startGas(outputs[2])) unconfirmed.push('givenGas')
 
+  // Hash the node's behaviour into the fingerprint. Leave out a gas cap that is unconfirmed, or that equals
+  // the block's gas limit and so may change with each block.
   const precompiles = theirs.map(textOf).filter((_, i) => items[i]?.name === undefined)
   const isCapFixed = !unconfirmed.includes('defaultGas') && gasCap !== context.environment.gasLimit
   const parts = [identity, fit.fork, fit.surcharges, unconfirmed, precompiles, isCapFixed && `${gasCap}`]

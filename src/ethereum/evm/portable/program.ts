@@ -114,7 +114,10 @@ function stateOf(overrides: NonNullable<Program['overrides']>): StateOverrides {
   return accounts
 }
 
-/** Reports the programs' own accounts as absent, so that a replica with partial state need not fetch them. */
+/**
+ * Wraps a view so that it reports the *spare* accounts as absent. They exist only as overrides in programs,
+ * so a replica with partial state need not fetch them.
+ */
 function withoutSpareAccounts(view: StateView): StateView {
   return {
     account: (address, out) => (isSpare(address) ? Lookup.absent : view.account(address, out)),

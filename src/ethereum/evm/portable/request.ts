@@ -141,9 +141,9 @@ function validFeeCap(call: CallInput, { environment, header }: GuardedBlock): bi
 /**
  * Applies the state overrides and classifies their accounts. Returns undefined if they are not portable.
  *
- * An ordinary account may have any override. A system account may have one only if it has code or is one of
- * the `PLACEHOLDERS`, because it may otherwise be a precompile, and only if the override neither sets its
- * nonce nor removes its code.
+ * An ordinary account may have any override, except a delegation if the node has not confirmed how it treats
+ * those. A system account may have one only if it has code or is one of the `PLACEHOLDERS`, because it may
+ * otherwise be a precompile, and only if the override neither sets its nonce nor removes its code.
  */
 function applyOverrides(
   { state, overridesJson }: PortableRequest,

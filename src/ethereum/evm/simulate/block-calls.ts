@@ -109,6 +109,7 @@ export class BlockCalls {
     if ('kind' in message) return failureOf(message)
     Object.assign(message, { nonce: input.nonce ?? nonce })
 
+    // Reject a sender whose nonce is at its maximum (EIP-2681). With validation, `preCheck` does that itself.
     const exhausted = this.#simulation.validation ? undefined : checkNonceLimit(message.from, nonce)
     if (exhausted !== undefined) return failure(exhausted.cause, exhausted.reason)
     const mode = this.#simulation.validation ? 'validated' : 'called'

@@ -40,6 +40,9 @@ export function draftOf(
   if (impossible !== undefined) return impossible
 
   const { blobBaseFee } = wanted.block
+
+  // From Amsterdam on, a validated call may spend at most the transaction gas cap on execution. The rest of
+  // its gas limit is for state (EIP-8037).
   const isCapped = simulation.validation && isActive(rules, 'amsterdam')
   const environment = {
     ...overrideEnvironment(

@@ -61,6 +61,7 @@ export class EmptyBlockCache {
     let found = known ?? 'usedOnce'
     if (known === 'usedOnce') found = runEmpty(first, base, options) ?? 'uncacheable'
 
+    // Cache nothing if the run was a trial that has guessed values which were still being read from disk.
     base.throwIfGuessed?.()
     if (found !== known) this.#entries.set(key, found)
     return typeof found === 'string' ? undefined : found

@@ -29,8 +29,12 @@ export interface SimulationContext {
   readonly gasMax: bigint
   /** Maximum bytes of return data and logs. */
   readonly bytesMax: number
+  /** Called periodically during execution. It may throw to abort the simulation. */
   readonly pace: Pace
-  /** A cache shared by the simulations of a thread. It does not affect results. */
+  /**
+   * A cache of the header and system calls of a first block without overrides, which are the same for all
+   * simulations on one base block. The simulations of a thread share it, and it does not affect results.
+   */
   readonly emptyBlockCache?: EmptyBlockCache
 }
 
@@ -52,8 +56,8 @@ export function simulate(simulation: Simulation, context: SimulationContext): Ou
   const cached = blocks[0] && emptyBlockCache?.find(blocks[0], base, { config, simulation, pace })
   const outcome = simulateAll(blocks, { simulation, cached }, context)
 
-  // With a cached first block, the accounts that its system calls read are reported as missing, so that no
-  // call can depend on them. That may be the only reason for missing state, so try again without the cache.
+  // The cached system calls are valid only if no call touches an account that they read, so those accounts
+  // are reported as missing. That may be the only reason for missing state, so try again without the cache.
   const needsRetry = cached !== undefined && 'kind' in outcome && outcome.kind === 'missing'
   return needsRetry ? simulateAll(blocks, { simulation, cached: undefined }, context) : outcome
 }

@@ -157,6 +157,8 @@ function runSession(
     const rejected = runCalls(evm, inputs, session)
     if (rejected !== undefined) return rejected
 
+    // In the block's access list (EIP-7928), the calls have the indexes from 1 on, and the end of the block
+    // has the next.
     evm.accessIndex(inputs.length + 1)
     const requests = endBlock(evm, session)
     if (requests !== undefined && 'reason' in requests) return failed(requests)

@@ -48,10 +48,11 @@ export function deriveByProofs(
   if ('difference' in parentState) return parentState
   const { parent, view } = parentState
 
+  // Execute the block on a state that guesses the keys that the proofs lack, and records them as missing.
   const speculative = new SpeculativeState(view)
   const checked = checkBlock(block, rules, { parent, view: speculative })
   // Read the values that the block replaces, which the frame also needs, so that any missing ones are
-  // recorded.
+  // recorded. That takes the plain addresses and slot keys behind the delta's hashes (`preimages`).
   if (checked.kind !== 'different' && checked.delta.preimages) valuesBefore(checked.delta, speculative)
 
   const missing = speculative.missing()
@@ -69,6 +70,7 @@ export function deriveByProofs(
   return { difference, deltaHash: checked.deltaHash }
 }
 
+/** Returns the deleted keys for which computing the root had to assume the kind of a sibling node that no proof had. */
 function deletedKeysWithUnknownSibling(view: ProvenState): KeySet {
   const removed = new KeySet()
   for (const { address, slot } of view.assumed()) removed.add(address, slot === undefined ? [] : [slot])

@@ -35,7 +35,8 @@ export interface UnprovenState {
 /**
  * Executes a block on unproven state and checks everything in its header except the state root.
  *
- * @returns a frame at level `receipts`, the first mismatch, or the state to fetch before retrying
+ * @returns a frame at level `receipts` (verified except for its state root), the first mismatch, or the state
+ * to fetch before retrying
  * @throws Fault wasm/trap
  */
 export function deriveUnproven(

@@ -79,7 +79,8 @@ function recordReads(state: StateView, note: (key: Uint8Array, value: Uint8Array
 }
 
 /**
- * Decodes prestate rows into the input of `deriveUnproven`.
+ * Decodes prestate rows into the accounts, slots, code and block hashes on which `deriveUnproven` executes a
+ * block.
  *
  * @throws Fault chain/malformed
  */

@@ -14,12 +14,16 @@ export interface MissingState {
   readonly keys: StateKeys
   /** Accounts of the parent state whose code is needed. */
   readonly codes: readonly Hex[]
-  /** Keys that the block deleted. Their post-state proofs contain the missing trie nodes. */
+  /**
+   * Keys that the block deleted, if computing the new state root lacks trie nodes next to them. The proofs of
+   * these keys after the block supply those trie nodes. This view never reports any.
+   */
   readonly removed: StateKeys
   /** The oldest block whose hash is needed. */
   readonly blockHash?: number
 }
 
+/** The offset of the code hash in an account's record, after the nonce and the balance. */
 const CODE_HASH_AT = 40
 
 export class SpeculativeState implements StateView {

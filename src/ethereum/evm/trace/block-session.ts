@@ -124,10 +124,12 @@ function begin(evm: Evm, { block, rules, view, pace, startIndex }: Replay): Fail
   return startIndex === undefined ? callBeforeTransactions(evm, block.header, rules) : undefined
 }
 
+/** Returns a function that runs one transaction per call, from `startIndex` on. */
 function inOrder(evm: Evm, { block, rules, startIndex = 0 }: Replay): NextTransaction {
   const run = transactionRunner(evm, block, rules)
   let i = startIndex
   return (watcher) => {
+    // The block's access list (EIP-7928) counts transactions from 1, because 0 is for the opening system calls.
     evm.accessIndex(i + 1)
     return run(i++, watcher)
   }

@@ -18,6 +18,8 @@ export function exists({ nonce, balance, codeHash }: AccountValues): boolean {
  * @param accounts every account that the run touched, including its code
  */
 export function changesOfTouched(accounts: readonly TouchedAccount[]): StateChanges {
+  // An account has also changed if the run has removed it with its values unchanged, as happens to an empty
+  // account that is touched (EIP-161).
   const changed = accounts.filter(
     (one) => !isSame(one.before, one.after) || (one.isAbsentAfter && !one.isAbsentBefore),
   )

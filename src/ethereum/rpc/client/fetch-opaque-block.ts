@@ -130,6 +130,8 @@ export async function fetchOpaqueBlock(
     if (ignored.size < IGNORED_MAX) ignored.add(`${what}.${name}`)
   }
   const ofBlock = lacksWithdrawals ? {} : blockChanges(block, json, ignore('block'))
+  // The frame also lacks the withdrawals if the node lists some that the decoded body does not have, because
+  // their layout is unknown.
   const omitsWithdrawals = ignored.has('block.withdrawals') && hasRenamedRoot(block, json)
   const clientJson: ClientJson = {
     block: ofBlock,
@@ -418,6 +420,9 @@ async function transactionChanges(
 
     const ownLogs = own.json['logs'] as readonly JsonObject[]
     changes.receipts.push(changesFrom(own, { ...theirs.receipt, logs: ownLogs }, ignore('receipt')))
+
+    // Ignore a log field that contradicts the proven one. But reject the block if the receipt does not begin
+    // with Ethereum's four fields, because its logs were then only recognised by their shape.
     const contradict = receipt.raw && bloomIn(receipt.raw) === undefined ? rejectLogs(index) : ignore('log')
     const theirLogs = jsonList(theirs.receipt['logs'] ?? [], 'logs')
     const isPaired = theirLogs.length === ownLogs.length
@@ -428,6 +433,7 @@ async function transactionChanges(
     }
   }
 
+  // Record the changes once if they are the same for all logs, and otherwise for each log.
   const [logs = {}] = eachLog
   const areLogsAlike = eachLog.every((one) => isSameJson(logs, one))
   return areLogsAlike ? { ...changes, logs } : { ...changes, logs: {}, eachLog }

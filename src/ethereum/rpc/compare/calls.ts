@@ -72,6 +72,8 @@ export function whyNotSent({ method, params }: Call, allowed: Mode): string | un
   if (known === undefined)
     return 'Drover does not know it, so it may have side effects; a gateway rejects it by default'
 
+  // Some methods are safe only up to a number of parameters (`paramsMax`). Named parameters cannot be
+  // counted, so such a method is not sent with them.
   const isPlainRead = Array.isArray(params)
     ? !hasForbiddenParams(method, params)
     : PASS_THROUGH.get(method)?.paramsMax === undefined || params == null

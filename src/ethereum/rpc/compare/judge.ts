@@ -94,6 +94,7 @@ export function judgeGenerated(call: Call, client: Reply, gateway: Reply): Verdi
   const verdict = judge(call, client, gateway)
   if (verdict.kind !== 'refused' || gateway.error?.code !== CODE.server) return verdict
 
+  // By default, a gateway forwards neither a tracer that replicas lack nor work that a node cannot limit.
   const isOptional = clientTracersOf(call).length > 0 || boundOf(call, 0).kind !== 'bounded'
   return isOptional ? { ...verdict, kind: 'skipped' } : verdict
 }
@@ -106,6 +107,9 @@ export function judgeResults(call: Call, client: Reply, gateway: Reply): Verdict
   if (client.error !== undefined && client.error.code !== CODE.reverted)
     return { kind: 'skipped', reason: 'the node returned an error' }
 
+  // Compare again, without the wording, if the replies differ. That includes the known difference
+  // `gas-first`: an instruction is both invalid and out of gas, and geth and revm report different errors for
+  // it.
   const verdict = judge(call, client, gateway)
   const isAboutWording = verdict.kind === 'known' && verdict.reason === 'gas-first'
   if (verdict.kind !== 'different' && !isAboutWording) return verdict

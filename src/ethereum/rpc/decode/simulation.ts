@@ -50,7 +50,8 @@ export function simulationRequest(value: unknown, index: number): SimulationRequ
   try {
     return { ...raw, blocks: raw.blocks.map((each) => ({ ...each, block: supportedBlock(each.block) })) }
   } catch (unsupported) {
-    // Check the size limits first, because they also apply to a simulation that is forwarded to a node.
+    // A block override is out of range for replicas, and this error has the simulation forwarded to a node.
+    // Check the size limits first, because they also apply there.
     checkSimulationSize({ ...raw, blocks: raw.blocks.map((each) => ({ ...each, block: {} })) })
     throw unsupported
   }

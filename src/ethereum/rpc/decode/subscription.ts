@@ -27,6 +27,7 @@ export type SubscriptionRequest =
   | { readonly kind: 'newPendingTransactions'; readonly full: boolean }
   /** An empty list means all transactions. */
   | { readonly kind: 'transactionReceipts'; readonly transactions: readonly BlockHash[] }
+  /** `wantsWaiting` asks for a notice whenever events are delayed, and for another when they have caught up. */
   | { readonly kind: 'stateChanges'; readonly filter: StateFilter; readonly wantsWaiting: boolean }
   | { readonly kind: 'syncing' }
 

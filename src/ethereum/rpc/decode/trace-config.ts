@@ -91,6 +91,10 @@ function pathOf(name: string, struct: string): string {
     : `${struct}.${within}`
 }
 
+/**
+ * Decodes the `fields` of a JSON object into an object with Drover's names. As in Go, null unsets a field, and
+ * the first type mismatch is kept in `state` and reported when decoding ends.
+ */
 function read(
   value: unknown,
   into: DecodeTarget,

@@ -96,6 +96,7 @@ export function toGethError(
   return withKind(isAlreadyGeths ? error : translate(method, error, params), kind)
 }
 
+/** Returns geth's code and message for an error of this kind, unless callers rely on the node's own. */
 function translate(method: string, error: RpcError, params: unknown): RpcError {
   const { kind, message } = lookUp(error, method)
 
@@ -144,7 +145,11 @@ export function methodNotFound(method: string): RpcError {
   return { code: CODE.methodNotFound, message: `the method ${method} does not exist/is not available` }
 }
 
-/** Finds an error in `ERROR_TABLE`, and returns its kind and geth's message for it. */
+/**
+ * Finds an error in `ERROR_TABLE`, and returns its kind and geth's message for it. A row gives that message
+ * as text, or as a function of the match. If it has none, the node's message is used, with a lower-case first
+ * letter.
+ */
 function lookUp(error: RpcError, method = ''): { readonly kind: ErrorKind; readonly message: string } {
   const own = messageIn(error).replace(POOL_PREFIX, '')
   const start = own.slice(0, MATCHED_CHARACTERS_MAX)

@@ -115,6 +115,7 @@ function isEmptyList(value: unknown): boolean {
   return Array.isArray(value) && value.length === 0
 }
 
+/** Rewrites the error of a simulated call with geth's message. Only a revert gets geth's code and has `data`. */
 function simulatedCall({ error }: Fields): Fields {
   if (!isPlainObject(error)) return {}
   const { code, message, data } = error as Fields
@@ -126,6 +127,7 @@ function simulatedCall({ error }: Fields): Fields {
   return { error: { message: geth.message, code } }
 }
 
+/** Returns a copy of an object with the fields from `changes` replaced. Any other value stays as it is. */
 function rewrite(value: unknown, changes: (fields: Fields) => Fields): unknown {
   return isPlainObject(value) ? { ...value, ...changes(value as Fields) } : value
 }

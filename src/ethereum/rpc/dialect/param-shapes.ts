@@ -200,6 +200,7 @@ function listOf(rewrite: Rewrite): Rewrite {
   return (value) => (Array.isArray(value) ? value.map((each) => rewrite(each)) : value)
 }
 
+/** Returns the rewrite of a field that holds either one value or a list of them. */
 function oneOrMany(rewrite: Rewrite): Rewrite {
   return (value) => {
     const one = rewrite(value)

@@ -28,6 +28,7 @@ export interface RawBlockData extends BlockWithHashes {
   /** `hashes`, `transactions` and `senders` have the same length and order. */
   readonly transactions: readonly Uint8Array[]
   readonly senders: readonly Uint8Array[]
+  /** Returns the chain-specific fields of a transaction's receipt, which system transactions need. */
   readonly extraOf?: TransactionContext['extraOf']
   readonly dialect?: TransactionContext['dialect']
 }

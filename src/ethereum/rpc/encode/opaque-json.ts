@@ -156,6 +156,9 @@ export function ownTransaction(
     )
   }
 
+  // This is a system transaction of a known type. Its type names the fields that come from its receipt
+  // (`receiptExtra`), and `hasMessage` tells whether Drover can read the recipient, value and input from its
+  // bytes.
   const unproven = [
     'gasPrice',
     'nonce',
@@ -315,6 +318,9 @@ function isNewName(name: string): boolean {
 export function addedMembers({ set, omit }: FieldChanges = {}): string | undefined {
   if (omit !== undefined) return undefined
   if (set === undefined) return ''
+
+  // Accept `blobGasUsed` although it is a known name. It is known as a header's field, and Drover's own
+  // encoding of these objects lacks it.
   for (const name in set) if (name !== 'blobGasUsed' && !isNewName(name)) return undefined
   const members = JSON.stringify(set).slice(1, -1)
   return members && `,${members}`

@@ -175,6 +175,8 @@ function writeSystemTransaction(
   const own = systemFields(transaction, extraOf?.(index))
   const json = { ...transactionJson(transaction, sender, header, index), ...own }
 
+  // Follow the node's dialect. Some nodes omit `blockTimestamp`. Some give an OP Stack deposit a `yParity`,
+  // and no `to` if it creates a contract.
   if (inDialect(dialect, 'noTransactionTimestamp')) delete json['blockTimestamp']
   if (inDialect(dialect, 'depositParity') && systemTypeOf(transaction.type)?.isDeposit) {
     json['yParity'] = '0x0'

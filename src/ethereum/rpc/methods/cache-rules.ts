@@ -19,7 +19,8 @@ const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i
 export function isImpermanent(call: ListedCall): boolean {
   if (hasTrait(call.method, 'impermanent')) return true
 
-  // Treat a JavaScript tracer as impermanent, because it may read the clock.
+  // Treat a JavaScript tracer as impermanent, because it may read the clock. Of the call's tracers that
+  // replicas lack, any that is not built into a node (`CLIENT_TRACERS`) is JavaScript source.
   return clientTracersOf(call).some(
     (name) => !CLIENT_TRACERS.has(name) || CLIENT_TRACERS.get(name)?.isJavaScript,
   )
@@ -52,8 +53,9 @@ export function keyOf({ method, params }: ListedCall, number?: number): string {
   const given = params.slice(0, params.findLastIndex((value) => value !== null) + 1)
   const [only] = methodOf(method)?.blocks ?? []
 
-  // Replace the hash with the number. Skip a method that only nodes have, because no replica has validated
-  // its parameters.
+  // Replace the hash with the number, if the method's first block parameter is the block itself, and not a
+  // transaction or a field of an object. Skip a method that only nodes have (`PASS_THROUGH`), because no
+  // replica has validated its parameters.
   const isRenamed =
     number !== undefined && only?.by === 'block' && only.field === undefined && !PASS_THROUGH.has(method)
   if (isRenamed) given[only.index] = `0x${number.toString(16)}`

@@ -116,6 +116,7 @@ export function checkParams(method: string, params: unknown, format: TraceFormat
     if (Object.hasOwn(ofTraces, method)) ofTraces[method]?.(params)
     else if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
   } catch (error) {
+    // `UnsupportedInput` is valid input that only replicas cannot represent, so leave it to the node.
     if (!(error instanceof UnsupportedInput)) throw error
   }
 }

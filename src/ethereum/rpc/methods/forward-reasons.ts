@@ -41,7 +41,10 @@ export const FORWARD_REASONS = {
 
 export type ForwardReason = keyof typeof FORWARD_REASONS
 
-/** Returns true if a call was passed on because its block has no trusted rules, with or without an attempt to run it. */
+/**
+ * Returns true if a call was forwarded because its block has no trusted rules. The `call_*` reasons count
+ * too, because they say why it could not be served as a portable call instead.
+ */
 export function isForLackOfRules(reason: ForwardReason | undefined): boolean {
   return reason === 'no_rules' || reason?.startsWith('call_') === true
 }

@@ -68,8 +68,8 @@ export const KEYS_GAS_MAX = Math.floor(nodeLimits.nodeTraceBytesMax.value / KEYS
 type Check = (call: ListedCall, gasCap: number) => Bound
 
 /**
- * The check for each kind of work. It runs only on a call whose overrides and lists have passed
- * `unknownFormOf`.
+ * The check for each kind of work that a call can cause at a node (`Workload`). It runs only on a call whose
+ * overrides and lists have a form that a node can limit (`unknownFormOf`).
  */
 const CHECKS = {
   read: () => BOUNDED,
@@ -77,11 +77,13 @@ const CHECKS = {
   search: () => BOUNDED,
   simulation: () => BOUNDED,
   dump: () => BOUNDED,
+  // Several calls of the caller, each of which may use the whole gas cap.
   bundle({ params: [bundles] }) {
     const max = nodeLimits.nodeBundleCallsMax.value
     const calls = [bundles].flat().flatMap((one) => (one as { transactions?: unknown } | null)?.transactions)
     return calls.length > max ? unbounded(`the time of more than ${max} calls`) : BOUNDED
   },
+  // A trace of the chain's own transactions.
   replay(call) {
     const { isPending, range } = needOf(call)
     // Treat the pending block like a caller's own code, because anybody can put a transaction into it, and
@@ -94,10 +96,13 @@ const CHECKS = {
     const isLong = call.method === 'trace_filter' && (range === undefined || range.to - range.from > max)
     return isLong ? unbounded(`the output of a trace of more than ${max} blocks`) : BOUNDED
   },
+  // A trace of the caller's call. It runs with its own gas or the node's cap, whichever is lower.
   tracedCall(call, gasCap) {
     const gas = Number((call.params[0] as { readonly gas?: unknown } | null)?.gas)
     return traceBound(call, { gas: Math.min(gas || Infinity, gasCap || Infinity) })
   },
+  // Work that a node cannot limit. A replica can measure the size of a `trace_call` or `trace_callMany` first,
+  // unless it asks for `vmTrace`.
   unbounded({ method, params }) {
     const what = `the time and output of ${method}`
     const tracesFrames = /^trace_call(Many)?$/.test(method) && !/vmTrace/i.test(JSON.stringify(params))

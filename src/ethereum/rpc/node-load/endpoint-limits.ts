@@ -4,7 +4,7 @@
  * Gateways apply them to the calls that they forward, and replicas to the traces that they request from a
  * node.
  *
- * The gas cap is *lowered* if some node has a higher one than the endpoint.
+ * The gas cap is *lowered* if some node has a higher one than the endpoint. A cap of 0 means no limit.
  */
 import { fieldNames, isPlainObject, nameOf } from '#ethereum/rpc/decode/go-struct.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
@@ -36,7 +36,7 @@ export interface EndpointLimits
 /**
  * Returns the parameters of a call with the limits that a replica would have applied.
  *
- * @param call with parameters from `toClientParams`
+ * @param call with parameters in the form that every node reads alike (`toClientParams`)
  * @throws RpcFailure if its timeout is invalid
  */
 export function withEndpointLimits(call: NodeCall, limits: EndpointLimits): unknown {
@@ -44,6 +44,9 @@ export function withEndpointLimits(call: NodeCall, limits: EndpointLimits): unkn
   if (!Array.isArray(given) || given.length === 0) return given
 
   const params = given.with(0, firstParam(method, given, limits))
+
+  // Cap the timeout of a trace at that of the whole request. Unless it traces mined transactions (a
+  // `replay`), cap it at the timeout of one EVM call too.
   const options = traceOptionsOf(call)
   const { callTimeMaxMs, requestTimeMaxMs = Infinity } = limits
   const timeMaxMs = Math.min(requestTimeMaxMs, workloadOf(call) === 'replay' ? Infinity : callTimeMaxMs)
@@ -83,6 +86,7 @@ function firstParam(method: string, params: readonly unknown[], limits: Endpoint
   }
   if (method === 'eth_fillTransaction') return mapAt(first, [], (fields) => withFeeFloor(fields, limits))
 
+  // Find where the parameter has calls to which the gas cap applies. Those of a simulation share the cap.
   const path = methodOf(method)?.calls
   if (path === undefined || callGasMax === 0) return first
   if (path[0] === 'blockStateCalls') return isGasCapLowered ? withSharedGas(first, path, limits) : first
@@ -93,8 +97,8 @@ function firstParam(method: string, params: readonly unknown[], limits: Endpoint
     if (stated !== undefined && !(isEstimate && stated < TRANSFER_GAS))
       return stated <= callGasMax ? fields : withGas(fields, callGasMax)
 
-    // Add a gas limit only if the node would otherwise exceed our cap. An estimate without one searches up to the
-    // block's gas limit.
+    // Add a gas limit only if the node would otherwise exceed our cap. An estimate without one searches up to
+    // the block's gas limit, which its fourth parameter may override.
     const implied = isEstimate ? (gasLimitOf(params[3]) ?? blockGasLimit) : Infinity
     return isGasCapLowered && implied > callGasMax ? withGas(fields, callGasMax) : fields
   })
@@ -129,9 +133,9 @@ function withSharedGas(simulation: unknown, path: CallPath, limits: EndpointLimi
 }
 
 /**
- * Returns a call's gas limit, or undefined if it may have none. If several spellings of `gas` occur, it
- * returns the highest value. They can occur because no replica has normalised the parameters of a
- * pass-through method.
+ * Returns a call's gas limit, or undefined if it may have none. geth matches field names in any case, so
+ * `gas` may occur in several spellings, of which this returns the highest value. They can occur in a method
+ * that only nodes serve, because no replica has normalised its parameters.
  */
 function gasOf(call: Fields): number | undefined {
   const values = Object.entries(call)

@@ -60,7 +60,8 @@ export function unknownFormOf(call: ListedCall): string | undefined {
   if (valuesOf([params[0]], 'authorizationList').flat().length > nodeAuthorizationsMax.value)
     return `the time of more than ${nodeAuthorizationsMax.value} authorizations`
 
-  // Limit how far a block override may lower the block number.
+  // Limit how far a block override may lower the block number. Measure from the lower of `blockNumber` and
+  // the number in the call's block parameter, unless that is a hash or tag.
   const numbers = valuesOf(objectsAt(params, isTrace ? [2, 'blockOverrides'] : [3]), 'number')
   const named =
     typeof params[1] === 'string' && params[1].length < HASH_CHARACTERS ? uint64Of(params[1]) : undefined
@@ -111,6 +112,8 @@ function unknownPartOf(simulation: unknown): string | undefined {
   ]
   if (other !== undefined) return other
 
+  // Allow overrides beyond balance and nonce only in a simulation of few blocks, and only at addresses that
+  // chains do not reserve.
   const contracts = states
     .flatMap(Object.entries)
     .filter(([, fields]) => otherFields([fields], ACCOUNT).length > 0)

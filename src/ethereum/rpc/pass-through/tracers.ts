@@ -15,6 +15,7 @@ const FIELDS = fieldNames('tracer', 'tracerConfig')
 
 /** Lists the names or sources of a call's tracers that replicas lack, at any depth of a `muxTracer`. */
 export function clientTracersOf({ method, params }: Pick<Call, 'method' | 'params'>): readonly string[] {
+  // For a known trace method, `index` is the position of the parameter with the trace's options.
   const index = TRACER_OPTIONS.get(method)
   if (index !== undefined && Array.isArray(params)) return clientTracersIn(params[index])
 

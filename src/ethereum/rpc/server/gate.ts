@@ -122,6 +122,7 @@ export interface MessageGate {
   ended(callBytes: number): void
 }
 
+/** A `Content-Length` with fewer digits than this cannot be that of a large body, so it is not parsed. */
 const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
 /**
  * The response for a large body that could not be read even after its timeout. Its id is null, because the
@@ -219,6 +220,9 @@ export function createGate(
       if (!isPost(head)) return
 
       const reservation = reservations.size === 0 ? undefined : reservations.get(head)
+
+      // Free the slot here if the request took it at once. Otherwise it belongs to the reservation, which
+      // frees it.
       if (reservation === undefined || outgrown.delete(head)) slots.leave(nameOf(head))
       if (reservation === undefined) return
       reservations.delete(head)

@@ -35,7 +35,7 @@ type ItemContent =
 export interface ForwardItem {
   readonly kind: 'forward'
   readonly reason: ForwardReason
-  /** For each block that the call selects (`Need.blocks`), that block if it is on the replica's chain. */
+  /** For each block that the call's parameters select, that block if it is on the replica's chain. */
   readonly blocks: readonly (BlockRef | undefined)[]
   /** The response to use if no other member or upstream serves the call. */
   readonly otherwise: string
@@ -45,8 +45,8 @@ export interface ForwardItem {
    */
   readonly prunedBelow?: number
   /**
-   * Set if this is a portable call whose probe or confirmations are still pending at the node, so that the
-   * replica may serve it in a moment. This flag is never sent to a gateway.
+   * Set if this is a portable call, and the node has yet to confirm that it executes such a call as the
+   * replica does. The replica may then serve it in a moment. This flag is never sent to a gateway.
    */
   readonly awaitsEvidence?: true
 }
@@ -112,6 +112,7 @@ export interface RpcResponse {
   readonly items: readonly ResponseItem[]
   /** The head at which the response was read. Absent if the response does not depend on a block. */
   readonly block?: BlockRef
+  /** The highest block, at most `block`, up to which all blocks are proven at the cluster's level or above. */
   readonly verifiedNumber?: number
   /** Returns the buffers of encoded items. Call it once after the last read. */
   readonly free?: () => void

@@ -63,6 +63,7 @@ export class SpillBuffer {
    * receiver must drop it.
    */
   finish(): SpillState {
+    // If there is a spool, move the remaining bytes to it. Otherwise keep them in memory, whatever their size.
     const isSpilled = this.#spill(this.out.view(), this.#spool === undefined ? Infinity : 0)
     const rest = isSpilled ? new Uint8Array(0) : this.out.view()
     const state = { spool: this.#spool, spooledBytes: this.#spooledBytes, rest }

@@ -90,7 +90,7 @@ export interface ChainEvents {
   served(head: HeadContext): void
   /** Returns the finalized block of the served head, or undefined before the first head. */
   finalized(): BlockRef | undefined
-  /** Returns the number of the last served head, or 0. */
+  /** Returns the number of the last served head that has been taken from the inbox, or 0. */
   headNumber(): number
   /**
    * Returns the move from one served head to a later one, or undefined if it can no longer be reconstructed.
@@ -210,6 +210,7 @@ class EventSystem implements ChainEvents {
     this.#missedBlocks = shareReads(this.#blocks, deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
 
+    // Create the stream of state changes. Its requests must go to a member that stores the `state`.
     const onCountChange = (): void => this.#countSubscriptions()
     const request: BodyRequester = (body, signal, callerKey) => deps.request(body, signal, callerKey, 'state')
     const blocks = createBlockReader({ ...deps, request }, scope.signal)
@@ -395,6 +396,8 @@ class EventSystem implements ChainEvents {
     replayEnded.resolve()
 
     if (isReplayed) return 'resumed'
+
+    // `unanswered` counts the reads that have timed out or failed in an outage, whose blocks may still exist.
     const maySucceedLater = isCursorAhead || signal.aborted || this.#blocks.unanswered() > unansweredBefore
     return maySucceedLater ? 'later' : 'unknown'
   }

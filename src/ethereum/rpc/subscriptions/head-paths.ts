@@ -41,9 +41,9 @@ export function createHeadPaths(blocks: ParentReader): HeadPaths {
   const lineage = createLineage(LINEAGE_BLOCKS_MAX)
 
   const moveOf = (change: HeadChange, from: ServedPosition, to: ServedPosition): ServedMove => {
-    // A block that some move has passed over still counts as a head if another move has made it one since
-    // `from`. Measure that from the feed position at which `from` became the head, because `from.position`
-    // may be that of a later change of finality.
+    // A move *passes over* a block if it adds the block without making it the head. Such a block still counts
+    // as a head if another move has made it one since `from`. Measure that from the feed position at which
+    // `from` became the head (`headAt`), because `from.position` may be that of a later change of finality.
     const since = Math.min(lineage.headAt(from.head.hash) ?? from.position, from.position)
     const wasHead = ({ hash }: BlockRef): boolean =>
       hash === to.head.hash || !lineage.wasPassedOver(hash) || (lineage.headAt(hash) ?? -1) >= since

@@ -80,8 +80,8 @@ export function createBlockReader(
       const [item] = response?.items ?? []
       const result = await resultOf(response)
 
-      // A replica forwards the call if the node lists receipts that the block's receipts root does not commit
-      // to, because replicas lack those. In that case, request only the committed ones.
+      // Some nodes list extra receipts that the block's receipts root does not commit to. Replicas lack
+      // those, and so ask to forward the call. In that case, request only the committed ones.
       if (mayAskForCommitted && item?.kind === 'forward' && item.reason === 'client_only') {
         body = bodyWith({ blockHash: block, committedOnly: true })
         mayAskForCommitted = false
@@ -139,7 +139,11 @@ export async function resultOf(response: RpcResponse | undefined): Promise<strin
   return text?.includes(RECEIPTS_DELETED) ? 'null' : undefined
 }
 
-/** Returns the JSON text of the response to a single call, or undefined if there is none, and frees the response. */
+/**
+ * Returns the JSON text of the response to a single call, or undefined if there is none, and frees the
+ * response. If the replica asks to forward the call, the text is its fallback for when nobody else serves it
+ * (`otherwise`).
+ */
 export async function responseOf(response: RpcResponse | undefined): Promise<string | undefined> {
   const [item] = response?.items ?? []
   try {

@@ -9,7 +9,8 @@
  *
  * Two things need no control store: a coordinator may *transfer* its role to another gateway, and a voter may
  * *withdraw*, giving up its right to start a term. Each start of a gateway is a new *incarnation* with its
- * own id.
+ * own id. An id *continues* another if it is the same, or belongs to a later incarnation that has restored
+ * the other's state from disk.
  *
  * Invariant: once a term is in the control store, no earlier term has authority.
  */
@@ -265,7 +266,10 @@ export function unrecordedTransfer(
   return isUnrecorded ? transferred : undefined
 }
 
-/** Records that this gateway had authority until now, so that `authorityEndMs` returns no earlier time. */
+/**
+ * Records that this gateway had authority until now. It counts like a promise that expires now, so that
+ * `authorityEndMs` returns no earlier time.
+ */
 export function stepDown(candidate: Candidate, nowMs: number): void {
   candidate.promisedUntilMs = Math.max(candidate.promisedUntilMs, nowMs)
 }

@@ -9,8 +9,11 @@
  *
  * A gateway's *ceiling* is the latest head that a lease or a `close` has announced to it. No later head is
  * leased before every voter with a ceiling knows of it, so a voter that takes over has an upper bound for the
- * old leases. The *head record* in the control store has the members and the *floor*, a lower bound for the
- * served head.
+ * old leases. The *head record* in the control store has the *ledger*: the group's members and the *floor*, a
+ * lower bound for the served head. A gateway that it lists is *recorded*.
+ *
+ * A *feed switch* moves the group to another feed. Each head includes the number of such switches so far
+ * (`switchesOf`), which thus identifies its feed.
  *
  * Inputs are always recorded, but nothing is sent or decided without *authority*, which lasts as long as no
  * other gateway can start a term.
@@ -393,7 +396,8 @@ function takeOver(view: Coordinator, nowMs: number): void {
 }
 
 /**
- * Returns the served head. During a takeover, a gateway that has not reported yet may have served a later
+ * Returns the served head. During a takeover, it returns the latest of the floor and the heads on which the
+ * gateways report to have held a lease (`high`). A gateway that has not reported yet may have served a later
  * one.
  */
 export function lastKnown({ phase, ledger, gateways, rollbacks }: Coordinator): GroupHead {
@@ -404,8 +408,9 @@ export function lastKnown({ phase, ledger, gateways, rollbacks }: Coordinator): 
 
 /**
  * Returns `proposed` if it may follow `served`, otherwise `served`. It may if it is not earlier, its
- * finalized block is not lower, and a reorg explains any lower head or safe block. The same position is
- * allowed, because replicas may correct the head there.
+ * finalized block is not lower, and a reorg in `rollbacks` explains any lower head or safe block. If either
+ * is a node head, `mayFollowNodeHead` decides in place of that last test. The same feed position is allowed,
+ * because replicas may correct the head there.
  */
 export function nextAfter(
   served: GroupHead,
@@ -484,6 +489,8 @@ function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const isWritingFeedSwitch = switchesOf(writing.floor) > switchesOf(ledger.floor)
   if (phase.kind !== 'open' || isWritingFeedSwitch) return []
 
+  // Aim for the proposed head if it may follow the served one. Start from the floor if that is later than the
+  // served head, as it is after a feed switch.
   const target = nextAfter(raiseTo(phase.served, ledger.floor), view.ready, view.rollbacks)
   if (sameHead(target, phase.served)) return []
 

@@ -4,8 +4,8 @@
  * readings of this gateway's monotonic clock.
  *
  * Before the coordinator moves to another head, it recalls the leases with a `close` message that names that
- * head. Each message has a *round*: the coordinator's *term*, and a step that grows whenever it recalls the
- * leases or issues them again.
+ * head. A *term* is one gateway's time as the coordinator. Each message has a *round*: the term, and a step
+ * that grows whenever the coordinator recalls the leases or issues them again.
  */
 import { sameHead } from '#ethereum/chain/block/decided-head.ts'
 import {
@@ -27,8 +27,10 @@ export interface Holder {
   /** When the lease expires. */
   untilMs: number
   /**
-   * The latest head that the term of `round` may lease. While this gateway is a voter, the coordinator leases
-   * no later head without sending it a `close` first (G6 and C8).
+   * An upper bound for the heads that the term of `round` may lease. It is the head of the last lease or
+   * `close`, and is undefined after a lease of zero length. While this gateway is a voter, the coordinator
+   * leases no later head before this gateway has replied to a `close` for it (G6 and C8). The next term can
+   * therefore start at this head without going backwards (T3).
    */
   ceiling: { readonly head: GroupHead; readonly round: Round } | undefined
   /** Nonce of the newest lease request. */
@@ -100,10 +102,13 @@ export function stepHolder(holder: Holder, message: ToHolder, nowMs: number): To
       holder.ceiling &&= { head: message.target, round: message.round }
       return requestLease(holder, nowMs)
     case 'requestReport':
+      // Tell a new coordinator the head of an unexpired lease (`valid`), and the latest head ever leased
+      // (`high`).
       return { ...requestLease(holder, nowMs), kind: 'report', valid: bind(holder, nowMs), high: holder.head }
   }
 }
 
+/** Adopts a lease's head, and extends the time for binding if the lease answers a remembered request. */
 function acceptLease(holder: Holder, { round, head, nonce, forMs }: Lease): void {
   holder.ceiling = forMs > 0 ? { head, round } : undefined
   if (holder.head === undefined || !sameHead(holder.head, head)) {

@@ -54,8 +54,9 @@ export function withinFeed(head: DecidedHead): DecidedHead {
 }
 
 /**
- * Returns true if `a` is later than `b`. It compares position and step, and then the block number, because a
- * head can be corrected at the same position.
+ * Returns true if `a` is later than `b`. It compares the position, then the `step`, which orders the node
+ * heads that follow one position, and then the block number, because a head can be corrected at the same
+ * position.
  */
 export function isLater(a: DecidedHead, b: DecidedHead): boolean {
   return (compareHeads(a, b) || a.head.number - b.head.number) > 0
@@ -72,7 +73,8 @@ export function latest(first: GroupHead, ...others: readonly (GroupHead | undefi
  * That is normally the one with the latest index. But a coordinator that could not read the feed may have
  * opened a node head at an earlier position. Such a head can win only if its head and finalized blocks are
  * not lower. It wins if its finalized block is higher, or if its head or safe block is higher and no reorg in
- * `rollbacks` explains that. It is then moved to the latest position.
+ * `rollbacks` explains that (`fallsShortOf`). It is then moved to the latest position, with a `step` that
+ * sorts it after the head there.
  */
 export function mergeHeads(
   first: GroupHead,

@@ -4,11 +4,11 @@
  * reads another feed, has different options, or is faulty. In this file a group is one member process, whose
  * threads share a store; it is unrelated to a gateway group.
  *
- * A position is decided by more than half of the voting groups, or by fewer if a master confirms their claim.
- * Every voter counts towards the total, even before it reports the position, so being first decides nothing.
- * A single replica cannot overrule a master. A group in the minority is distrusted until it has agreed with
- * several decisions. Its vote still counts, because otherwise the correct groups could never become the
- * majority after a wrong start.
+ * The *voters* are the replicas named in the input of each count. A position is decided by more than half
+ * of them, or by fewer if a master confirms their claim. Every voter counts towards the total, even before it
+ * reports the position, so being first decides nothing. A single replica cannot overrule a master. A group in
+ * the minority is distrusted until it has agreed with several decisions. Its vote still counts, because
+ * otherwise the correct groups could never become the majority after a wrong start.
  */
 import { countVotes } from '#base/lib/quorum.ts'
 import { type DecidedHead, sameHead } from '#ethereum/chain/block/decided-head.ts'
@@ -162,7 +162,7 @@ function count(
   for (const { claims, newest } of view.groups.values()) {
     if (claims.has(from)) positions.add(from)
 
-    // Skip the scan in the common case, in which the group has reported nothing after the served head.
+    // Skip the scan in the common case, in which the group has reported nothing after `from`.
     if (newest <= from) continue
     for (const position of claims.keys()) if (position > from) positions.add(position)
   }

@@ -42,7 +42,11 @@ const BRANCH_LEAD_BLOCKS = 2
  */
 const CHAIN_BLOCKS_MAX = 4_096
 
-/** A node, as its master reports it. */
+/**
+ * A node, as its master reports it. `blocks` are its latest blocks, newest first. `provenNumber` is the
+ * newest block that the master has proven or read from the feed, and `isDisproved` means that the next one is
+ * invalid.
+ */
 export interface Node extends ClientChain {
   /** True if it can serve calls now. Otherwise only its veto counts. */
   readonly isAvailable: boolean

@@ -5,9 +5,9 @@
  * feed position, and a vote among the claims *decides* that position.
  *
  * This file combines three machines: `liveness.ts` detects silent replicas, `claims.ts` counts the votes, and
- * `head-switch.ts` enforces monotonicity. It requests the end of the feed, and proposes decided heads to the
- * last of them. A head is proposed once half of the live replicas have it, or once one has had it for the
- * quorum timeout, which is at most 100 ms.
+ * `head-switch.ts` holds the served head, and keeps it from moving to an earlier position. This file asks the
+ * replicas where the feed ends, and proposes decided heads to the head switch. A head is proposed once half
+ * of the live replicas have it, or once one has had it for the quorum timeout, which is at most 100 ms.
  *
  * A replica at a later position can also serve every earlier head from its history. If a reorg has removed
  * that head, the replica responds that it does not have it, and another replica is tried.
@@ -149,7 +149,10 @@ export function replicasHead(view: ServedHead): DecidedHead | undefined {
   )
 }
 
-/** True if the served head is at or after every head that a replica had when the feed's end was requested. */
+/**
+ * Returns true if the served head has reached `from`, the position of the head of a replica that had applied
+ * the feed up to its end. It is then at or after every head that a replica had when that end was requested.
+ */
 export function hasReachedEnd({ headSwitch: { from, served } }: ServedHead): boolean {
   return from !== undefined && served !== undefined && served.position >= from
 }
@@ -171,7 +174,10 @@ export function hasLostHead(view: ServedHead, past: DecidedHead): boolean {
   return isFeedHeadEarlier || fallsShortOf(past, feedHead, rollbacksOf(view))
 }
 
-/** Returns the rollbacks that can explain why the served head is lower than an earlier one. */
+/**
+ * Returns the rollbacks that can explain why the served head is lower than an earlier one: the feed's reorgs,
+ * and the loss of a head that only one replica had claimed and that was then overruled.
+ */
 export function rollbacksOf(view: ServedHead): Rollbacks | undefined {
   return withOverruled(view.rollbacks, view.soleClaim)
 }
@@ -383,6 +389,7 @@ function waitingHeads(view: ServedHead, heads: readonly Head[]): readonly Head[]
 
 /** Arms a single timer for the earliest deadline at which time alone changes the state. */
 function arm(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
+  // Each waiting head has three deadlines: the two waits in `propose` end, and `detectStall` reports it.
   const deadlines = [livenessTickMs(view.liveness, nowMs)]
   for (const { sinceMs } of waitingHeads(view, heads))
     deadlines.push(

@@ -14,7 +14,7 @@ import type { Stream, Streams } from './streams.ts'
 /** A served head that only one replica has reached. */
 export interface SoleClaim {
   readonly head: DecidedHead
-  /** The replica that has claimed it. */
+  /** The replica that has claimed it. Each of its RPC threads sends statuses as a *stream* of this group. */
   readonly group: string
   /**
    * The replica's entry in the table of votes (`Claims`), which is compared by identity. It is replaced when
@@ -52,8 +52,8 @@ export function trackSoleClaim(
 }
 
 /**
- * Updates a sole claim after the replicas' head has dropped below it. Returns undefined if the claim explains
- * nothing.
+ * Updates a sole claim after the replicas' head has dropped below it. Returns undefined if the claim cannot
+ * explain the drop as one replica's fault.
  */
 function trackAfterDrop(view: Streams, claim: SoleClaim, head: DecidedHead): SoleClaim | undefined {
   if (claim.isOverruled) return head.position < claim.head.position ? undefined : claim
@@ -65,6 +65,8 @@ function trackAfterDrop(view: Streams, claim: SoleClaim, head: DecidedHead): Sol
   const entry = view.claims.groups.get(group)
   if (entry === undefined || entry !== claim.entry) return undefined
 
+  // Keep the claim while its replica still reports that head, and is trusted: the others have not outvoted
+  // it.
   const isUncontradicted = asHigh.length > 0 && isTrusted(view.claims, group)
   if (isUncontradicted) return claim
 
@@ -89,6 +91,8 @@ export function withOverruled(
 ): Rollbacks | undefined {
   if (rollbacks === undefined || !claim?.isOverruled) return rollbacks
 
+  // Count the claim as a rollback at the next feed position. `head` and `safe` are the positions of the last
+  // rollback of each, and `headFrom` and `safeFrom` the highest blocks from which each was lowered.
   const { position, head, safe } = claim.head
   return {
     head: Math.max(rollbacks.head, position + 1),

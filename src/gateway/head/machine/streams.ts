@@ -182,6 +182,8 @@ export function holdersOf({ streams, liveness, claims }: Streams, head: DecidedH
     // Match by block hash here too, because this stream's positions refer to records that the feed has lost.
     if (stream.isAheadOfFeed) return stream.head.head.hash === head.head.hash
 
+    // Require that the replica has reached the head's position, that its own head and safe block are not
+    // lower unless a reorg explains it, and that its claims agree with this head.
     return (
       stream.head.position >= head.position &&
       !fallsShortOf(head, stream.head, stream.rollbacks) &&

@@ -91,6 +91,10 @@ export interface PortableDeps {
   /** True while the node has no capacity to spare, such as when transactions wait for it. */
   readonly isBusy: () => boolean
   readonly isEnabled: () => boolean
+  /**
+   * Returns the master's status. There, `clientChain` has the node's newest blocks, head first, and `profile`
+   * is what the node supports, not the profile of a block.
+   */
   readonly status: () =>
     | Pick<TrackedStatus, 'clientChain' | 'rules' | 'profile' | 'forks' | 'setCondition'>
     | undefined
@@ -322,7 +326,10 @@ export class PortableCalls {
     for (const key of keys) this.#facts.set(key, { sequence: ++this.#sequence, isConfirmed, untilMs })
   }
 
-  /** Does the work of a check if the budget allows it, and charges for each call that it makes. */
+  /**
+   * Does the work of a check if the budget allows it. Each call to the node costs one unit, plus one for each
+   * million gas. The first call is paid in advance, and the cost is corrected at the end.
+   */
   async #withinBudget(
     { block, check, caller }: CheckRequest,
     share: Share,
@@ -452,8 +459,8 @@ export class PortableCalls {
     if (!isAtHead && known?.profile !== undefined && this.#isCurrent(known.profile.fingerprint))
       return known.profile
 
-    // Charge an older block to `costly`, because callers choose those blocks, and must not use up the budget
-    // for new heads.
+    // Charge an older block to `costly`, the share for costly work, because callers choose those blocks, and
+    // must not use up the share for new heads.
     const release = this.#spend(share ?? (isAtHead ? 'probes' : 'costly'), PROBE_UNITS)
     if (release === undefined) return undefined
 

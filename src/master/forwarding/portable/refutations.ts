@@ -11,7 +11,9 @@
 import type { Sample } from '#ethereum/chain/call-profile.ts'
 import { type ClearResponse, type Culprit, shorten } from './node-checks.ts'
 
-/** The most culprits of one kind. Each kind has its own list, so that refused senders cannot push out a contract. */
+/**
+ * The most culprits of one kind. Each kind has its own list, so that many senders cannot push out a contract.
+ */
 const CULPRITS_MAX = 1_024
 /** How many unrelated differences within an hour suspend portable calls. */
 const DIFFERENCES_MAX = 5
@@ -73,7 +75,8 @@ export class Refutations {
     this.refute(culprit)
 
     // Do not count differences that a caller could provoke with any number of accounts: an error, which may
-    // be the node's policy for one address, a refused sender, and a difference under the caller's overrides.
+    // be the node's policy for one address, a difference whose culprit is the sender, and one under the
+    // caller's overrides.
     if (theirs.kind === 'error' || culprit.kind === 'sender' || sample.overrides !== undefined) return
 
     // Count calls that share an account only once, because a caller could wrap a single cause in any number

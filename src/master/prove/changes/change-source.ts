@@ -63,6 +63,7 @@ export interface BlockWithParent {
 
 export interface ProvenChanges {
   readonly delta: Delta
+  /** The values that the delta replaces. */
   readonly before: ValuesBefore
 }
 

@@ -226,7 +226,8 @@ class StateDiff {
       const hash = neededHash(side === 'before' ? ours : theirs)
       if (hash === undefined || task[side] !== undefined) return true
 
-      // Cache only the trie nodes from after the block, because they are those from before the next block.
+      // Cache only the trie nodes of the block's own state, because the next block is compared with that
+      // state.
       const key = wordKey(hash)
       const node = this.#received.get(hash) ?? cache.peek(key)
       task[side] = node
@@ -267,7 +268,10 @@ class StateDiff {
     return [{ pair, account }]
   }
 
-  /** Records a leaf that differs. For an account, it returns the comparison of its storage. */
+  /**
+   * Records a leaf that differs, where `ours` is its value before the block and `theirs` after it. For an
+   * account, it returns the comparison of its storage.
+   */
   #addLeaf({ key: hash, ours, theirs }: LeafDifference, owner: Account | undefined): Task[] {
     if (owner !== undefined) {
       this.#leavesLeft--

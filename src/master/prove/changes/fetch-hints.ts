@@ -110,8 +110,8 @@ export async function* fetchFurtherKeys(
   if (body.withdrawals === undefined && header.withdrawalsRoot !== undefined)
     yield keysIn(fieldsOf(await ask(client, 'eth_getBlockByHash', hash, false))['withdrawals'])
 
-  // All state that the transactions touched. In diff mode, geth omits an account that was empty and that the
-  // tracer wrongly takes for destroyed.
+  // All state that the transactions touched. This can add keys to the trace of `fetchLikelyKeys`, whose diff
+  // mode in geth omits an account that was empty and that the tracer wrongly takes for destroyed.
   yield keysIn(await trace(client, hash, { includeEmpty: true }))
 
   // The accounts whose leaves have changed, if the node can list them.

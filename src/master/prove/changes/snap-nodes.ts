@@ -16,7 +16,11 @@ const ITEMS_MAX = 512
 /** The response size that is requested, which is geth's own limit. */
 const RESPONSE_BYTES = rlpOf(2 * 2 ** 20)
 
-/** Creates the source for one block. It gives up on the items that remain when a response has none of them. */
+/**
+ * Creates the source from which diff-states.ts gets trie nodes and code, to compare the states before and
+ * after one block. `roots` has the roots of those two states. The source gives up on the remaining items once
+ * a response has none of the requested ones.
+ */
 export function snapNodes(
   sendRequest: SnapRequester,
   roots: Readonly<Record<Side, Uint8Array>>,

@@ -46,6 +46,7 @@ export function devProver(
     source: 'trace',
     basis: 'node',
     async fetch(hash, contents) {
+      // Take the block from its proven `contents` if they are already known.
       const block = contents?.frame.block ?? (await fetchBlock(client, hash))
       if (block === undefined) return undefined
 

@@ -66,6 +66,8 @@ export function proofsProver(
         removed: new KeySet(),
       }
 
+      // Fetch the first proofs. `orGap` returns a failure instead of throwing if the node has pruned the
+      // parent's state.
       const nothing = { state: [], codes: [], headers: [parent.rlp] }
       return retention.orGap(block.header, async () => ({
         block,
@@ -104,7 +106,9 @@ interface FetchContext {
 }
 
 /**
- * Fetches the missing proofs, code and headers, and adds them to `known`.
+ * Fetches the missing proofs, code and headers, and adds them to `known`. Keys are proven at the block's
+ * parent. Deleted keys (`removed`) are proven after the block, which reveals the sibling trie nodes that
+ * their deletion needs.
  *
  * @throws the errors of ExecutionClient.call
  */

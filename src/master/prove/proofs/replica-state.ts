@@ -190,7 +190,8 @@ function createReplicaCaller(
       return await openExchange({ address, role: 'master', name, secret }, deps, anySignal(signal, done))
     } catch (error) {
       const nowMs = deps.clock.nowMs()
-      // Back off for long enough to dial all other replicas, even if each of them fails as slowly.
+      // Back off for the duration of this dial times the number of replicas. That is long enough to dial all
+      // others, even if each of them fails as slowly.
       unreachable.set(address, { error, untilMs: nowMs + replicas * (nowMs - startedMs) })
       throw error
     }

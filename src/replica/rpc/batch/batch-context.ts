@@ -98,6 +98,10 @@ export class BatchContext implements RpcContext {
 
   readonly nowMs = (): number => this.#deps.clock.nowMs()
 
+  /**
+   * Runs in each iteration of a handler's loops. It offloads the call to a compute thread if the next step is
+   * `long`, and enforces the call's timeout.
+   */
   readonly pace: RpcContext['pace'] = (next) => {
     if (next === 'long') this.offloadNow?.()
 

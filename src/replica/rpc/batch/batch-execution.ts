@@ -179,11 +179,14 @@ export class BatchExecution {
     const context = this.#context
     const { head, minBlock = 0 } = this.#request
     if (head !== undefined && !context.findHead(this.#body)) return NOT_HELD
+
+    // Serve nothing while the store is between two heads, in a reorg that spans several transactions.
     if (context.storeView.catchingUpTo !== undefined) return SWITCHING
     if (context.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
 
-    // Under load, make the batch wait for a permit even before its first time slice. If every batch of a
-    // burst got a first slice, this thread would miss its heartbeats.
+    // Make the batch wait for a permit even before its first time slice, if it is large and all permits are
+    // taken, or if the waiting batches hold too many results. If every batch of a burst got a first slice,
+    // this thread would miss its heartbeats.
     const { count, waitingLength } = this.#deps.long
     const { length } = this.#body.items
     const isContended = length > CONTENDED_BATCH_CALLS_MAX && count >= LONG_BATCHES_MAX
@@ -404,7 +407,10 @@ export class BatchExecution {
     return this.#setResponse(at, item, outcome.item)
   }
 
-  /** Sets the final response of a call, and counts it as a state hit or miss if the replica has partial state. */
+  /**
+   * Sets the final response of a call. If the replica lacks the full state, also counts the call as a state
+   * hit or miss.
+   */
   #setResponse(
     at: number,
     of: Pick<CallItem, 'call'>,
@@ -413,6 +419,8 @@ export class BatchExecution {
   ): undefined {
     const { missed, storeView } = this.#context
     const { metrics, sharedStatus } = this.#deps
+
+    // `missed` is the callback that reports missing keys. It is present only if this replica fetches them.
     const isMissing = item.kind === 'forward' && item.reason === 'missing_state' && missed !== undefined
     if (storeView.hasPartialState) metrics.countLookup(isMissing || hasFetched ? 'miss' : 'hit')
 
@@ -557,7 +565,8 @@ export class BatchExecution {
 
   /**
    * Returns whether a call that would be forwarded should go to the compute queue instead, which is the only
-   * place where it can wait for missing state to be fetched. It does if the gateway has asked for that
+   * place where it can wait for missing state to be fetched. That requires a replica that lacks the full
+   * state and fetches missing keys (`missed`). The call then waits if the gateway has asked for that
    * (`waitsForState`), or if it lacks a key and there is a complete replica to fetch from.
    */
   #waitsForState(call: Call, { reason }: ForwardItem): boolean {
@@ -583,7 +592,8 @@ export class BatchExecution {
   /**
    * Returns whether a call that goes to a node for a missing key should first run on a compute thread, to
    * find its other missing keys. It should if it runs the EVM, and so may read many keys, and if a compute
-   * thread is idle.
+   * thread is idle. The replica must also fetch missing keys (`missed`), and the head must still be
+   * canonical, because compute threads cannot serve a side chain.
    */
   #maySearchKeys({ method }: Call, { reason }: ForwardItem): boolean {
     const { offload, sharedStatus } = this.#deps
@@ -593,7 +603,11 @@ export class BatchExecution {
     return isFetchable && readsManyKeys && offload !== undefined && sharedStatus.hasIdleComputeThread()
   }
 
-  /** Returns the time for which the batch may still work on its missing state, instead of handing those calls over. */
+  /**
+   * Returns the time for which the batch may still work on its missing state, instead of handing those calls
+   * over. That is what remains of `FETCHING_MS_MAX` since its first miss, or 0 once it has handed over too
+   * many calls.
+   */
   #fetchingMsLeft(nowMs: number): number {
     if (this.#handedOver >= HANDED_OVER_MAX) return 0
     return Math.max(0, (this.#firstMissMs ?? nowMs) + FETCHING_MS_MAX - nowMs)
@@ -774,7 +788,9 @@ function offloadError(
   }
 }
 
-/** Returns the reason to retry a call whose block a master has announced. */
+/**
+ * Returns the reason to retry a call whose block a master has announced, but this replica does not serve yet.
+ */
 export function notYetServed(number: number): Retry {
   return { cause: 'early', block: number, error: retryError('block_not_applied', `block ${number}`) }
 }

@@ -23,7 +23,7 @@ import { withScanResumption } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
 
 /**
- * The methods that can run as portable calls, which need the block's profile
+ * The methods that can run as portable calls, which need the block's call profile
  * (docs/internals/portable-calls.md).
  */
 const PORTABLE: ReadonlySet<string> = new Set([
@@ -78,6 +78,8 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
     currentSettings: shared.currentSettings,
     releaseIdleView: views.releaseIdle,
     awaitProfile({ items }, request) {
+      // `evidence` holds the node's confirmations for portable calls. It is in use once a probe of a node has
+      // succeeded.
       const { evidence, served } = deps
       const hasPortableCall =
         evidence?.isInUse && items.some((item) => item.kind === 'call' && PORTABLE.has(methodNameOf(item)))

@@ -63,7 +63,7 @@ export class BatchPermits {
 
   /**
    * Passes the permit for long batches on to the sender of the response, if the request has a `holdPermit`
-   * callback.
+   * callback. The sender releases it once the response is sent, so that unread responses cannot pile up.
    */
   transferLong(): void {
     const { holdPermit } = this.#request

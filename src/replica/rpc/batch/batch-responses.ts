@@ -67,6 +67,9 @@ export class BatchResponses {
   /**
    * Returns the response, whose `free` returns the borrowed buffers. Items that are set later still become
    * part of it.
+   *
+   * @param block the head at which the calls were served
+   * @param verifiedNumber the highest block up to which all are proven at the level that the cluster requires
    */
   toResponse(block: BlockRef, verifiedNumber: number): RpcResponse {
     const response = { batch: this.#isBatch, items: this.#items, block, verifiedNumber }

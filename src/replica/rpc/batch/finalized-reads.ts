@@ -15,6 +15,8 @@ import type { Calls } from './body.ts'
 
 /**
  * Returns the finalized head at which to serve the batch, or undefined if the replica must be ready first.
+ * That includes any time at which the store is moving to another block in several transactions
+ * (`catchingUpTo`).
  */
 export function finalizedHeadFor(
   { items }: Calls,
@@ -33,7 +35,8 @@ export function finalizedHeadFor(
   const mayStartAtHead = storeView.hasPartialState && storeView.baseMarker() === undefined
   const finalized = Math.max(heads.finalized.number, mayStartAtHead ? 0 : prunedTo)
 
-  // Serve only verified blocks, because the response reports no head and so cannot flag a block as unverified.
+  // Serve only blocks up to which every frame is proven (`heads.verified`), because the response reports no
+  // head and so cannot flag a block as unverified.
   const number = Math.min(finalized, heads.verified.number)
   if (items.some((item) => item.kind === 'call' && newestBlockOf(item.call, storeView) > number))
     return undefined
@@ -49,6 +52,7 @@ function newestBlockOf({ method, params }: Call, storeView: StoreView): number {
   // from the applier while it catches up.
   if (methodOf(method)?.costClass === 'compute') return Infinity
 
+  // Find the blocks that the call reads. They are `explicit` if it names each one by number or hash.
   const numberOf = ({ hash, by }: NamedHash) => (by === 'block' ? storeView.numberOf(hash) : undefined)
   const need = needOf({ method, params: toClientParams(method, params) }, { numberOf })
   return isExplicit(need) ? (need.range?.to ?? Infinity) : Infinity

@@ -1,10 +1,11 @@
 /**
  * The replica's JSON-RPC handler: serves request bodies from the store, for both HTTP and the gateway link.
  *
- * A call for a block that is announced but not served yet waits for a limited time. A call that needs a
- * node is marked for forwarding, and unknown data is never reported as absent. A gateway's
- * request is served at exactly the head that it specifies, or not at all. While the replica catches up or has
- * halted, direct callers can read only finalized blocks.
+ * A call for a block that a master has announced, but that is not served yet, waits for a limited time. A
+ * call that needs a node is marked for forwarding, and unknown data is never reported as absent. A gateway's
+ * request is served at exactly the head that it specifies, or not at all. A *direct* caller is one that uses
+ * no gateway. While the replica catches up, or has *halted* by ceasing to follow the feed, direct callers can
+ * read only finalized blocks.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers } from '#ethereum/chain/part.ts'
@@ -169,8 +170,8 @@ function handleFinalizedOnly(
  * - If the replica is `busy`, a direct caller's batch is retried with a backoff, and a gateway gets
  * `overloaded`.
  * - If the store no longer has the head (`notHeld`), the batch restarts at once, a limited number of times.
- * - If a block is not served yet, or a reorg is being committed, a direct caller waits for up to
- * `WAIT_MS_MAX`, and a gateway gets a retryable error.
+ * - If a block is not served yet (`tooLow`), or a reorg is being committed (`switching`), a direct caller
+ * waits for up to `WAIT_MS_MAX`, and a gateway gets a retryable error.
  */
 async function handleAsync(
   body: Calls,

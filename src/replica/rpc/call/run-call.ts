@@ -140,6 +140,8 @@ export function* runCallInSteps(
   if (handler === undefined) return handleNonLocal(call, context)
 
   try {
+    // `holds` is the part of the chain that this replica stores: `state`, `index` (blocks, receipts and logs)
+    // or `all`.
     const { holds } = context.storeView
     if (holds !== 'all' && !covers(holds, partReadBy(call.method, call.params)))
       return forwardUnstored(call, context)
@@ -176,8 +178,14 @@ function attemptFromError(call: Call, error: unknown, context: RpcContext, log: 
   if (error instanceof ClientTracerRequired) return passThrough(call, error.error, context)
   if (error instanceof ForwardRequired) return forwardCall(call, error, context)
   if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
+
+  // A long search that has used up its turn resumes from `progress`. The timeout is sent only if the request
+  // ends first.
   if (error instanceof ScanPaused)
     return { ...failure(call, TIMED_OUT), progress: error.progress, progressBytes: error.heldBytes }
+
+  // This replica has pruned the state of the served safe or finalized block, so the call must wait for the
+  // next head.
   if (error instanceof TaggedStatePruned)
     return retryLater(call, {
       cause: 'early',
@@ -420,7 +428,10 @@ export function retryLater(call: Call, { error, ...why }: Retry): CallResponse {
 
 const SILENT: ResponseItem = { kind: 'silent' }
 
-/** Builds the item that asks a gateway to forward a call. `otherwise` is the response if nothing else can serve it. */
+/**
+ * Builds the item that asks a gateway to forward a call. `otherwise` is the response if nothing else can
+ * serve it. `prunedBelow` is the oldest block of a replica that prunes blocks.
+ */
 function forward(
   call: Call,
   otherwise: Fallback,

@@ -1,6 +1,7 @@
 /**
- * Remembers how many time slices, of 1 ms each, recent calls of the same *shape* have needed. Calls have the
- * same shape if they have the same caller, method, contract and function, and about the same size.
+ * Remembers how many time slices, of 1 ms each, recent calls of the same *shape* have needed. A call that
+ * does not finish within a slice is *suspended*, so that its thread can do other work. Calls have the same
+ * shape if they have the same caller, method, contract and function, and about the same size.
  *
  * This is only a hint for choosing a call's thread, because calls of one shape can differ, as the quotes for
  * a small and a large swap do. A wrong hint costs time, but never causes a call to run twice.

@@ -56,7 +56,7 @@ export type OffloadOutcome =
     }
   /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
-  /** A reorg has removed the call's head. */
+  /** The store cannot serve the call's head, for example because a reorg has removed it. */
   | { readonly kind: 'notHeld' }
   /** The queue is full. */
   | { readonly kind: 'full' }

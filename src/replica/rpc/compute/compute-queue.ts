@@ -193,7 +193,10 @@ class Scheduler implements ComputeQueue {
   readonly #fetchPermits = new Semaphore(FETCHING_JOBS_MAX, { fairShare: true })
   /** How long the last two calls of each method ran. Two are kept, because a single long call predicts little. */
   readonly #lastRunsMs = new Map<string, readonly [number, number]>()
-  /** For each caller that has lost a node during a fetch, the deadline of the affected request. See `#accountOf`. */
+  /**
+   * For each caller whose expensive fetch a node has failed to respond to, the deadline of the affected
+   * request. See `#accountOf`.
+   */
   readonly #lostUntilMs = new Map<CallerKey, number>()
 
   /** All workers, in the order in which they started. */
@@ -292,6 +295,8 @@ class Scheduler implements ComputeQueue {
     // If the run has traced a whole block, store its output in the trace cache.
     if (fill && !isCancelled && outcome.kind === 'responded') this.#traces.finish(fill, outcome.item, spans)
 
+    // A fill has a `call` of its own if it ran in place of the caller's call, which wants only a part of the
+    // block.
     const hasOnlyFilledCache = fill?.call !== undefined
     if (isCancelled) {
       this.#end(job, hasOnlyFilledCache ? { kind: 'failed' } : outcome)
@@ -362,6 +367,9 @@ class Scheduler implements ComputeQueue {
 
     this.#growTimer ??= this.#deps.clock.after(GROW_AFTER_MS, () => {
       this.#growTimer = undefined
+
+      // Start one worker for each waiting job, and at least one, within the limit for one step (see
+      // `GROWTH_MIN`).
       const wanted = Math.min(Math.max(1, this.#waiting.size), Math.max(GROWTH_MIN, this.#running.size))
       while (this.#canGrow() && this.#extra.starting < wanted) void this.#runExtraWorker()
     })

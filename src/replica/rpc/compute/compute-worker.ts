@@ -114,7 +114,10 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   /** The trials of the running call, or undefined if its reads block. */
   let trials: Trials | undefined
 
-  /** Runs a call, and repeats it whenever it has missed pages, after waiting for them. */
+  /**
+   * Runs a call. In a trial, a read of a database page that is not in memory *misses*, and is guessed instead
+   * of blocking. The call is then repeated once those pages have been loaded.
+   */
   const runInTrials = (call: ComputeJob['call'], context: RpcContext): CallAttempt => {
     const { pageCache } = context.storeView
     trials = TRIED.test(call.method) ? new Trials() : undefined
@@ -126,13 +129,19 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       // Stop here if the run has also guessed missing keys, because the call runs again once those are fetched.
       pageCache.endIfMissed()
 
+      // Wait for the pages. If the wait is aborted, or the trials cost too much, let the next run's reads
+      // block.
       outcome.next()
       if (!pageCache.waitFor(outcome) || !pageCache.isWorthRepeating(outcome)) trials = undefined
       metrics.countTrial(trials === undefined ? 'blocking' : 'trial')
     }
   }
 
-  /** Returns true if a call waits for its missing state to be fetched, instead of being forwarded. */
+  /**
+   * Returns true if a call waits for its missing state to be fetched, instead of being forwarded. It does if
+   * the gateway has asked for that, if it is `drover_getLogs`, or if its method is classed as heavy
+   * (`compute`).
+   */
   const mayWaitForState = ({ method, waitsForState }: ComputeJob['call']): boolean =>
     waitsForState || method === 'drover_getLogs' || methods.get(method)?.costClass === 'compute'
 
@@ -245,6 +254,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         nowMs: runningMs,
         pace() {
           if (isAborted()) throw new DeadlineExceeded()
+          // End a trial that has guessed for too long. If a long one has missed nothing, let its reads block.
           pageCache.limitGuessing()
           pageCache.blockIfLong(trials)
           view.pace()

@@ -17,6 +17,7 @@ export type Offload = (
     readonly signal: AbortSignal
     readonly callerKey?: CallerKey
     readonly timeoutMs?: number
+    /** Called with the cost of each fetch of missing state, while the call is still running. */
     readonly onFetch?: (units: number) => void
     /**
      * If true, the call is queued even if the queue is full, because it continues a request that has done

@@ -146,7 +146,12 @@ export class SlicedCalls {
     return this.#memory.isAvailable(callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
   }
 
-  /** Decides whether a call that has not started should run on a compute thread. */
+  /**
+   * Decides whether a call that has not started should run on a compute thread.
+   *
+   * @param mayUseIdleThread false if another call of the same batch is already to be offloaded, because a
+   * batch uses one compute thread at a time
+   */
   shouldOffload(
     call: Call,
     { callerKey, mayUseIdleThread }: { readonly callerKey: CallerKey; readonly mayUseIdleThread: boolean },
@@ -358,7 +363,8 @@ export class SlicedCall {
     this.#clock = clock
     this.#log = log
 
-    // Time the call on a clock that stops while the call is suspended.
+    // Time the call on a clock that stops while the call is suspended. Its limit is the EVM timeout, except
+    // that a trace or an estimate may run until the request's deadline if that is later.
     const { head, announcedNumber, config, missed, cache, settings, clientTip, gasMax, options, offloadNow } =
       batch
     const runningMs = createRunningClock({ nowMs: () => clock.nowMs() - this.#waitedMs })
@@ -370,6 +376,9 @@ export class SlicedCall {
     const earlierMs = trials?.spentMs ?? 0
 
     const { pageCache } = view.storeView
+
+    // At each cancellation point, end a trial that has guessed too much, move to a compute thread before a
+    // long step that cannot be interrupted, and enforce the timeout.
     const pace: Pace = (next) => {
       pageCache.limitGuessing()
       if (next === 'long') offloadNow?.()

@@ -51,6 +51,7 @@ export function streamPages(
       page = []
       if (next === undefined) return undefined
 
+      // Request the next page, and retry while the store cannot serve its head (`notHeld`).
       let outcome = await more(next, reader.signal)
       for (let retries = 0; outcome.kind === 'notHeld' && retries < RETRIES_MAX; retries++) {
         await clock.sleep(RETRY_PAUSE_MS)
@@ -79,6 +80,7 @@ export function viewsForPage(
   store: Pick<Store, 'view'>,
   cacheAt: (storeView: StoreView) => ResultCache,
 ): Pick<Store, 'view'> {
+  /** The last block of this chain whose logs were in the log index of the previous view. */
   let indexed = Number.NEGATIVE_INFINITY
   return {
     view() {

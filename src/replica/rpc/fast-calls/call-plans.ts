@@ -55,6 +55,7 @@ export interface CallPlan extends JsonCallLimits {
  * @throws RpcFailure or ForwardRequired, which the general path then throws too
  */
 export function planCall(call: ScannedCall, site: CallSite, context: RpcContext): CallPlan | undefined {
+  // A site has no environments if its block has no trusted rules.
   const { environments } = site
   if (environments === undefined) return planPortableCall(call, site, context)
 
@@ -81,6 +82,7 @@ function answerWithRules(this: CallPlan, outcome: JsonOutcome, buffers: BufferPo
 
 /** Plans a call at a block without trusted rules. Returns undefined if it must take the general path. */
 function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext): CallPlan | undefined {
+  // `evidence` has what the nodes have confirmed for portable calls. It is off if those are disabled.
   if (context.evidence === undefined || context.evidence.isOff) return undefined
 
   const setting = settingFor(site, context)
@@ -111,6 +113,8 @@ function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext
     answer(outcome, buffers) {
       if (outcome.kind !== 'success' && outcome.kind !== 'revert') return undefined
 
+      // Answer at once only if the run is portable, depends only on behaviours that a node has confirmed, and
+      // is not due for a spot check. Otherwise `conclude` takes over.
       const run = judged({ ...short, inputBytes: short.inputBytes + inputBytes }, outcome)
       if (run.kind !== 'ran' || !isConclusive(run, setting)) return undefined
       return outcome.kind === 'success'
@@ -131,8 +135,8 @@ function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext
 }
 
 /**
- * Prepares a call for a portable run. Returns undefined if it is not eligible. It has no overrides, so no
- * state is read.
+ * Prepares a call for a portable run. Returns undefined if only the node can serve it. The call has no state
+ * overrides, so preparing it reads no state.
  */
 function prepare(json: object, block: GuardedBlock, view: StateView): PreparedCall | undefined {
   const prepared = prepareCall({ json, call: callObject(json, 0), state: NO_OVERRIDES }, block, view)

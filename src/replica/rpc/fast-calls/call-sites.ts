@@ -20,7 +20,8 @@ const SITES_MAX = 64
 export interface CallSite {
   readonly header: Header
   /**
-   * The state after the block. Unlike the view from `viewAt`, it does not report missing keys for fetching.
+   * The state after the block. Unlike the state that the ordinary path reads (`viewAt`), it does not report
+   * missing keys for fetching.
    */
   readonly view: StateView
   /**
@@ -32,6 +33,7 @@ export interface CallSite {
 
 /** All that a site depends on. The cache is cleared when any of it changes. */
 interface Basis extends Pick<RpcContext, 'storeView' | 'head' | 'announcedNumber'> {
+  /** Changes when results that were read from an earlier view become stale (revision.ts). */
   readonly revision: string
 }
 
@@ -47,7 +49,8 @@ export class CallSites {
   }
 
   /**
-   * Returns the site of a block parameter, or undefined if its state is too slow to read on this thread.
+   * Returns the site of a block parameter, or undefined if the replica holds no state, or that block's state
+   * is too slow to read on this thread.
    *
    * @param block JSON text, which is empty for `latest`
    * @throws as `viewAt` does
@@ -72,6 +75,9 @@ export class CallSites {
 function findSite(block: string, context: RpcContext): CallSite | undefined {
   const { storeView } = context
   const { header } = viewAndHeaderAt(context, block === '' ? LATEST : blockSelector(JSON.parse(block), 1))
+
+  // Give up if the store holds only transactions, receipts and logs (`index`), or if the block is so old that
+  // reading one key takes too many seeks in the state history.
   if (storeView.holds === 'index' || storeView.seeksAt(header.number) > SEEKS_MAX) return undefined
 
   const rules = rulesIfTrusted(context, header)

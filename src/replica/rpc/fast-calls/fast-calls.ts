@@ -41,7 +41,10 @@ interface Deps {
 
 /** The limits of a call's first slice. */
 interface Slice {
-  /** The trials that the run belongs to (call/trial.ts). If undefined, the call's reads wait for the disk. */
+  /**
+   * Set if the run is a trial, which guesses the values on pages that are not in memory and counts them as
+   * `misses` (call/trial.ts). If undefined, the call's reads wait for the disk.
+   */
   readonly trials: Trials | undefined
   readonly sliceMs: number
   /** True if the call runs only to start its reads from disk, and its response is dropped. */
@@ -79,7 +82,8 @@ export class FastCalls {
       // Ignore the error. The general path runs into it again, and converts it into the right response.
     }
 
-    // A run without an outcome has been suspended.
+    // Continue a run that has no outcome yet, because it was suspended. Discard a trial that has ended on
+    // guessed values, so that it is repeated once its pages are in memory.
     if (run !== undefined && run.outcome === undefined) return this.#continuation(run, slice)
     if (trials?.misses) return trials
     if (run?.outcome === undefined) return undefined
@@ -90,6 +94,8 @@ export class FastCalls {
 
     this.#count(slice)
     const addressee = { idText: call.text('id'), notification: false }
+
+    // Only the plan of a portable call has `conclude`.
     if (run.plan.conclude !== undefined) return portable(addressee, new PortableResult(answer))
     return 'error' in answer ? failure(addressee, answer.error) : success(addressee, answer.result)
   }
@@ -103,6 +109,9 @@ export class FastCalls {
     const { clock } = this.#deps
     const { storeView, offloadNow } = context
     const endsMs = clock.nowMs() + sliceMs
+
+    // At each cancellation point, end a trial that has guessed too much, and move to a compute thread before
+    // a long step that cannot be interrupted.
     const pace: Pace = (next) => {
       storeView.pageCache.limitGuessing()
       if (next === 'long') offloadNow?.()
@@ -129,9 +138,13 @@ export class FastCalls {
     return function* (params, context): Steps<Result> {
       const { plan } = run
       const outcome = yield* run.finish(context)
+
+      // Discard a trial that has run on guessed values, before its outcome is used.
       context.storeView.pageCache.endIfMissed()
       if (outcome.kind === 'missing') throw missingState(context)
 
+      // Answer an ordinary call from its outcome. A portable call is instead finished by its plan's
+      // `conclude`, which may ask the node to confirm it. Any other call starts over on the general path.
       const answer = plan.conclude === undefined ? plan.answer(outcome, buffers) : undefined
       if (answer !== undefined) {
         count()
@@ -211,7 +224,8 @@ export function scanAgain({ method, requestText }: Call): ScannedCall | undefine
 
 /**
  * Returns true if a run that has ended without an answer can be finished by `#continuation`, instead of
- * starting over.
+ * starting over. That is so if it has read a key that the store lacks, or if it is a portable call that the
+ * EVM has run.
  */
 function needsHandler(plan: CallPlan, outcome: JsonOutcome): boolean {
   return outcome.kind === 'missing' || (plan.conclude !== undefined && isEvmOutcome(outcome))

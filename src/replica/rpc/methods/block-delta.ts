@@ -61,6 +61,9 @@ export interface Changed {
 export function* blockDelta(number: number, context: RpcContext): Steps<Record<string, Json>> {
   const stored = context.storeView.changedBy(number)
   const count = stored.keys.length
+
+  // Move a large block to a compute thread, where the call starts again, and serve it only if it fits in
+  // memory.
   if (count > KEYS_MAX) context.offloadNow?.()
   if (count > KEYS_MAX && !context.hasFreeMemory?.(KEY_BYTES * count))
     throw failed('server', `block ${number} changed ${count} keys, more than fit in this replica's memory`)

@@ -17,6 +17,7 @@ export interface BlockTips {
   readonly cumulativeGas: readonly number[]
   /** The block's `SAMPLES` lowest tips that geth's gas price oracle would consider (see `samplesOf`). */
   readonly samples: readonly Tip[]
+  /** The memory that this entry takes in the cache. */
   readonly heldBytes: number
 }
 
@@ -42,6 +43,7 @@ interface Paid {
 }
 
 function readTips(context: RpcContext, number: number): BlockTips {
+  // Leave the call to the node if the block lacks trusted rules, or has parts whose layout Drover does not know.
   requireRules(context, number)
   if (context.storeView.annex(number)?.hasUnknownParts)
     throw needsExecutionClient('the fees of new transaction types')

@@ -141,6 +141,9 @@ function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   }
 
   const { config } = context
+
+  // Prefer the rules under which a master has executed the block, which are available before all masters
+  // trust them.
   const rules =
     config.executedRulesAt?.(header.number, header.timestamp) ??
     config.rulesAt(header.number, header.timestamp)
@@ -198,6 +201,8 @@ export function transactionAt(
   const annex = cached?.annexes?.[index % GROUP_TRANSACTIONS]
   if (cached && raw && sender) return { raw, sender, index, annex, block: cached.block }
 
+  // The store lacks the transaction. Forward the call if the node lists further ones that the block's roots
+  // do not commit to, because it may be one of those.
   requireCommitted(storeView.annex(number))
   return undefined
 }
@@ -250,6 +255,7 @@ function receiptsOf(
 
 /**
  * Offloads a call for all receipts of a block, before any is decoded, if they are too many for an RPC thread.
+ * Only such a thread has `offloadNow`.
  *
  * @throws OffloadRequired
  */
@@ -323,6 +329,8 @@ function headerOf(context: RpcContext, selector: BlockSelector): Json {
   const annex = storeView.annex(number)
   if (annex !== undefined) return opaqueHeaderJson({ header, annex })
 
+  // Add the block's size if the node's headers have that field, unless this store holds only the state, and
+  // so has no bodies.
   const hasSize = inDialect(settings.dialect, 'headerSize') && storeView.holds !== 'state'
   const summary = hasSize ? storeView.blockSummary(number) : undefined
   return Object.assign(headerJson(header), summary && { size: quantityText(summary.size) })
@@ -343,6 +351,7 @@ function summaryAt(context: RpcContext, selector: BlockSelector): NumberedSummar
   return summary && { number, ...summary }
 }
 
+/** Counts a block's transactions. Forwards the call if the node lists more than the block's roots commit to. */
 function transactionCount(block: NumberedSummary, { storeView }: RpcContext): number {
   requireCommitted(storeView.annex(block.number))
   return block.transactionCount

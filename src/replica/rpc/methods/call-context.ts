@@ -33,8 +33,8 @@ export interface CallOverrides {
 
 /**
  * Returns the state for a method whose parameters are a call, a block and overrides. If the call may wait for
- * missing state, the returned view aborts it at a key that the store lacks, so that the key is fetched and
- * the call runs again.
+ * missing state (`context.supplied` is set), the returned view aborts it at a key that the store lacks, so
+ * that the key is fetched and the call runs again.
  */
 export function stateForCall<State extends Omit<BlockState, 'rules'>>(
   context: RpcContext,
@@ -69,6 +69,8 @@ export function callContext(
 
   const number = block.number ?? header.number
   const timestamp = block.timestamp ?? header.timestamp
+  // A config that was built from the node's `eth_config` lacks the forks before `reportedSince`, so only the node
+  // can run a call at an earlier time.
   if (timestamp < (reportedSince(context.config) ?? 0))
     throw needsExecutionClient('the rules of earlier forks')
   // Require trusted rules at the head for a call that moves to a later block or time. If the head has none, a

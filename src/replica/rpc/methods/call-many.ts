@@ -61,7 +61,9 @@ function stateInsideBlock(
   return { view: before.view, header: replay.block.header, rules: replay.rules }
 }
 
-/** Runs the bundles on the state after a whole block. */
+/**
+ * Runs the bundles on the state after a whole block, which `withSourceAt` takes from the store or the node.
+ */
 function callAfterBlock(request: CallManyRequest, context: RpcContext): Json {
   const { bundles, where, rawOverrides: stateOverrides } = request
   const calls = bundles.flatMap(({ raw }) =>
@@ -112,8 +114,8 @@ function resultJson(result: BundleCallResult): Json {
 }
 
 /**
- * Replaces the error of a call that is forwarded for unavailable state with one that names the blocks which
- * this replica has. The caller gets that error if no node has eth_callMany.
+ * Replaces the fallback error of a call that is forwarded because its state is unavailable. The caller gets
+ * that error if no node has eth_callMany, so it names the blocks whose state this replica has.
  */
 function withOwnFallback(forward: ForwardRequired, { storeView, head }: RpcContext): ForwardRequired {
   const { reason } = forward.fallback

@@ -75,7 +75,8 @@ export function callMethods(runner: CallRunner) {
         return yield* portableEstimate(requestOf(params, call, state), at, context)
       }
 
-      // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
+      // As in geth's estimate, a block counts as post-merge if its difficulty is zero or is overridden with
+      // zero.
       const isMerged = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
       const at = callContext(context, { view, header, rules }, { state, block, isMerged })

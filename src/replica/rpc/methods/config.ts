@@ -21,7 +21,11 @@ export const configMethods = {
     readParams(params)
 
     // Forward the call unless this replica knows the rules of every fork. The caller then gets the node's own
-    // response, even if that is an error because the node lacks the method.
+    // response, even if that is an error because the node lacks the method. The checks cover, in order:
+    // - a head block without rules;
+    // - a rule set that leaves this method to the node;
+    // - forks that this release does not know, or that have only been marked as trusted;
+    // - a config that was built from the node's `eth_config`, and so lacks the earlier forks.
     if (context.storeView.isWithoutRules(context.head.head.number))
       throw needsExecutionClient('the current rules')
     forwardByRules(context, 'eth_config')

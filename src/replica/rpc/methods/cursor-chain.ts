@@ -47,7 +47,8 @@ export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Cha
   const unknown = () =>
     new ForwardRequired({ reason: 'unknown_block', error: unknownCursor(head.finalized).error })
 
-  // Fetches a side block's logs from a node into `fromNode`, and returns the block's parent hash.
+  // Fetches a side block's logs from a node into `fromNode`, and returns the block's parent hash. This moves
+  // the call to a compute thread, and fails if the call may not wait for a node (no `supplied`).
   const parentAtNode = ({ number, hash }: BlockRef): BlockHash => {
     context.offloadNow?.()
     if (context.supplied === undefined || fromNode.size === NODE_BLOCKS_MAX) throw unknown()
@@ -70,7 +71,9 @@ export function chainOf(tip: BlockRef, filter: object, context: RpcContext): Cha
       ? head.head.hash
       : (storeView.hashAt(number) ?? storeView.header(number + 1)?.parentHash)
 
-  // Walk back from the tip to `join`, the newest block that is also on the served chain.
+  // Walk back from the tip to `join`, the newest block that is also on the served chain. A long walk moves to
+  // a compute thread. A block above the served head that the store cannot provide may still arrive, so the
+  // caller is told to retry.
   let { number: join, hash } = tip
   for (; join > head.head.number || storedHashAt(join) !== hash; join--) {
     if (join < storeView.chainFrom) throw unknown()

@@ -23,6 +23,9 @@ export const droverMethods = {
     readParams(params)
 
     const { cluster, generation } = storeView.identity()
+
+    // List the upcoming forks. Omit `MISMATCH_KEY`, which is announced like a fork, but only means that a
+    // node may have other rules than the replicas.
     const forks = forksAfter(config.json, headerAt({ storeView }, head.head.number)).filter(
       ({ key }) => key !== MISMATCH_KEY,
     )
@@ -55,6 +58,8 @@ export const droverMethods = {
       throw failed('server', `the changes of block ${number} are not available: it is in a gap of the feed`)
     requireTrustedState(storeView)
 
+    // Move the call to a compute thread if it is slow: if each key takes many seeks in the state history, or
+    // the block is large.
     if (storeView.seeksAt(number) > SEEKS_MAX) context.offloadNow?.()
     offloadLargeBlock(context, number)
     return {

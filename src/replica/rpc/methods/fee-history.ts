@@ -37,6 +37,8 @@ function* feeHistory(params: unknown, context: RpcContext): Steps<Json | Encoded
     )
   }
 
+  // Clamp the count to the server's limit, and to the blocks from `earliest` up to `last`. Fail if the range
+  // then begins before the oldest block in this store (`chainFrom`).
   const count = Math.min(
     requestedCount,
     context.settings.feeHistoryBlocksMax,
@@ -91,6 +93,8 @@ function* segmentAt(
 
   const { storeView } = context
   const numbers = Array.from({ length: to - from + 1 }, (_, i) => from + i)
+
+  // Load the headers from disk together, unless they are few and probably in memory already.
   if (storeView.pageCache.isWorthSampling(numbers.length))
     storeView.pageCache.prefetch(numbers, (number) => feesAt(context, number))
 

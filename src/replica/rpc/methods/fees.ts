@@ -80,7 +80,10 @@ export function feeMethods(suggestedTip: TipOracle) {
   } satisfies Handlers
 }
 
-/** Computes a tip with the oracle of the chain's rule set, and clamps it to the oracle's range. */
+/**
+ * Computes a tip from stored blocks, with the method that the chain's rule set names (`by`). The result is at
+ * least the rule set's minimum, and at most geth's maximum.
+ */
 function suggestTip(context: RpcContext): bigint {
   const header = headerAt(context, context.head.head.number)
   const { by, min } = rulesOfBlock(context, header.number, header.timestamp).set.tips
@@ -111,14 +114,17 @@ function tipByPercentile(context: RpcContext): bigint {
   let number = context.head.head.number
   let sampled = 0
   let limit: number = ORACLE.blocks
+  // The store's oldest block is `chainFrom`. A store that started without a state, and so not at genesis,
+  // cannot compute the tip until it has all blocks of the window.
   if (context.storeView.hasPartialState && Math.max(0, number - limit) < context.storeView.chainFrom)
     throw prunedHistory(context)
 
   for (; sampled < limit && number > context.storeView.chainFrom; sampled++, number--) {
     context.pace()
     const { samples } = tipsAt(context, number)
-    // A *sample* is one of a block's three lowest tips. As in geth, each block with at most one sample
-    // extends the window of blocks by one, up to twice its size.
+    // A *sample* is one of a block's three lowest tips, and a block without any contributes `ORACLE.start`.
+    // As in geth, a block with at most one sample extends the window by one block, up to twice its size, as
+    // long as the samples so far and one for each remaining block would be fewer than that doubled size.
     if (samples.length <= 1 && results.length + 1 + (limit - sampled) < 2 * ORACLE.blocks)
       limit = Math.min(limit + 1, 2 * ORACLE.blocks)
     results.push(...(samples.length === 0 ? [ORACLE.start] : samples))

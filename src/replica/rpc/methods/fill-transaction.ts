@@ -30,6 +30,7 @@ import { type PortableBlock, portableFill } from './portable-call.ts'
 /** Blob limit per transaction (EIP-7594). */
 const BLOBS_MAX = 6
 
+/** Creates the handler. It fills in the fees, the gas limit and the chain id, as of the latest block. */
 export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcContext) => bigint): Handler {
   return function* (params, context) {
     const [call] = readParams(params, required(callObject))
@@ -44,6 +45,7 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
       return yield* fillWithoutRules({ json, call, nonce }, { view, header }, context)
     }
 
+    // Fill in the fees. Unlike geth, some nodes leave no headroom for a rise of the base fee.
     const { dialect } = context.settings
     const hasNoHeadroom = inDialect(dialect, 'noFeeHeadroom')
     const priced = fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context), hasNoHeadroom })

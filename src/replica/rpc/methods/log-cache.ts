@@ -8,7 +8,10 @@ import { toHex } from '#base/lib/bytes.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { LogFilter } from '#ethereum/rpc/decode/filter.ts'
 
-/** A range that starts more blocks than this below the head is a backfill, and is not cached. */
+/**
+ * A range that starts more blocks than this below the head reads history instead of polling, and is not
+ * cached.
+ */
 const DEPTH_MAX = 32
 /** A filter with more addresses and topics than this is not cached, because other callers are unlikely to repeat it. */
 const TERMS_MAX = 8

@@ -64,6 +64,7 @@ export const PAGE_BYTES_MAX = 256 * 1024
  * one seek for each address and topic in each of the epoch's runs.
  */
 const CHEAP_SEEKS_MAX = 512
+/** The number of runs that an epoch is assumed to have when estimating its seeks. */
 const RUNS_PER_EPOCH = 8
 /** Within a block, the scan checks after this many logs whether its time slice is over. */
 const LOGS_PER_CHECK = 64
@@ -74,6 +75,8 @@ export const logMethods = {
   eth_getLogs: (params, context) => {
     const [filter] = readParams(params, required(logFilter))
     const range = rangeOf(filter, context)
+
+    // Move a costly search from the RPC thread to a compute thread. `offloadNow` throws to do so.
     if (hasCostlySearch(filter, range)) context.offloadNow?.()
 
     const { paging } = context
@@ -93,7 +96,8 @@ export const logMethods = {
 
 /**
  * Returns true if searching one epoch's index takes too long for an RPC thread, and too long to repeat after
- * a pause.
+ * a pause. The cost is one seek for each address and topic in each run, and a short range has at most one run
+ * per block.
  */
 export function hasCostlySearch({ addresses, topics }: LogFilter, { from, to }: BlockRange): boolean {
   const terms = topics.reduce((sum, { length }) => sum + length, addresses.length)
@@ -331,7 +335,8 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
 
 /**
  * Forwards a range that includes `pending` to the node, which may have pending logs, as from flashblocks. If
- * no node serves the call, the caller gets geth's error for such a range.
+ * no node serves the call, the caller gets geth's error for such a range. It gets that error at once if the
+ * range begins at `safe` or `finalized` before any finality has been reported.
  */
 function forwardPending(begin: NumberSelector, context: RpcContext): never {
   const refusal = failed('invalidParams', 'pending logs are not supported')

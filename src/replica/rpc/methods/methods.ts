@@ -125,6 +125,10 @@ function capabilities({ head, storeView }: RpcContext): never {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })
   const chain = from(Math.min(storeView.chainFrom, head.head.number))
   const proofsFrom = storeView.proofsFrom()
+
+  // The store has all state if its own rows hold it, if a snapshot supplies the rest (`baseMarker`), or if
+  // state sync has finished. Even then it serves none after a wrong state root, until the root matches again
+  // (`isTrusted`).
   const hasAllState =
     !storeView.hasPartialState || storeView.baseMarker() !== undefined || isSynced(storeView)
 

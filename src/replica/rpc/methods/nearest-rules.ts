@@ -16,8 +16,8 @@ export function createNearestRulesCall(
 ): Handler {
   let last: { readonly json: unknown; readonly config: ChainConfig } | undefined
 
-  // The handler is deliberately not a generator, so that it runs on a compute thread, where it can wait for
-  // missing state.
+  // The handler is deliberately not a generator, which would run in time slices on an RPC thread. A plain
+  // function runs on a compute thread, where it can wait for missing state.
   return (params, context) => {
     const [method, inner] = nearestRulesParams(params)
     const { json } = context.config

@@ -53,6 +53,8 @@ export function olderLogPage(
   const unavailable = () =>
     new ForwardRequired({ reason: 'old_block', error: { code: CODE.pruned, message } })
 
+  // Move to a compute thread. There, `supplied` holds the node's responses so far, and is undefined if this
+  // call may not wait for the node.
   context.offloadNow?.()
   if (context.supplied === undefined) throw unavailable()
 
@@ -74,6 +76,7 @@ export function olderLogPage(
   // Skip the widest range if the filter has no address, because it may match hundreds of logs in each block.
   const hasAddress = [address ?? []].flat().length > 0
   for (const blocks of PAGE_BLOCKS.slice(hasAddress ? 0 : 1)) {
+    // End the page at the end of the query, below the store's oldest block, or at the limit on blocks.
     const to = Math.min(end, storeView.chainFrom - 1, from + Math.min(blocks, blocksMax) - 1)
     const last = blockAt(to)
     const range = { fromBlock: quantityText(from), toBlock: quantityText(to) }

@@ -171,6 +171,8 @@ export function writeOpaqueReceipt(
   requireClientJson(annex, annex.hasUnknownParts)
   const decoded = decodeTransactionAnnex(bytes)
 
+  // The fast path needs a receipt in Ethereum's layout. The annex has a `rawReceipt` for any other. `added`
+  // is the JSON of the fields that the node adds, or undefined if the node's JSON differs in another way.
   const isPlain = decoded.rawReceipt === undefined && stored.gasUsed >= 0n && !systemTypeOf(stored.type)
   const added = isPlain && isSigned(raw, decoded) ? addedMembers(decoded.receipt) : undefined
   if (added !== undefined) {

@@ -121,6 +121,7 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
     ? pathToCanonical(context, after, filterJson)
     : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
+  // Reject a cursor that needs blocks before `chainFrom`, the oldest stored block.
   if (Math.min(from, unread) < storeView.chainFrom) throw unknownCursor(head.finalized)
 
   const to = lastBlockOfPage({ from, end, blocksMax }, head.head.number)
@@ -173,7 +174,11 @@ function cursor(value: unknown, index: number): Cursor {
   return cursorParam(string(value, index), index)
 }
 
-/** Returns the most blocks that one page may cover. */
+/**
+ * Returns the most blocks that one page may cover. `filterBlocksMax` limits the number of blocks in a log
+ * query, and `logRangeLimit` is the node's limit on `toBlock - fromBlock`, which is one less. For both, 0
+ * means no limit.
+ */
 export function pageBlocksMax({ settings: { filterBlocksMax, logRangeLimit } }: RpcContext): number {
   return Math.min(PAGE_LENGTH_MAX, filterBlocksMax || Infinity, (logRangeLimit || Infinity) + 1)
 }

@@ -149,6 +149,9 @@ export function parityMethods() {
         if (number === 0) return []
 
         const replay = source.replay(number)
+
+        // `fill` is set if this call fills the trace cache. It may then ask for each transaction's result in
+        // the form of `trace_replayTransaction`, which differs in reth's format.
         const of = context.fill?.of ?? 'block'
         return writeTrace(context, (output) => {
           const around = (i: number, trace: () => void): void => {
@@ -213,6 +216,7 @@ export function parityMethods() {
       const { spec, chain, precompiles: moved } = environment
 
       const { pace, start } = createDeadline(context)
+      // A gas cap (`callGasMax`) of 0 means that the node has none.
       const gasMax = isGeth && context.settings.callGasMax === 0 ? UNCAPPED_GAS : base.gasMax
       const at: CallContext = { ...base, view, pace, gasMax }
 
@@ -322,6 +326,8 @@ function rewardTraces({ header, rules, ommers }: Replayable, format: TraceFormat
  * found.
  */
 function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
+  // Continue from the saved progress if the call has waited for state (`supplied`), or has paused because its
+  // time slice (`turn`) was over.
   const { supplied, turn } = context
   const resumed = supplied?.progress ?? (turn?.resumed as FilterProgress | undefined)
   const progress = resumed ?? startFilter(context, filter)
@@ -337,6 +343,7 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
     if (resumed === undefined) out.text('[')
 
     const take = (trace: FlatTrace): void => {
+      // The filter skips its first `after` matches, and returns the next `count`.
       const position = matches(trace) ? matched++ - filter.after : -1
       if (position < 0 || position >= filter.count) return
       if (position === GETH_TRACES_MAX && format === 'geth')
@@ -366,6 +373,8 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
           emitTraces(source, { number: next }, { format, take, wants, output })
         })
       } catch (error) {
+        // A `ForwardRequired` with a `need` asks for state to be fetched, after which the call runs again.
+        // Attach the progress, so that it resumes at this block.
         if (!(error instanceof ForwardRequired) || error.need === undefined) throw error
         rewind()
         const retry = retryError('trace_state', `block ${next}; a shorter range needs less`)
@@ -440,7 +449,11 @@ function involves({ fromAddresses, toAddresses }: TraceFilter): NonNullable<Trac
   return ({ from, to }) => addresses.size === 0 || addresses.has(toHex(from)) || addresses.has(toHex(to))
 }
 
-/** Returns a predicate that tests a trace against the filter's addresses. */
+/**
+ * Returns a predicate that tests a trace against the filter's addresses. The fields depend on the kind of
+ * trace: a call has `from` and `to`, a self-destruct `address` and `refundAddress`, a reward its `author`,
+ * and a creation has the new address in its result.
+ */
 function matcher({ fromAddresses, toAddresses, mode }: TraceFilter): (trace: FlatTrace) => boolean {
   const senders = new Set<unknown>(fromAddresses.map((one) => toHex(one)))
   const receivers = new Set<unknown>(toAddresses.map((one) => toHex(one)))

@@ -48,6 +48,9 @@ export function withSourceAt<T>(
   if (where.kind !== 'tag' || where.tag !== 'pending') return withSource(context, of, trace)
 
   const client = new ClientCalls(context, of)
+
+  // Forward the call if it may not wait for the node's responses (`supplied` is then unset), or if the node
+  // has trace_* itself and the cluster serves reth's format.
   if (context.supplied === undefined) throw forwarded()
   if (context.settings.traceFormat === 'reth' && client.results(PROBE)[0] !== undefined) throw forwarded()
 
@@ -124,9 +127,10 @@ function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): Repl
 }
 
 /**
- * Returns the state of the served head. If the store is incomplete and no complete replica supplies its keys,
- * the state is built from the results of the node's `prestateTracer`. That is correct for any pending block,
- * because the first transaction that reads a key sees its value in the parent.
+ * Returns the state of the served head. It comes from the store if that has the full state, or if missing
+ * keys are guessed and then fetched from a complete replica (`guesses`). Otherwise it is built from the
+ * results of the node's `prestateTracer`. That is correct for any pending block, because the first
+ * transaction that reads a key sees its value in the parent.
  */
 function parentState(
   { storeView, settings, guesses, head: { head } }: RpcContext,
@@ -137,6 +141,8 @@ function parentState(
   requireTrustedState(storeView)
   if (!storeView.hasPartialState || guesses !== undefined) return storeView.stateAt(head.number)
 
+  // Fetch what the caller's `calls` read, without contract code, and what the pending transactions read, with
+  // it.
   const withCode: unknown[] = []
   const withoutCode = client
     .results(...prestateCalls(calls, head.hash, settings))

@@ -149,9 +149,9 @@ export function* portableFill(
   const { chainId } = block.environment
   if (request.call.gas === undefined) return { chainId, gas: yield* estimate(request, setting) }
 
-  // The caller has set the gas, so nothing runs. Still check the request, because the node may build a
-  // different transaction if it estimates differently, or if the request has a field that only the node
-  // knows.
+  // The caller has set the gas, so nothing runs. Still forward the request if the node might build a
+  // different transaction: if the profile does not confirm that it estimates gas as the replica does
+  // (`hasEstimates`), or if the request has a field that only the node knows.
   accept(
     block.profile.hasEstimates ? (prepareCall(request, block, at.view) ?? REFUSALS.request) : REFUSALS.gas,
     setting,
@@ -209,6 +209,7 @@ export function settingFor({ view, header, overrides = {} }: PortableBlock, cont
   const block = evidence.blockAt(header, (number) => storeView.header(number))
   if (block === undefined) throw awaitProfile(header, evidence)
 
+  // The profile has the node's gas cap. Pass Drover's own cap only if some node's is higher.
   const gasMax = settings.isGasCapLowered ? context.gasMax : undefined
   return { block, limits: { view, gasMax, pace: evmPace(context), isSliceOver }, evidence, context }
 }
@@ -303,6 +304,7 @@ function* requestFacts(
     checks = checks && own && [...checks, ...own]
   }
 
+  // Discard a trial that has used guessed values, before its checks are sent.
   context.storeView.pageCache.endIfMissed()
   evidence.confirm(subject, site.block, { checks, caller: context.callerKey })
   return true
@@ -310,9 +312,10 @@ function* requestFacts(
 
 /**
  * Chooses the block at which facts are checked. That is the call's own block if it is near the head and has
- * its own profile. Otherwise it is the newest probed block, because the node may have pruned an older one,
- * provided that the two profiles have the same *fingerprint*, which identifies the node's EVM behaviour.
- * Failing that, it is the call's block after all, or undefined if that block has only a borrowed profile.
+ * its own profile. Otherwise it is the newest block that has one, because the node may have pruned an older
+ * block, provided that the two profiles have the same *fingerprint*, which identifies the node's EVM
+ * behaviour. Failing that, it is the call's block after all, or undefined if that block has only a borrowed
+ * profile.
  */
 function checkSiteOf({ block, limits, evidence, context }: Setting): CheckSite | undefined {
   const { storeView } = context
@@ -321,7 +324,8 @@ function checkSiteOf({ block, limits, evidence, context }: Setting): CheckSite |
 
   const newest = evidence.newestProbed(head, (number) => storeView.header(number))
   if (newest?.profile.fingerprint !== block.profile.fingerprint) {
-    // Request the head's profile, which nothing else does if all calls are at older blocks.
+    // Request the head's profile, which `blockAt` does as a side effect. Nothing else requests it if all
+    // calls are at older blocks.
     const header = storeView.header(head)
     if (header !== undefined) evidence.blockAt(header, () => undefined)
     return block.isBorrowed ? undefined : { block, context: limits }
@@ -347,7 +351,10 @@ function isRecent({ block, context }: Setting): boolean {
   return block.header.number > context.head.head.number - RECENT_BLOCKS
 }
 
-/** Returns the forward for a block that lacks its own profile. The call waits first if the profile is being requested. */
+/**
+ * Returns the error that forwards a call whose block lacks its own profile. If the block may still get one
+ * and a request for it is pending, the call waits for that first (`awaitsEvidence`).
+ */
 function awaitProfile(header: Header, evidence: Evidence): ForwardRequired {
   const reason = 'call_no_profile'
   if (!evidence.mayBeProbed(header.hash)) return withReason(reason, header)

@@ -40,10 +40,12 @@ export function forwardIfPortable(
   const header = number !== undefined && number <= head.head.number ? storeView.header(number) : undefined
   if (header === undefined || rulesIfTrusted(context, header) !== undefined) return
 
-  // Assume a node without a gas cap, because only the master knows its node's cap.
+  // Continue only if the node cannot limit this trace by itself, but a run on a replica can show that it is
+  // small (`needsRun`). Assume a node without a gas cap (0), because only the master knows its node's cap.
   const bound = boundOf(sent, 0)
   if (bound.kind !== 'unbounded' || !bound.needsRun) return
 
+  // Run the calls on a view for which missing state can be fetched, or else on the stored state alone.
   const { calls, state = new Map(), block: overrides } = traced
   const stored = viewAt(context, { kind: 'number', number: header.number })
   const rawCalls = calls.map(({ raw }) => raw)

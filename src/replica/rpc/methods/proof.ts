@@ -39,7 +39,9 @@ export const proofMethods = {
     const proofs = context.storeView.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
 
+    // An account's record is its nonce (8 bytes), its balance (32) and its code hash (32).
     const record = new Uint8Array(ACCOUNT_BYTES)
+
     // Forward the call if the store lacks a key. A replica that starts from a snapshot may have imported the
     // whole trie before all of the snapshot's state has arrived.
     const isFound = (lookup: Lookup): boolean => {
@@ -53,6 +55,7 @@ export const proofMethods = {
     const storageProof: Json[] = []
     const hasNoStorage = storageHash === ZERO_HASH || storageHash === EMPTY_TRIE_ROOT
     for (const { key, text } of keys) {
+      // Let other calls run when this one's time slice is over, and report how much memory its result holds so far.
       if (context.isSliceOver?.()) yield storageProof.length * PROOF_BYTES
       context.pace()
       isFound(view.slot(who, key, value))

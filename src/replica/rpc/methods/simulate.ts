@@ -84,7 +84,8 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   const pace = evmPace(context)
   const trie = context.storeView.trieRows(header.number, pace)
   if (trie === undefined) throw noTrie(context, 'state roots')
-  context.offloadNow?.() // a block session cannot be suspended
+  // Move the call to a compute thread now, because a simulation may be long and cannot be suspended.
+  context.offloadNow?.()
 
   const { config, gasMax } = context
   const simulated = simulate(request, {

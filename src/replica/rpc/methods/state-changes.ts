@@ -79,6 +79,8 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
 
   requireTrustedState(storeView)
   if (first < oldestStored(context)) throw unavailable(first, context)
+
+  // Move a page of more than a few blocks to a compute thread, where this handler starts again.
   if (head.head.number - first >= INLINE_BLOCKS_MAX) context.offloadNow?.()
 
   // End the page well before the timeout, because a page that timed out would do so again on every retry.
@@ -158,8 +160,9 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
   const { head } = context
   const { block, to } = cursor
 
-  // Reject a cursor from a later head than this replica serves, so that the request is retried. A higher feed
-  // position proves nothing if the cursor's blocks are finalized, because it may be from another feed.
+  // Reject a cursor that was issued at a later head (`to`) than this replica serves, so that the request is
+  // retried. A higher feed position proves nothing if the cursor's blocks are finalized, because it may be
+  // from another feed.
   if (to.position > head.position && !isFinalizedPast(cursor, head.finalized))
     throw retryFailure('cursor_ahead')
 
@@ -176,9 +179,9 @@ function* reorgEvent(cursor: Cursor, matcher: StateMatcher, context: RpcContext)
   for (; hash !== hashAt(context, number); number--) {
     if (block.number - number === INLINE_BLOCKS_MAX) context.offloadNow?.()
 
-    // Read the removed block, from the store's own chain if it is still there, and otherwise as a side block.
-    // `sideBlock` finds no block above the head that it is given, and the reorg may have moved the real head
-    // below the cursor, so give it the cursor's block as the head.
+    // Read the removed block, from the store's own chain if it is still there, and otherwise from the frames
+    // that the store keeps of other branches. `sideBlock` finds no block above the head that it is given, and
+    // the reorg may have moved the real head below the cursor, so give it the cursor's block as the head.
     const isOnStoredChain = number < block.number && context.storeView.hashAt(number) === hash
     const storeView = isOnStoredChain ? context.storeView : sideBlock({ number, hash }, block, context)
     if (storeView === undefined) throw unknownBlock(block, context)
@@ -252,7 +255,11 @@ function isExact(storeView: StoreView, number: number): boolean {
   return !storeView.isInGap(number) && !storeView.isInGap(number - 1)
 }
 
-/** Returns the oldest block whose changes are stored, which may be the next one. */
+/**
+ * Returns the oldest block whose changes are stored, which may be the one after the head. That takes the
+ * state of the block's parent, which is kept from `historyFrom` on, and the block itself, kept from
+ * `chainFrom` on.
+ */
 function oldestStored({ storeView }: RpcContext): number {
   return Math.max(storeView.historyFrom + 1, storeView.chainFrom)
 }
@@ -265,6 +272,7 @@ function checkSize(keys: number, subject: string): void {
     )
 }
 
+/** Returns the error for a cursor whose block is unknown. If that block is above the head, the request is retried. */
 function unknownBlock(block: BlockRef, context: RpcContext): Error {
   if (block.number > context.head.head.number) return retryFailure('cursor_ahead')
   const problem = `the cursor's block ${block.number} is not on this chain, nor among the blocks that a reorg has removed`

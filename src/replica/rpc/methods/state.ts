@@ -71,6 +71,7 @@ export function stateMethods() {
           // Keep reading after a missing key, so that all missing keys are fetched together.
           if (view.slot(who, key, value) === Lookup.missing) isMissing = true
           values.push(toHex(value))
+          // `pace` throws if the call must stop. A yield lets other calls run once this one's time slice is over.
           if (context.isSliceOver?.()) yield
         }
         out[toHex(who)] = values
@@ -82,7 +83,10 @@ export function stateMethods() {
   } satisfies Handlers
 }
 
-/** Creates an account reader that reuses one buffer, so each read overwrites the previous record. */
+/**
+ * Creates an account reader that reuses one buffer, so each read overwrites the previous record. A record is
+ * `nonce 8 ‖ balance 32 ‖ code hash 32`, with sizes in bytes, and is all zeros if the account does not exist.
+ */
 function createAccountReader() {
   const record = new Uint8Array(ACCOUNT_BYTES)
   return (
@@ -123,6 +127,7 @@ function codeText(code: Uint8Array): EncodedResult {
   )
 }
 
+/** Reads the code of an account record. Missing code is damage, unless the store started without the state. */
 function codeOf(view: StateView, record: Uint8Array, { storeView }: RpcContext): Uint8Array {
   const hash = record.subarray(40, 72)
   if (hash.every((byte) => byte === 0) || toHex(hash) === EMPTY_CODE_HASH) return NO_CODE

@@ -46,6 +46,8 @@ export function storageRange(params: unknown, context: RpcContext): Json {
     throw invalidArgument(2, `limit must be between 1 and ${SLOTS_MAX} slots`)
 
   const { storeView, pace } = context
+
+  // Refuse if the store may not know every key of the account, because the list would be incomplete.
   if (storeView.hasPartialState)
     throw failed(
       'server',
@@ -60,6 +62,7 @@ export function storageRange(params: unknown, context: RpcContext): Json {
       'some storage keys of this account are known only by their hashes: read known slots with eth_getStorageValues',
     )
 
+  // List the keys that the account has at any block, and keep those that are set at this one.
   const storage: [Hex, Hex][] = []
   const value = new Uint8Array(32)
   const keys = keysFrom(concatBytes(hash, storageKey(start)), limit + 1, context)

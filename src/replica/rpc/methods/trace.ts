@@ -80,6 +80,7 @@ export function traceMethods() {
       const { storeView, head } = context
       const found = storeView.transaction(hash)
       if (found === undefined || found.number > head.head.number) {
+        // If the store lacks the chain's oldest blocks, the transaction may be in one of them.
         if (storeView.chainFrom > 0) throw prunedHistory(context)
         throw failed('server', 'transaction not found')
       }
@@ -101,6 +102,9 @@ export function traceMethods() {
       const number = numberOf(context, where)
       const [written, , options] = params as readonly [unknown, unknown, object?]
       const raw = { ...options, call: written }
+
+      // Without trusted rules for the block, the node must trace the call. `forwardIfPortable` then checks
+      // that the trace is small, and throws to have it forwarded.
       if (txIndex === undefined)
         forwardIfPortable(
           { method: 'debug_traceCall', params },

@@ -26,8 +26,9 @@ const FILTER_BLOCKS_MAX = 16
 const KEY_LENGTH_MAX = 1_024
 
 /**
- * The blocks that a call asks for: `count` blocks from `number` on. `tracing` is the call that would trace
- * such a block for the cache, and its `tracer` is a key that is equal for all calls with the same output.
+ * The blocks that a call asks for: `count` blocks from `number` on, or only the transaction at `index`. `use`
+ * is how the call's result derives from the cached output. `tracing` is the call that would trace such a
+ * block for the cache, and its `tracer` is a key that is equal for all calls with the same output.
  */
 interface Wanted extends Pick<TracedBlocks, 'use' | 'index'> {
   readonly tracing: (BlockTracing & { readonly tracer: string }) | undefined
@@ -74,7 +75,10 @@ const RESOLVERS: Readonly<Record<string, Resolver>> = {
   },
 }
 
-/** Returns false if `tracedBlocksOf` would find nothing, without reading the store. */
+/**
+ * Returns whether a call may use the trace cache, without reading the store. Its method must be one that is
+ * cached, the cache must be on, and the replica must store both state and transactions (`all`).
+ */
 export function mayUseTraceCache(call: Call, { options, storeView }: RpcContext): boolean {
   return (
     Object.hasOwn(RESOLVERS, call.method) &&
@@ -89,7 +93,7 @@ export function mayUseTraceCache(call: Call, { options, storeView }: RpcContext)
  * cache. That is so for a whole block that is old, for a long range, and for a tracer whose output is not
  * cached.
  *
- * @param revision a part of each cache key. It changes if the state is repaired or a fork is announced,
+ * @param revision a part of each cache key. It changes if stored state is corrected or a fork is announced,
  * either of which can change a block's trace.
  */
 export function tracedBlocksOf(call: Call, context: RpcContext, revision: string): TracedBlocks | undefined {

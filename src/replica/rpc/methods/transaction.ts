@@ -47,8 +47,8 @@ export const transactionMethods = {
     const found = findTransaction(context, hash)
     if (found !== undefined) return new EncodedResult(receiptOf(context, found, hash))
 
-    // Every stored block has its receipts, so this one does not exist unless it predates the oldest stored
-    // block.
+    // Every stored block has its receipts. The transaction may still be in a block before the oldest stored
+    // one (`chainFrom`), so forward the call unless the store reaches back to genesis.
     if (context.storeView.chainFrom > 0) throw prunedHistory(context)
     return null
   },

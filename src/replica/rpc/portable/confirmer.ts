@@ -61,8 +61,10 @@ interface Master {
   respondedMs?: number
   /** The position up to which the master's reports have been read. Its `epoch` changes when the master restarts. */
   cursor?: ReportCursor
+  /** True if the master has turned portable calls off. */
   isOff?: boolean
   fingerprint?: string | undefined
+  /** The accounts that the master's samples have refuted. */
   refuted?: readonly string[] | undefined
   /** The epoch in which the master was last sent the profiles that it had lost by restarting. */
   restoredEpoch?: string
@@ -90,6 +92,7 @@ export class Confirmer {
   readonly #samples = new Semaphore(IN_FLIGHT_MAX.samples)
   /** The requests for which calls may be waiting. */
   readonly #pending = new Set<Promise<void>>()
+  /** When a thread last requested a profile or a sample. */
   #usedMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: ConfirmerDeps) {
@@ -118,9 +121,10 @@ export class Confirmer {
   async #followReports(signal: AbortSignal): Promise<void> {
     const { clock, hasNoRules } = this.#deps
     for (; !signal.aborted; await waitForTick(clock, REPORT_INTERVAL_MS, signal)) {
-      // Read reports while the head has no trusted rules, and in two more cases. One is after a recent use,
-      // because calls at older blocks may need evidence although the head has rules. The other is while
-      // portable calls are off, because only a report can turn them on again.
+      // Read reports while the head has no trusted rules, and in two more cases. One is for a fact's lifetime
+      // after the last use, because calls at older blocks may need evidence although the head has rules. The
+      // other is while portable calls are off (`fingerprints` is undefined), because only a report can turn
+      // them on again.
       const isInUse = clock.nowMs() < this.#usedMs + FACT_MS || this.#knowledge.fingerprints === undefined
       if (isInUse || hasNoRules()) this.#readReports()
     }
@@ -171,8 +175,11 @@ export class Confirmer {
     const lost = this.#lostBy(master, usable)
     this.#applyReport(address, master, usable)
 
+    // Tell the threads if the requested block will never get a profile.
     if (block !== undefined && usable.isUnprobeable)
       this.#send({ fingerprints: this.#knowledge.fingerprints, unprobeable: block.hash })
+
+    // Send a restarted master the profiles that it has lost.
     if (lost.length > 0)
       await master.request(PORTABLE_METHODS.report, [
         { ...request, after: cursor, block: undefined, restored: lost },
@@ -194,6 +201,8 @@ export class Confirmer {
   /** Records a master's report, and sends any news in it to the threads. */
   #applyReport(address: string, master: Master, report: PortableReport): void {
     const { cursor, isOff, fingerprint = master.fingerprint, refuted = master.refuted } = report
+
+    // Several requests may be in flight, so a report can be older than one that has already been applied.
     const isStale = cursor.epoch === master.cursor?.epoch && cursor.sequence < master.cursor.sequence
     if (!isStale) Object.assign(master, { cursor, isOff, fingerprint, refuted })
     master.respondedMs = this.#deps.clock.nowMs()

@@ -99,11 +99,14 @@ export class Evidence {
     })
   }
 
+  /** True while portable calls are turned off. */
   get isOff(): boolean {
     return this.#knowledge.fingerprints === undefined
   }
 
-  /** True once a node's probe has succeeded. */
+  /**
+   * True once a node's probe has succeeded, which yields a *fingerprint*: a hash of that node's behaviour.
+   */
   get isInUse(): boolean {
     return Boolean(this.#knowledge.fingerprints?.length)
   }
@@ -169,6 +172,7 @@ export class Evidence {
     return this.#knowledge.mayBeProbed(hash)
   }
 
+  /** Returns whether the fact `key` is confirmed for a node that behaves as `profile` describes. */
   stateOf(profile: CallProfile, key: string): FactState {
     return this.#knowledge.stateOf(profile, key)
   }
@@ -207,8 +211,9 @@ export class Evidence {
   }
 
   /**
-   * Counts a served call, and returns true if it should be repeated at the node. Only a call at a recent
-   * block qualifies for the sample that is due each second, because the node may have pruned an older block.
+   * Counts a served call, and returns true if it should be repeated at the node: after a random number of
+   * calls, or once `SAMPLING.intervalMs` has passed. Only a call at a recent block qualifies by time, because
+   * the node may have pruned an older block.
    */
   wantsSample(isRecent: boolean): boolean {
     return --this.#sample.afterCalls <= 0 || (isRecent && this.#deps.clock.nowMs() >= this.#sample.atMs)

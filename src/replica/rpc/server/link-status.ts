@@ -62,8 +62,13 @@ export function linkStatus({
     const isCompleteButUntrusted = !isTrusted(repair) && state?.permille === 1_000
 
     // Count a replica whose head is stale as ready, because gateways send it requests only while it has the
-    // served head. Do not count one whose own rows may be wrong (`wrongRows`).
+    // served head. Do not count one whose state does not match its root even with a new base state, so that
+    // its own rows may be wrong (`wrongRows`).
     const isServing = !sharedStatus.isCatchingUp() && repair.verdict !== 'wrongRows'
+
+    // Report the oldest stored block, but for a store that started without a state, none before the child of
+    // its start block (`headersFrom`). Older blocks that were downloaded later are reported as
+    // `backfilledFrom`, because a gateway would otherwise assume that earlier responses covered them too.
     const chainFrom = Math.max(storeView.chainFrom, storeView.hasPartialState ? storeView.headersFrom + 1 : 0)
 
     return {
@@ -144,6 +149,7 @@ export function indexProgress(
   { heads: { head }, indexed, chainFrom }: Pick<StoreView, 'heads' | 'indexed' | 'chainFrom'>,
   sharedStatus: Pick<SharedStatus, 'indexUs'>,
 ): SyncProgress | undefined {
+  // `indexed` is the last indexed block, `chainFrom` the oldest stored one, and `indexUs` the mean time per block.
   const left = head.number - indexed
   if (left <= INDEX_LAG_BLOCKS_MAX) return undefined
 

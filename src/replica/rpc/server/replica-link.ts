@@ -90,7 +90,8 @@ export async function openLink(
   let lastKey = ''
   let head: HeadContext | undefined
   /**
-   * Returns true if nothing but the feed position has changed since the previous call. The link server can then delay the
+   * Returns true if nothing but the feed position has changed since the previous call: the values in
+   * `lastKey` are the same, and the applier has `decided` on no head. The link server can then delay the
    * status until the next heartbeat.
    */
   const isOnlyPosition = (): boolean => {

@@ -44,7 +44,10 @@ export function createWebSocketHandler(
 ): WebSocketHandler {
   const metrics = createEventMetrics(meter)
 
-  /** Serves one request body. Resolves to undefined if the handler throws, or has no response. */
+  /**
+   * Serves one request body. Resolves to undefined if the handler throws, or returns a refusal (a result with
+   * a `kind`) instead of a response.
+   */
   const request = async (
     body: Uint8Array,
     signal: AbortSignal,

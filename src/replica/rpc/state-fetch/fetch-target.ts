@@ -27,7 +27,7 @@ interface View {
 
 /**
  * Returns the block hash and the state root for a fetch at block `number`, or undefined if nothing can be
- * fetched there.
+ * fetched there. `first` is the hash of the block that the store's base state belongs to.
  */
 export function fetchTarget({ storeView }: View, number: number): Omit<MissingKeys, 'keys'> | undefined {
   if (!storeView.hasPartialState) return undefined
@@ -69,7 +69,7 @@ export function blockToFetch(view: View, number: number, key: MissingKey): numbe
       // If a later block has cleared the account's storage, the head no longer has the slot's old value.
       return storeView.lastClearedAt > number && storeView.isCleared(keccak256(address)) ? number : head
     case 'code': {
-      // Fetch at the head unless the account's code has been replaced since.
+      // Fetch at the head unless the account's code is known to have been replaced since.
       const before = codeHashAt(storeView, number, address)
       const now = codeHashAt(storeView, head, address)
       return now === before || now === Lookup.missing ? head : number

@@ -49,6 +49,7 @@ export class GuessedKeys {
    * outcome.
    */
   #pageCache: PageCache | undefined
+  /** The keys of the last `take`, as a node would be asked for them. */
   #taken: MissingKeys | undefined
 
   constructor(head: HeadContext, nowMs: () => number) {
@@ -162,7 +163,8 @@ export class GuessedKeys {
     // value that was guessed for that page. The run is repeated anyway.
     if (pageCache.trials?.misses) return true
 
-    // End the run if the request is full, or if a rebase has replaced the base state during the run.
+    // End the run if the request is full, or if a rebase has replaced the base state during the run. `first`
+    // is the hash of the block to which the base state belonged when the target was chosen.
     const isRebased = this.#target !== undefined && this.#target.first !== baseBlockOf(storeView).hash
     if (this.#keys.size === PEER_KEYS_MAX || isRebased) throw WOULD_BLOCK
 

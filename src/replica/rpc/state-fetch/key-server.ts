@@ -60,6 +60,8 @@ export function createKeyServer(
           throw notReady('masters differ about a block, so its state may be wrong')
         checkedSequence = sequence
 
+        // A block can be read if the store is not in the middle of a commit of several transactions
+        // (`catchingUpTo`), and the block is within the state history, canonical and not in a gap.
         const hasBlock =
           catchingUpTo === undefined &&
           block.number >= historyFrom &&
@@ -69,6 +71,8 @@ export function createKeyServer(
         return { head: heads.head.number, pageCache, isCold }
       })
 
+      // Respond once no read has needed the disk, or the trials are used up. Otherwise wait for the pages,
+      // and repeat.
       if (!isCold || trials.discarded === TRIALS_MAX) return { head, ...reads.result() }
       trials.next()
       await pageCache.loaded(trials)
@@ -87,7 +91,10 @@ function requireComplete(storeView: StoreView, sharedStatus: SharedStatus): void
   if (storeView.holds === 'index' || lacksState) throw notReady('replica does not have the full state')
 }
 
-/** Returns true if the base state is complete, because the snapshot has been restored or state sync has finished. */
+/**
+ * Returns true if the base state is complete: the store's snapshot (`baseMarker`) has been fully downloaded,
+ * or state sync has reached the last key.
+ */
 function hasWholeBase(storeView: StoreView, sharedStatus: SharedStatus): boolean {
   if (storeView.baseMarker()) return sharedStatus.baseProgress()?.permille === 1_000
 

@@ -90,6 +90,7 @@ export class NodeResponses {
       isUnknownBlock: kind === 'unknownBlock' && read.named !== undefined,
     }
 
+    // Accept "not found" as final only if the oldest block for which the node keeps such data is the genesis.
     if (isMissingData(kind)) return false
     return oldestAt(client, read) === 0
   }

@@ -111,7 +111,8 @@ function createPeerSupplier(
     }
     if (!isWorthFetching(need, rounds + 1)) return undefined
 
-    // Charge the caller for this round and for the discarded run, then check the limits.
+    // Charge the caller for this round, for its keys, and for the time of the run that found them, whose
+    // result is discarded. Then check the limits.
     const { wanted, ranMs, progress } = need
     account.onFetch?.(1 + Math.floor(wanted.keys.length / PER_UNIT.keys + ranMs / DISCARDED_MS_PER_UNIT))
     rounds++

@@ -67,8 +67,8 @@ export interface StateFetcher {
    */
   fetch(missing: MissingKeys, request: ExecutionClientRpc): Promise<boolean>
   /**
-   * Stores state that is already verified, or from a complete replica. `first` is the hash of the base
-   * state's block. Returns false if the base state cannot be written.
+   * Stores values that are already verified, or come from a complete replica. `first` is the hash of the
+   * block that the base state belongs to. Returns false if the base state cannot be written.
    */
   store(first: MissingKeys['first'], found: readonly FetchedValue[], source?: KeySource): boolean
 }

@@ -46,7 +46,8 @@ export type StateNeed = { readonly of: Subject } & Resumable &
   (
     | { readonly kind: 'witness'; readonly block: BlockHash }
     /**
-     * State that the block's witness has proven, to be stored. `first` is the hash of the base state's block.
+     * Asks the supplier to store the values that the witness of `block` has proven (`found`). They become
+     * part of the base state, which is the state at the block with the hash `first`.
      */
     | {
         readonly kind: 'keep'

@@ -133,8 +133,9 @@ export class StatePeers {
   }
 
   /**
-   * Asks one peer for the keys, at each of the wanted blocks until it has one. Resolves to `behind` if the peer has not
-   * reached even the oldest block, and to undefined if it lacks the keys or has failed. A peer that fails is suspended.
+   * Asks one peer for the keys, at each of `wanted.blocks` until it has one. These blocks are listed newest
+   * first, and the keys have the same values at all of them. Resolves to `behind` if the peer has not reached
+   * even the oldest, and to undefined if it lacks the keys or has failed. A peer that fails is suspended.
    */
   async #ask(peer: Peer, wanted: PeerKeys): Promise<FetchedValue[] | 'behind' | undefined> {
     const keys = wanted.keys.map((key) => fromHex(key))
@@ -221,7 +222,9 @@ export class StatePeers {
 }
 
 /**
- * Pairs the values of a response with the requested keys. An empty value stands for an absent account or a slot of zero.
+ * Pairs the values of a response with the requested keys. A key's length shows whether it names an account, a
+ * slot or code. An empty value stands for an absent account or a slot of zero, and code comes in a separate
+ * list.
  *
  * @throws Fault state-sync/malformed
  */

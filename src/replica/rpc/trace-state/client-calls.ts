@@ -1,7 +1,8 @@
 /**
- * Calls to the node from a trace on a compute worker. The worker cannot wait, so a call that has no response
- * yet aborts the trace with a `StateNeed`, which lists the calls. Another thread makes them, and the trace
- * runs again with all responses so far.
+ * Calls to the node from a trace on a compute thread. That thread cannot wait, so a call that has no response
+ * yet aborts the trace with a `ForwardRequired`, whose `StateNeed` lists the missing calls. Another thread
+ * makes them, and the trace runs again with all responses so far, which it finds in its context as
+ * `supplied`.
  */
 import { type ClientCall, type Subject, callKey } from '#replica/rpc/state-fetch/state-need.ts'
 import { ForwardRequired, notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'

@@ -28,6 +28,8 @@ export function prestateCalls(
   block: unknown,
   settings: RpcSettings,
 ): ClientCall[] {
+  // Lower the gas cap to `KEYS_GAS_MAX`, above which the trace could exceed its size limit. A cap of 0 means
+  // none. `isGasCapLowered` makes the call state the cap, because the node's own may be higher.
   const limits = exceeds(settings.callGasMax || Infinity, KEYS_GAS_MAX)
     ? { ...settings, callGasMax: KEYS_GAS_MAX, isGasCapLowered: true }
     : settings

@@ -80,6 +80,8 @@ export class PrestateView implements StateView {
 
     const hash = keccak256(code)
     this.#codes.set(toHex(hash), code)
+
+    // Write the account in the layout of a `StateView`: nonce, balance and code hash.
     out.set(bigintTo(nonce, 8))
     out.set(bigintTo(balance, 32), 8)
     out.set(hash, 40)
@@ -140,7 +142,7 @@ export class PrestateView implements StateView {
   }
 }
 
-/** Decodes a balance or a nonce. Execution clients write them in hex or as numbers, and may omit a zero. */
+/** Decodes a balance or a nonce. Nodes write them in hex or as numbers, and may omit a zero. */
 function integerOf(value: unknown, bits: number): bigint {
   // Reject a number above the safe range, because it has lost digits in JSON.parse.
   const isExact = Number.isSafeInteger(value ?? 0) || /^0x[0-9a-f]+$/i.test(String(value))

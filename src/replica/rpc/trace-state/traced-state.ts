@@ -1,7 +1,9 @@
 /**
  * State views for tracing on a store that started without the state, and so lacks some keys. A trace reads
- * only the store. At the first missing key it aborts with a `StateNeed`. Its *supplier*, on another thread,
- * then adds what is needed to the base state, and the trace runs again.
+ * only the store. At the first missing key it aborts, by throwing a `ForwardRequired` (as `notSynced` builds
+ * it) that carries a `StateNeed`. Its *supplier*, on another thread, then fetches what is needed, and the
+ * trace runs again with the result in `context.supplied`. In both the need and the result, `of` says what is
+ * being traced: a block, by its number, or `calls`.
  *
  * While a complete replica supplies the keys, no key appears missing here, because its value is guessed
  * (state-fetch/guessed-keys.ts). Otherwise a block trace requests the block's witness, executes the block on
@@ -49,8 +51,9 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
   const { supplied, storeView } = context
   const { number: of, hash: block } = replay.block.header
 
-  // Fetch missing keys at the parent instead of the head if they may have changed since, which is so if
-  // storage was cleared or the block is not canonical.
+  // Choose the block at which to fetch missing keys. The head will normally do, because a key that the store
+  // lacks has not changed since the store began. Use the parent if this block or a later one has cleared an
+  // account's storage, or if the block is not canonical, because the head may then have other values.
   const isAtParent = storeView.isSideChain || storeView.lastClearedAt >= of
   const target = supplied && fetchTarget(context, isAtParent ? of - 1 : context.head.head.number)
   if (supplied === undefined || target === undefined) return replay.view
@@ -67,6 +70,8 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
     throw notSynced({ of, kind: 'keep', block, first: target.first, found })
   }
 
+  // Give up if the node has no witness, and has also pruned the parent's state. It keeps the state from block
+  // `oldestState` on.
   if (supplied.of === of && supplied.kind === 'noWitness' && of <= supplied.oldestState) {
     const range = `${supplied.oldestState + 1} to ${context.head.head.number}`
     const message = `block ${of} cannot be traced: this replica lacks state that it reads, and the node has witnesses of blocks ${range}`
@@ -98,6 +103,8 @@ export function stateOfCalls(
   const view = storeView.stateAt(number)
   const of = 'calls'
   return new PartialStateView(view, (key) => {
+    // Fetch the key at the head, or at the call's own block if the head may have another value. `lostState` is
+    // the error for the latter case, which is not retryable, because the node may have pruned that block.
     const fetchAt = blockToFetch(context, number, key)
     const target = fetchTarget(context, fetchAt)
     if (target === undefined) throw lostState(number, key)

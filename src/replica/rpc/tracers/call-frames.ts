@@ -140,6 +140,7 @@ export function watchFrames(
         else if (options.hasCalls && options.keeps?.(frame) !== false) parent.calls.push(frame)
       },
       log: (log) => addLog(log, open.at(-1)?.frame, open.length),
+      // A late log belongs to the frame that has just exited, such as Polygon's log of a fee.
       lateLog: (log) => addLog(log, exited, open.length + 1),
     },
   }
@@ -152,6 +153,8 @@ function finish(frame: Frame, left: ExitedFrame, spec: number): void {
   frame.regularGasUsed = left.regularGasUsed
   frame.stateGasUsed = left.stateGasUsed
   frame.error = errorOf(frame, left, spec)
+
+  // Before Homestead, a creation that cannot pay for its code succeeds, with the reason `CodeNotStored`.
   frame.isOutOfGas = frame.error === undefined ? left.reason === 'CodeNotStored' : isOutOfGas(frame.error)
   if (left.kind !== 'halt') frame.output = left.output
 }

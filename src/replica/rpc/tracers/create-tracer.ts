@@ -38,6 +38,7 @@ const FLAGS = {
 const TRACERS: Readonly<Record<(typeof REPLICA_TRACERS)[number], Create>> = {
   callTracer: (config, deps) => createCallTracer(FLAGS.callTracer(config), deps),
   flatCallTracer: (config, deps) => {
+    // Use Parity's variant if the node's own flatCallTracer follows it instead of geth's.
     const create = inDialect(deps.traced.dialect, 'parityFlatCalls')
       ? createParityFlatTracer
       : createFlatCallTracer

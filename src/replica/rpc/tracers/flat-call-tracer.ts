@@ -15,6 +15,7 @@ export interface FlatCallTracerConfig {
   readonly includePrecompiles?: boolean
 }
 
+/** Creates the tracer. Unless `includePrecompiles` is set, it omits each CALL and STATICCALL to a precompile. */
 export function createFlatCallTracer(
   { convertParityErrors = false, includePrecompiles = false }: FlatCallTracerConfig,
   { traced, budget, out }: TracerDeps,

@@ -88,14 +88,16 @@ export interface TraceSource {
 export function withSource<T>(context: RpcContext, of: Subject, trace: (source: TraceSource) => T): T {
   const client = new ClientCalls(context, of)
 
+  // Try the store first, unless this is a repeated run that already has responses from the node.
   try {
     if (!client.hasResponses) return trace(storeSource(context))
   } catch (error) {
     if (!(error instanceof ForwardRequired) || error.fallback.reason === 'low_memory') throw error
 
-    // Rethrow a request to fetch what the store lacks, unless it asks for single keys of a block. That
-    // happens if the block has no witness, and each key would take one round trip, so the node becomes the
-    // source instead.
+    // `error.need` says what to fetch before the call runs again. Rethrow such a request, unless it asks for
+    // single keys of a block. That happens if the block has no witness, and each key would take one round
+    // trip, so the node becomes the source instead. That requires a call that may wait for fetched data,
+    // which `context.supplied` indicates.
     const isSlow = error.need?.kind === 'keys' && typeof error.need.of === 'number'
     if (error.need !== undefined && !isSlow) throw error
     if (context.supplied === undefined)
@@ -139,6 +141,8 @@ function storeSource(context: RpcContext): TraceSource {
     findTransaction(hash) {
       const found = storeView.transaction(hash)
       if (found !== undefined) return found.number <= head.head.number ? found : undefined
+
+      // The transaction may be in a block that the store lacks, unless the store has the chain from genesis.
       if (storeView.hasPartialState || storeView.chainFrom > 0) throw prunedHistory(context)
       return undefined
     },
@@ -147,8 +151,8 @@ function storeSource(context: RpcContext): TraceSource {
       return cached && (JSON.parse(fromUtf8(cached)) as FlatTrace[])
     },
     replay(number, index) {
-      // Forward a block that was fetched only for the block history (`--block-history`), because it is stored
-      // without its parent's state.
+      // Forward the store's start block (`headersFrom`) and older ones, which were fetched only for the block
+      // history, because the store lacks their parents' state.
       if (storeView.hasPartialState && number <= storeView.headersFrom) throw prunedHistory(context)
 
       const replay = replayOf(context, number, { index })
@@ -180,8 +184,8 @@ export function findStored(context: RpcContext, where: BlockSelector): number | 
       unknownBlock(context, where)
     )
   } catch (error) {
-    // Treat an unknown hash like a pruned block, so that the node is asked, which may have it on a side
-    // chain.
+    // Treat an unknown hash like a pruned block if the call may wait for the node (`supplied`). The node is
+    // then asked, and may have the block on a side chain.
     if (isGeth && error instanceof UnknownBlockHash && context.supplied) throw prunedHistory(context)
     if (!(error instanceof NonCanonicalBlock)) throw error
     return sideBlock(context, where, error)
@@ -197,6 +201,7 @@ export function checkGethRange(
   { head, announcedNumber, settings }: RpcContext,
   filter: TraceFilter,
 ): BlockRange | undefined {
+  // Wait for a block that a master has announced, but that is not served yet.
   for (const end of [filter.from, filter.to])
     if (end.kind === 'number' && end.number > head.head.number && end.number <= announcedNumber)
       throw new BlockNotYetServed(end.number)
@@ -225,6 +230,10 @@ function sideBlock({ settings }: RpcContext, where: BlockSelector, elsewhere: Er
 /**
  * The source that reads from the node. Its methods throw a `chain/malformed` Fault if the node fails to
  * trace, or its response is unusable.
+ *
+ * Calls to the node do not block. `results` throws if a response is missing, and the run is repeated once it
+ * has been fetched. `peek` only notes a missing response, and the enclosing `speculate` throws at its end, so
+ * that one round trip fetches them all.
  */
 class ClientSource implements TraceSource {
   readonly #context: RpcContext

@@ -107,8 +107,8 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
   const { format, types, of, touched } = options
   const { traced, budget, out, isNested } = deps
 
-  // Buffer the start of the result inside a muxTracer, because the other tracers may write their results
-  // first.
+  // Buffer the start of the result inside a muxTracer (`isNested`), which runs several tracers on one output,
+  // because the others may write their results first.
   const start = isNested ? new JsonBytes() : out
   const namesTransaction = format === 'geth' ? of !== undefined : of === 'block'
 

@@ -32,7 +32,7 @@ interface ShownFields {
   readonly hasCodeHash: boolean
 }
 
-/** JSON sizes of an account and a slot. */
+/** The estimated JSON sizes of an account and a slot, which are charged to the trace's budget. */
 const ACCOUNT_BYTES = 300
 const SLOT_BYTES = 140
 const NO_HASH = new Uint8Array(32)
@@ -52,7 +52,8 @@ export function createPrestateTracer(
   const listsLoaded = inDialect(traced.dialect, 'loadedPrestate')
 
   // Whether an account counts as deleted. In geth it does once its code has run SELFDESTRUCT, even in a frame
-  // that reverts.
+  // that reverts, but from Cancun on only if the same transaction created it (EIP-6780). A node that lists
+  // loaded state counts only an account that is really deleted, which is when `atDeletion` is set.
   const isPruned = ({ isDestructed, isCreated, atDeletion }: TouchedAccount): boolean =>
     listsLoaded ? atDeletion !== undefined : isDestructed && (isCreated || traced.spec < SPEC.cancun)
 
@@ -83,6 +84,8 @@ export function createPrestateTracer(
             return
           }
 
+          // In diff mode, `pre` keeps only the slots that have changed from a non-zero value. A deleted
+          // account appears only in `pre`, and an unchanged one not at all.
           const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
           if (isPruned(account)) {
             if (isShown(account)) pre.push(priorValuesOf(account, listsLoaded ? kept : slots, fields))
@@ -107,7 +110,7 @@ export function createPrestateTracer(
 
 /**
  * Returns true for a fee recipient that a traced call has neither named nor changed, if the node's dialect
- * omits such an account.
+ * omits such an account. `callHeader` is set only for a call, and not for a mined transaction.
  */
 function isUnusedFeeRecipient(
   { address, isNamed, before, after }: TouchedAccount,

@@ -90,8 +90,9 @@ export function replayOf(
   const count = storeView.blockSummary(number)?.transactionCount
   if (header === undefined || count === undefined) throw prunedHistory(context)
 
-  // Load the whole block if its witness has just been fetched. The witness is requested only once, so the
-  // whole block must run on it, to store all the state that it proves.
+  // Load the whole block if its witness has just been fetched from a node, to supply state that the replica
+  // lacks. The witness is requested only once, so the whole block must run on it, to store all the state that
+  // it proves.
   const range =
     index === undefined || context.supplied?.kind === 'witness'
       ? { from: 0, to: count }
@@ -139,8 +140,8 @@ function readTransactions(
  */
 function prefetchReplay({ storeView }: RpcContext, { block, rules, pace }: Replay, first: number): void {
   const { pageCache } = storeView
-  // Skip the prefetch while the call runs as a trial that has missed no page, because that trial will show
-  // whether the state is cold.
+  // Skip the prefetch while the call runs as a trial that has found all its database pages in memory so far,
+  // because that trial will show whether any state must be read from disk.
   if (pageCache.trials?.totalMisses === 0) return
 
   const { header } = block

@@ -27,8 +27,9 @@ interface Step {
 }
 
 /**
- * Returns the first transaction that has to run before the one at `index`, because its step is not cached.
- * The result is valid until something is added to the cache, which may evict a step.
+ * Returns the index of the first transaction that a replay up to `index` has to run, which is the start of
+ * the first step that is not cached. The result is valid until something is added to the cache, which may
+ * evict a step.
  */
 export function firstUncached(cache: RpcContext['cache'], hash: BlockHash, index: number): number {
   let to = STEP_TRANSACTIONS
@@ -69,6 +70,9 @@ export function resumeReplay(
       // Cache nothing if the step has guessed the values of keys that the store lacks. The replay continues
       // without the cache, so that the same run also finds the missing keys of later transactions.
       if (context.storeView.pageCache.hasGuessedKeys) return undefined
+
+      // Abort this run if it has guessed the values on a page that is on disk. It is repeated once that is
+      // loaded.
       context.storeView.pageCache.endIfMissed()
       if ('reason' in step) throw missingState(context)
       return step.hasInvalid ? undefined : encodeStep(step)

@@ -32,7 +32,7 @@ export function createFourByteTracer({ traced, budget, out }: TracerDeps): Trace
           counts[name] = (counts[name] ?? 0) + 1
         },
         exit({ reason }) {
-          if (reason === 'FailedDeposit') counts = {} // a failed deposit makes no calls
+          if (reason === 'FailedDeposit') counts = {} // a failed OP stack deposit transaction reports no calls
         },
       },
     },
@@ -104,6 +104,7 @@ function combineWatchers(watchers: readonly RunWatcher[]): RunWatcher {
   const operations = watchers.flatMap((watcher) => watcher.operations ?? [])
 
   return {
+    // `operations` receives Parity's vmTrace as text. All watchers get it in the form that the first one asks for.
     ...(operations[0] && {
       operations: { ...operations[0], text: (piece) => operations.forEach((each) => each.text(piece)) },
     }),

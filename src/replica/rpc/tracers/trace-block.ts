@@ -55,6 +55,10 @@ export function traceTransactions(
     (one) => one !== undefined,
   )
 
+  /**
+   * Returns the tracer's watcher for a transaction. If the node's dialect traces an OP Stack deposit like an ordinary
+   * transaction, as op-reth does, the watcher is wrapped to see a deposit that way too.
+   */
   const watcherFor = ({ watcher }: Tracer, index: number): RunWatcher => {
     const transaction = transactions[index] as Transaction
     if (!inDialect(dialect, 'ordinaryDeposits') || !systemTypeOf(transaction.type)?.isDeposit) return watcher
@@ -81,6 +85,8 @@ export function traceTransactions(
         const { hash, gasLimit: gas } = transactions[i] as Transaction
         const traced = { gas, spec, chain, logsBefore, dialect, location: { header, hash, index: i } }
 
+        // If the block is traced for the trace cache (`fill`), record where this transaction's trace starts
+        // and ends in the output.
         context.fill?.spans.push(out.length)
         const tracer = create({ traced, budget, out })
         start(timeout)

@@ -14,8 +14,10 @@ import type { StoreView } from '#store/store-view.ts'
 interface View {
   readonly storeView: StoreView
   readonly head: HeadContext
+  /** The highest block that a master has announced. It may not have reached the store yet. */
   readonly announcedNumber: number
   readonly config: ChainConfig
+  /** If true, `config` also applies to blocks for which the master had no trusted rules. */
   readonly usesNearestRules?: boolean
 }
 
@@ -56,9 +58,9 @@ export function noRulesMessage(number: number): string {
 }
 
 function lacksRules({ storeView, head, usesNearestRules, announcedNumber }: View, number: number): boolean {
-  // `nearest` is the stored block that is closest to `number`. It is above the store's head only if the store
-  // has nothing but its start block, and is then that block's child. If the child has been announced, the
-  // rules are unknown until it arrives.
+  // `nearest` is `number`, clamped between the oldest fully stored block (`chainFrom`) and the head at which
+  // the call is served. It is above the store's head only if the store has nothing but its start block, and
+  // is then that block's child. If the child has been announced, the rules are unknown until it arrives.
   const nearest = Math.max(Math.min(number, head.head.number), storeView.chainFrom)
   const isAnnouncedOnly = nearest > storeView.heads.head.number && nearest <= announcedNumber
   if (isAnnouncedOnly) return true

@@ -89,6 +89,7 @@ export function openRenewingView(
   return {
     storeView,
     pace() {
+      // Renew outside any trial (`run` without trials), so that the renewal reads real values and no guesses.
       if (underlying.activeReads === 0 && clock.nowMs() >= untilMs) current.pageCache.run(undefined, renew)
     },
     release,
@@ -114,7 +115,7 @@ function openAt(store: Pick<Store, 'view'>, head: BlockRef): StoreView {
 /** The state that a renewing view shares with its facade. */
 interface Underlying {
   current: StoreView
-  /** The oldest block that the call may have found in the store. */
+  /** The oldest block that any of the call's views has had, and that the call may therefore have found. */
   chainFrom: number
   /**
    * The number of reads in progress that may call `pace`. The view is not renewed meanwhile, because they

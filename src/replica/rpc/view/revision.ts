@@ -23,6 +23,8 @@ export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevi
   return (storeView) => {
     const forks = sharedStatus.forksRevision()
     if (storeView.sequence !== last.sequence || forks !== last.forks) {
+      // Both fields change with a repair. `verdict` says whether the state is trusted, and `copyNumberMin`
+      // rises when a downloaded copy of the state is discarded.
       const { verdict, copyNumberMin } = storeView.repairMarker()
       const revision = [forks, verdict, copyNumberMin].join()
       last = { sequence: storeView.sequence, forks, revision }

@@ -6,7 +6,8 @@
  * signals that a call must wait, be forwarded or be offloaded.
  *
  * A store has *partial state* if it started without the state. It then lacks the keys that no block has
- * changed since, until they are fetched.
+ * changed since, until they are fetched. A store has the blocks from `chainFrom` on, and the state of the
+ * blocks from `historyFrom` on.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -48,7 +49,8 @@ export const SEEKS_MAX = 512
 
 /**
  * Why a call is forwarded, and the response to send if forwarding fails. That response may be a retryable
- * error only if a retry can succeed on this replica.
+ * error only if a retry can succeed on this replica. With `awaitsEvidence`, the call first waits for a node's
+ * pending confirmation, which may let it run here as a portable call.
  */
 export type Fallback = { readonly reason?: ForwardReason; readonly awaitsEvidence?: boolean } & (
   | { readonly result: Json }
@@ -75,7 +77,11 @@ export const NO_CLIENT: RpcError = {
   message: 'this request needs a node: send it to a gateway that has --masters',
 }
 
-/** Forwards a call for a block below the oldest stored one. If it was pruned, the fallback is geth's error (EIP-4444). */
+/**
+ * Forwards a call for a block below the oldest stored one. If forwarding fails, the caller gets geth's error
+ * for pruned history (EIP-4444). A partial-state store that has pruned nothing never had the block, and
+ * reports instead that a node is needed.
+ */
 export function prunedHistory({ storeView }: Pick<RpcContext, 'storeView'>): ForwardRequired {
   const error = storeView.hasPartialState && storeView.prunedBelow === 0 ? NO_CLIENT : PRUNED_HISTORY
   return new ForwardRequired({ reason: 'old_block', error })
@@ -231,7 +237,7 @@ export interface RpcContext {
   readonly announcedNumber: number
   /** If true, an unknown block hash is reported as not found, instead of being forwarded to a node. */
   readonly treatsUnknownHashAsAbsent?: boolean
-  /** True in the condition `head/stale`. */
+  /** True if the served head is too old, which the condition `head/stale` reports. */
   readonly isHeadStale?: boolean
 
   readonly config: ChainConfig
@@ -439,7 +445,10 @@ export function isUnsetFinalityTag({ head }: Pick<RpcContext, 'head'>, selector:
   )
 }
 
-/** Returns the block that `earliest` resolves to. It may predate the store, or have been pruned. */
+/**
+ * Returns the block that `earliest` resolves to: block 0 for a partial-state store, and otherwise the store's
+ * start block. It may predate the store, or have been pruned.
+ */
 export function earliestNumber({ hasPartialState, headersFrom }: StoreView): number {
   return hasPartialState ? 0 : headersFrom
 }
@@ -533,14 +542,17 @@ export function reportingMisses(view: StateView, context: RpcContext, number: nu
     // from the guess.
     storeView.pageCache.endIfMissed()
 
-    // On a branch that a reorg has removed, a key that the head's state cannot supply is not fetched now.
-    // Have the gateway retry the call at the next head instead. Offloading achieves that, because a compute
-    // thread refuses a head that has been removed.
+    // Choose the block at which to fetch the key. That is the head if the key has the same value there, and
+    // otherwise block `number`, as it always is on a side chain.
+    //
+    // On a branch that a reorg has removed, have the gateway retry the call at the next head instead of
+    // fetching at an older block. Offloading achieves that, because a compute thread refuses a head that has
+    // been removed.
     const at = blockToFetch(context, number, key)
     if (at < head && storeView.isSideChain) offloadNow?.()
 
-    // Limit the accounts that are prefetched for a forwarded call. A call that waits for its state has a
-    // limit on its fetches instead.
+    // Limit the accounts that are prefetched for a forwarded call. A call that waits for its state, and so
+    // has `supplied`, has a limit on its fetches instead.
     const target = fetchTarget(context, at)
     let isWanted = true
     if (!context.supplied) {
@@ -550,6 +562,7 @@ export function reportingMisses(view: StateView, context: RpcContext, number: nu
     }
     if (target !== undefined && isWanted) missed({ ...target, callerKey: context.callerKey, keys: [key] })
 
+    // If the head no longer has the key's value, forward the call as one for old state.
     if (at < head) throw lostState(number, key)
   })
 }
@@ -624,6 +637,8 @@ function startNumber({ storeView, missed, head }: RpcContext, given: BlockSelect
     given.kind === 'tag' && given.tag === 'latest' ? { kind: 'number', number: head.head.number } : given
   if (selector.kind === 'tag') return undefined
 
+  // The start block's state is readable if the replica fetches the keys that it lacks (`missed`), or if its
+  // snapshot is of that block.
   const number = selector.kind === 'number' ? selector.number : storeView.numberOf(selector.hash)
   const isAvailable = missed !== undefined || number === storeView.baseMarker()?.block.number
   return number === storeView.historyFrom && isAvailable ? number : undefined

@@ -25,6 +25,8 @@ export function createServedHeads(): (storeView: StoreView) => HeadContext {
 }
 
 function servedHeads(storeView: StoreView): HeadContext {
+  // A large commit stores a *plan* until its last transaction. It has the heads from before the commit
+  // (`from`), and the feed position at which they were selected.
   const plan = readPlan(storeView)
   const { head, safe, finalized } = plan?.from ?? storeView.heads
   const state = storeView.machine()

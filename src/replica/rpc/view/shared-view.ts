@@ -15,8 +15,8 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { RepairMarker } from '#store/base-state/repair-marker.ts'
 
 /**
- * The age up to which new requests share a view. A request keeps it for up to `VIEW_MS_MAX` more, so a view
- * lives for at most 250 + 500 ms, which is under the store's limit of a second.
+ * The age up to which new requests share a view. A request keeps it for up to 500 ms more (`VIEW_MS_MAX`), so
+ * a view lives for at most 750 ms, within the second that the store allows.
  */
 const SHARED_MS_MAX = 250
 const MEMOIZED_BLOCKS_MAX = 64

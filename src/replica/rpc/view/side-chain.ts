@@ -67,6 +67,7 @@ function startingAt({ number, parentHash }: Header, storeView: StoreView): Store
   const nothing = () => undefined
   return {
     ...storeView,
+    // The oldest block that is stored, and the oldest whose state can be read.
     chainFrom: number,
     historyFrom: number,
     hashAt: (at) => (at === number - 1 ? parentHash : undefined),
@@ -101,6 +102,8 @@ export function chainBeforeReorg(
   const fork = { number: head.number - frames.length, hash: (frames[0] as Frame).block.header.parentHash }
   if (fork.number < storeView.historyFrom || storeView.numberOf(fork.hash) !== fork.number) return undefined
 
+  // Build the view. `heads.verified`, the block up to which the canonical chain is proven, must not lie above
+  // the fork point, because it would then name a block of the other branch.
   const branch = branchView(storeView, frames)
   const { heads } = branch
   const states = new Map<number, StateView>()
@@ -113,6 +116,7 @@ export function chainBeforeReorg(
       return state
     },
     trieRows(number = head.number, pace) {
+      // Announce long work, so that an RPC thread offloads the call instead of applying many blocks to the trie.
       if (number - fork.number > INLINE_BLOCKS_MAX) pace?.('long')
       return branch.trieRows(number, pace)
     },
@@ -152,6 +156,8 @@ function framesTo(
   const frames: Frame[] = []
   for (let at = hash; frames.length < blocksMax; ) {
     pace()
+
+    // Read the frame from the stored side chains, or else from the copies of removed blocks, which are kept longer.
     const bytes = storeView.side(fromHex(at)) ?? removedFrame(storeView, at)
     if (bytes === undefined) {
       // Accept a removed branch whose older blocks are missing, because a replica drops those when it resets
@@ -160,6 +166,7 @@ function framesTo(
       return isPartlyStored ? frames.reverse() : undefined
     }
 
+    // Move the call to a compute thread if the branch is too long to decode on an RPC thread.
     if (frames.length === INLINE_BLOCKS_MAX) offloadNow?.()
     const cached = cache.get(`frame ${at}`, () => ({
       frame: decodeFrame(bytes, storeView.compress, 'covered'),
@@ -171,6 +178,8 @@ function framesTo(
     if (number > headNumber && !wasRemoved(storeView, at)) return undefined
     frames.push(frame)
 
+    // Stop at the block whose parent is canonical. If even that block is above the served head, the branch
+    // forks off a part of the chain that is not served yet.
     if (storeView.numberOf(parentHash) === number - 1)
       return number > headNumber ? undefined : frames.reverse()
     at = parentHash

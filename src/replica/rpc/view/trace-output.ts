@@ -82,6 +82,8 @@ export function writeTrace(
   }: { readonly of?: 'mined' | 'calls'; readonly resumed?: SpillState | undefined } = {},
 ): TraceResult {
   const { paging, callerKey } = context
+
+  // Spool only if the result may be sent in pieces (`paging`), which is not so in a batch.
   const spools = paging && context.spools
   const check = (length: number): void => requireAtMost(length, spools?.responseBytesMax ?? HELD_BYTES_MAX)
   const buffer = new SpillBuffer({ spools, callerKey, check, heldBytesMax: UNSPOOLED_BYTES_MAX }, resumed)

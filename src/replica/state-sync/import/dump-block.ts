@@ -15,14 +15,15 @@ import { settledNumber } from '#replica/state-sync/source.ts'
 const HEADERS_AT_ONCE = 4_096
 
 /**
- * Returns a canonical header with the dump's state root: a finalized one if possible, and otherwise the oldest.
+ * Returns a canonical header with the dump's state root: one that is unlikely to be reorged out if possible,
+ * and otherwise the oldest.
  *
  * @throws Fault state-import/mismatch
  */
 export function findDumpBlock(store: Pick<Store, 'view'>, { root, accounts, slots }: StateRoot): Header {
   const { oldest, head, settled } = withView(store, usableBlocks)
 
-  // Search from the head down, in short read transactions, until a finalized block matches.
+  // Search from the head down, in short read transactions, until a block at or below `settled` matches.
   let found: Header | undefined
   let at = head
   while (at >= oldest && (found === undefined || found.number > settled))
@@ -51,6 +52,7 @@ export function findDumpBlock(store: Pick<Store, 'view'>, { root, accounts, slot
  * either.
  */
 function usableBlocks(storeView: StoreView) {
+  // Take the later of the block at which state sync or else the store began, and the oldest block that is not pruned.
   const oldest = Math.max(
     (storeView.stateSyncMarker()?.since ?? storeView.first()).number,
     storeView.prunedBelow,

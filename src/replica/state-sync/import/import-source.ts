@@ -28,7 +28,10 @@ export interface VerifiedDump {
   remove(): void
 }
 
-/** Records that the staged dump is the state of `block`. The caller has compared the state roots. */
+/**
+ * Records that the staged dump is the state of `block`, by making that both the oldest (`since`) and the
+ * newest block (`readAt`) at which its entries were read. The caller has compared the state roots.
+ */
 export function markVerified(staging: KeyValue, block: BlockRef): void {
   staging.write((tx) => {
     const marker = readSyncMarker(tx)
@@ -45,8 +48,10 @@ export function markVerified(staging: KeyValue, block: BlockRef): void {
  */
 function isUsableAt(block: BlockRef | undefined, store: Pick<Store, 'view'>): boolean {
   return withSyncedState(store, ({ hashAt, prunedBelow }, { since }) => {
+    // `since` is the oldest block at which the replica's download of the state may read.
     if (block === undefined || block.number < since.number) return false
 
+    // A block without a canonical hash is either above the head, or has been pruned and cannot be checked.
     const canonical = hashAt(block.number)
     return canonical === undefined ? block.number >= prunedBelow : canonical === block.hash
   })

@@ -145,9 +145,10 @@ export class RethSource {
         report()
         await pause()
 
-        // Free the staged rows that have been loaded. That is safe only once a range has been stored. From
-        // then on, a reorg of `readAt` restarts state sync and discards all staged state, so the freed rows
-        // are never needed again.
+        // Free the staged rows below `from`, which have been loaded. That is safe only once a range has been
+        // stored. From then on, a reorg that removes `readAt`, the block at which the staged state was
+        // verified, restarts state sync and discards all staged state, so the freed rows are never needed
+        // again.
         loaded++
         if (loaded % RANGES_PER_RELEASE === 0) releaseStagedBelow(copy, from)
         yield { ...readStagedRange(copy, from), readAt }
@@ -160,6 +161,8 @@ export class RethSource {
   /**
    * Stages the state step by step. Returns the block at which it is verified, or undefined if another replica
    * has taken over.
+   *
+   * @param run.preparing is called after each step, and throws if the disk is low
    */
   async #stage(
     path: string,
@@ -263,6 +266,7 @@ export class RethSource {
   #search(): FoundDatabase | undefined {
     const { files, store, clock } = this.#deps
     return withView(store, (storeView) => {
+      // No database is needed if state sync has reached the last key, or if a snapshot supplies the state.
       const isComplete = isEnd(storeView.stateSyncMarker()?.next ?? FIRST_KEY)
       if (isComplete || storeView.baseMarker() !== undefined) {
         this.#found = undefined
@@ -309,7 +313,10 @@ export class RethSource {
   }
 }
 
-/** Returns the share of all three phases that is done. */
+/**
+ * Returns the share of all three phases that is done. Each phase goes in key order, so its progress is the
+ * fraction of the key space below its `next` key.
+ */
 function shareDone(tx: ReadTx): number {
   const { next, check } = readStagedMarker(tx)
   if (check?.phase === 'verified')

@@ -52,6 +52,7 @@ export type StagingStep =
 
 export interface StagingDeps {
   readonly store: Pick<Store, 'view'>
+  /** The database that holds the staged state. */
   readonly copy: KeyValue
   readonly clock: Pick<Clock, 'nowMs'>
   /** Smaller ranges than the default, for tests. */
@@ -61,7 +62,8 @@ export interface StagingDeps {
 const MOVED = { kind: 'moved' } as const
 
 /**
- * Takes the next step towards a verified staged state.
+ * Takes the next step towards a verified staged state. The stored progress consists of `next`, the key at
+ * which copying continues, `readAt`, the block of the last range, and `check`, once that has begun.
  *
  * @throws Fault reth-db/*, state-sync/not-ready, store/*
  */
@@ -112,6 +114,9 @@ export function stageState(file: MdbxFile, deps: StagingDeps): StagingStep {
 function beginCheck(readAt: BlockRef, { store, copy }: StagingDeps): void {
   const header = withSyncedState(store, (storeView) => {
     if (!hasApplied(storeView, readAt)) return undefined
+
+    // `settled` is the preferred block, and `lastClearedAt` the newest one that may have cleared a contract's
+    // storage.
     const settled = blockToRead(storeView)
     const lacksSlots = Math.min(storeView.lastClearedAt, readAt.number) > settled.number
     return lacksSlots ? storeView.header(readAt.number) : settled
@@ -127,6 +132,9 @@ function beginCheck(readAt: BlockRef, { store, copy }: StagingDeps): void {
  * @param since the block at which state sync began. The store has every change since then
  */
 export function blockOfCommit(commit: Commit, storeView: StoreView, since: BlockRef): BlockRef | string {
+  // `number` is the newest block in reth's database, and `written` the newest one that it has written in
+  // full. reth's own "staged sync" is unrelated to the staged state: during it, the database matches no
+  // block.
   const { number, written, isSyncing } = readCheckpoint(commit)
   if (isSyncing) return 'reth is in a staged sync'
   if (written < since.number)

@@ -43,7 +43,8 @@ export function createBlockServer(
     // includes all blocks that it has fetched.
     const own = election()
     return withView(store, (view) => {
-      // A store that cannot serve blocks reports the empty range from 1 to 0.
+      // A store cannot serve blocks if it holds only the state, or while it moves its head in several
+      // transactions (`catchingUpTo`). It then reports the empty range from 1 to 0.
       const hasBlocks = view.holds !== 'state' && view.catchingUpTo === undefined
       const from = hasBlocks ? view.chainFrom : 1
       const to = hasBlocks ? view.heads.head.number : 0

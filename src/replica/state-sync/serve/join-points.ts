@@ -29,7 +29,8 @@ const OFFERED = utf8('join point')
 
 /**
  * Creates the function that updates the join point, to be called periodically once state sync is complete, or
- * while the store is based on a snapshot. That function throws Fault store/*.
+ * while the store is based on a snapshot. That function does nothing while the store is moving to another
+ * block in several transactions (`catchingUpTo`). It throws Fault store/*.
  */
 export function createJoinPointUpdater(
   interval: typeof JOIN_POINT_INTERVAL,
@@ -55,7 +56,8 @@ export function createJoinPointUpdater(
         return
       }
 
-      // Offer the candidate once its block is finalized.
+      // Offer the candidate once its block is finalized. Write it to the database of state sync (`copy`) even
+      // if the disk is low (`reserve`), and record its position in that database's progress marker.
       if (point.header.number > storeView.heads.finalized.number) return
       copy.write((tx) => {
         replaceParts(tx, 'side', OFFERED, encodeJoinPoint(point))

@@ -39,12 +39,17 @@ export function createPrestateHandler(store: Pick<Store, 'view'>): NonNullable<S
       // prestate. It could even spread to a new generation, if this master is the first to write one.
       if (hasMismatch(storeView)) return { rows: [] }
       requireTrusted(storeView)
+
+      // Ask the master to try again if the store is moving to another block in several transactions
+      // (`catchingUpTo`), or has no base state yet, neither from a state sync (`mark`) nor from a snapshot.
       if (storeView.catchingUpTo !== undefined || !(mark ?? storeView.baseMarker()))
         throw notReady('replica has no synced state for its chain')
+
+      // Decline if the store holds no state at all, or if its state sync has not reached the last key.
       if (storeView.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
 
       // Discard the cached changes if the store's state has been found wrong, or has been repaired, since
-      // they were computed.
+      // they were computed. `repairedAt` is the head's number at the last such event.
       if (recentRepairedAt !== repairedAt) recent.clear()
       recentRepairedAt = repairedAt
 

@@ -35,7 +35,10 @@ const PACKS_MAX = 128
 const ROWS_MAX = 4_096
 const NOTHING = new Uint8Array(0)
 
-/** Creates the handler for state requests from other members. */
+/**
+ * Creates the handler for state requests from other members. `copy` is the database of the downloaded state.
+ * Its marker (`mark`) records the download's progress, and `mark.next` is the first key that it still lacks.
+ */
 export function createStateServer(
   store: Pick<Store, 'view'>,
   copy: Pick<KeyValue, 'read'>,
@@ -102,16 +105,18 @@ export function createStateServer(
         if (request.wanted.some(({ key }) => !isKey(key) || isEnd(key))) throw malformed()
 
         const trie = storeView.trieStatus()
-        // Report that there is no trie, unless it is verified or its build is under way. A build that has not
-        // begun is waiting for state, which cannot be synced during a gap.
+        // Report that there is no trie, unless it is verified or its build is under way. A build without
+        // leaves is still waiting for the full state, which cannot be downloaded while the feed has a gap. So
+        // the requester must not wait for it.
         if (trie.kind === 'building' ? trie.leaves === 0 : trie.kind !== 'verified')
           return { root: NOTHING, nodes: [], head: 0 }
 
         const found = readTrieNodes(storeView, request)
         if ('reason' in found) throw notReady(found.reason)
-        // Refuse if the feed has lost records, and the store has not rejoined it although the heads of both
-        // are at the requested height. A store with the feed's state at that block would have rejoined by
-        // now. So this store's state differs, and the master would mistake its trie nodes for the feed's.
+        // If the feed has lost records, the store may have applied some that the feed no longer has. It
+        // *rejoins* the feed once it has the feed's state at the same block. So if both heads are at the
+        // requested height and it has not rejoined, its state differs. Refuse then, because the requesting
+        // master would mistake these trie nodes for those of the feed's state.
         if (request.block.number === found.head && rejoinProgress?.().feedHead === found.head)
           throw notReady('replica has not rejoined the feed, which has lost records')
         return found

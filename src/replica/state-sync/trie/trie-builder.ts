@@ -186,7 +186,8 @@ class TrieBuilder {
 
   /**
    * Makes readers skip a wrong base state, and has it replaced. If that has failed too often, it marks the
-   * store's own rows as wrong instead.
+   * store's own rows as wrong instead. The store's *repair marker* keeps this verdict (`wrongBase` or
+   * `wrongRows`), and counts the attempts.
    */
   #repair(reason: string): void {
     const { store, commit, log } = this.#deps
@@ -206,6 +207,8 @@ class TrieBuilder {
     // trie in case the imported one was wrong. After that, it must wait for a newer snapshot.
     if (copy === undefined && verdict === 'wrongBase') return
 
+    // Discard the copy by requiring a higher copy number than its own. State sync numbers the copies that it
+    // downloads.
     const discarded = copy && { copyNumberMin: copy.copyNumber + 1 }
     if (!commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: attempts + 1, ...discarded })))
       return
@@ -265,12 +268,15 @@ class TrieBuilder {
    */
   #followBase(): void {
     const { store } = this.#deps
+
+    // State sync is copying until `next`, the key at which it continues, has reached the end.
     const marker = withView(store, (storeView) => storeView.stateSyncMarker())
     const isCopying = marker !== undefined && !isEnd(marker.next)
     // Rebuild when a new copy begins, because a trie verifies only the copy from which it was built.
     if (isCopying && !this.#wasCopying) store.rebuildTrie()
     this.#wasCopying = isCopying
 
+    // Identify the base state by its snapshot, or else by the store's first block.
     const id = withView(store, (storeView) => storeView.baseMarker()?.id ?? storeView.first().hash)
     if (this.#baseId !== undefined && id !== this.#baseId) {
       if (withView(store, (storeView) => storeView.repairMarker().attempts) > 0) store.rebuildTrie()

@@ -23,7 +23,11 @@ const SILENT_MS = 30_000
 /** Passes a record to fork choice, updates the announced number, and returns the decisions of fork choice. */
 export type AnnouncingStep = (position: number, record: FeedRecord) => FeedEffect[]
 
-/** Wraps `machine.step`, so that each record also updates the announced number in the shared status. */
+/**
+ * Wraps `machine.step`, which passes a record to fork choice, so that each record also updates the shared
+ * status. Besides the announced number, it updates the *rollbacks*: a summary of when, and from how high, the
+ * feed has lowered its head and safe block.
+ */
 export function announcingStep(
   machine: FeedMachine,
   { sharedStatus, clock }: { readonly sharedStatus: SharedStatus; readonly clock: Pick<Clock, 'nowMs'> },
@@ -34,6 +38,7 @@ export function announcingStep(
 
   return (position, record) => {
     const { body, producer } = record
+    /** The number of the block in this master's previous head event. */
     const before = machine.headOf(producer)?.number ?? 0
     const effects = machine.step(position, record)
     sharedStatus.setRollbacks(machine.rollbacks())

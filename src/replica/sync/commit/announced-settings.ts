@@ -114,6 +114,8 @@ export class AnnouncedSettings {
     const highest = caps.length > 0 && { highestGasCap: caps.includes(0) ? 0 : Math.max(...caps) }
     this.#shared.setLearned({ ...strictest, ...highest })
 
+    // Warn if a node has other limits than the shared ones, or a trait that the shared dialect lacks. A
+    // dialect has one bit for each trait, a way in which responses differ from geth's.
     const differs = ({ dialect = 0, absentTraits: _, ...limits }: ClientSettings): boolean =>
       (dialect & ~(strictest.dialect ?? 0)) !== 0 ||
       Object.entries(limits).some(([name, value]) => value !== strictest[name as keyof ClientSettings])

@@ -32,7 +32,10 @@ interface Progress {
   readonly lastRecord: Uint8Array
 }
 
-/** Writes the feed position with the state of fork choice, and keeps a copy if a checkpoint is due. */
+/**
+ * Writes the feed position with the state of fork choice. It also keeps a copy as a checkpoint if the
+ * position has advanced far enough for one of the slots to be due.
+ */
 export function writeFeedState(
   writer: StoreWriter,
   machine: FeedMachine,

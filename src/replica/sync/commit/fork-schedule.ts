@@ -137,8 +137,9 @@ export function createForkTracker(
    * denies. Each is a reason for a mismatch from that time on.
    */
   const denials = (master: Master): number[] => {
-    // Find the permanent forks that the master schedules for later, although its node has followed the chain past
-    // their time.
+    // Find the permanent forks that the master schedules for later, although its node has followed the chain
+    // past their time. Skip unnamed changes of the blob parameters: they all share one key, so a later entry
+    // may be another fork.
     const isDenied = ({ key, at }: ScheduledFork): boolean =>
       key !== UNNAMED_FORK_KEYS.blobs &&
       at <= master.followedTo &&
@@ -198,7 +199,11 @@ export function createForkTracker(
     return master
   }
 
-  /** Makes permanent the announced forks that a canonical block has reached, except for unknown or untested ones. */
+  /**
+   * Makes permanent the announced forks that a canonical block has reached. It skips the entries that stand
+   * for a mismatch or for a whole config, and the unknown or untested forks, which are those that have an
+   * `isTrusted` field.
+   */
   const confirmForks = (
     announced: readonly ScheduledFork[],
     block: { number: number; timestamp: number },
@@ -250,6 +255,8 @@ export function createForkTracker(
       const unknown = all.filter(({ key }) => key !== MISMATCH_KEY)
       const reached = all.filter(isReached)
 
+      // Replicas have no rules if the chain's config has none, if the head's master had none, or if the chain
+      // has passed a mismatch or a fork after which a master does not trust the nearest rules.
       const isUntrusted = (fork: ScheduledFork): boolean =>
         forks.some((one) => one.isTrusted === false && describeFork(one) === describeFork(fork))
       const hasNoRules =

@@ -24,6 +24,7 @@ export interface HeartbeatBuffer {
   flush(): void
 }
 
+/** Creates a buffer whose heartbeats `forks` checks against `incoming`, the blocks that are being applied. */
 export function createHeartbeatBuffer(
   incoming: IncomingBlocks,
   deps: {
@@ -36,6 +37,8 @@ export function createHeartbeatBuffer(
   const buffered: { readonly by: string; readonly heartbeat: Heartbeat }[] = []
 
   const commit = (change: (writer: StoreWriter) => void): boolean => {
+    // Announce the commit's sequence number first. Other threads compare it with that of their view of the
+    // store, and renew the view if the two differ.
     sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     store.commit(change)
     return true

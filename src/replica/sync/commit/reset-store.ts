@@ -73,7 +73,8 @@ export function resetStore(
   const keepCheckpoints = copyFeedCheckpoints(storeView)
   storeView.release()
 
-  // Undo the reorged blocks, and move the store to the new start block.
+  // Undo the reorged blocks, and move the store to the new start block. Each of the three writes below is
+  // announced first by raising the shared sequence number, which makes other threads renew their views.
   let removed: readonly Frame[] = []
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => {
@@ -83,10 +84,11 @@ export function resetStore(
     writer.setMachine(position + 1, progress)
   })
 
+  // Finish the move, which takes several transactions.
   sharedStatus.setSequence(sequence + 2)
   store.finishRestart()
 
-  // Write back the checkpoints and the frames of the reorged blocks.
+  // Write back the checkpoints and the frames of the reorged blocks, even if disk space is low (`reserve`).
   if (keepCheckpoints === undefined && removed.length === 0) return
   sharedStatus.setSequence(sequence + 3)
   store.commit((writer) => {
@@ -102,8 +104,11 @@ export function resetStore(
  */
 function countOrphans(storeView: StoreView, start: StoreStartBlock): number {
   const { heads, historyFrom, catchingUpTo } = storeView
+  // Retain nothing if the store is in the middle of moving its state or head to another block.
   if (catchingUpTo !== undefined) return 0
 
+  // Stop at the oldest block whose state the store has, at the finalized block, or after `ORPHANS_MAX`
+  // blocks.
   const floor = Math.max(historyFrom, heads.finalized.number, heads.head.number - ORPHANS_MAX)
   const isOrphan = (number: number): boolean =>
     number < start.header.number && isReorgedOut(start, number, storeView.hashAt(number))

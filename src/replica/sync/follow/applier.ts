@@ -176,6 +176,9 @@ export class Applier {
   /** Returns true if no reorg can remove the bad frame any more. Further records are then ignored. */
   isPermanentlyHalted(): boolean {
     if (this.#halted === undefined) return false
+
+    // Fork choice undoes no block at or below `floor`, which follows finality, and none that is more than
+    // 1,024 blocks below the head. `sideBlocksRetainedAbove` returns the higher of these two limits.
     const { floor, head } = this.#decidedHeads()
     return this.#halted.number <= sideBlocksRetainedAbove(floor.number, head.number)
   }
@@ -307,7 +310,10 @@ export class Applier {
     this.#lastRecord = bytes
   }
 
-  /** Resets the store. Uncommitted decisions are discarded too. */
+  /**
+   * Resets the store to the feed's new start block, and discards uncommitted decisions. The RPC threads are
+   * notified of a `cut`, a head move that lists no blocks.
+   */
   #resetStore(reset: StoreReset): void {
     if (this.#wasReset) return
     resetStore(this.#deps, reset)
@@ -318,6 +324,10 @@ export class Applier {
     this.#deps.moved([{ position, ...this.#decidedHeads() }], [{ position, change: 'cut' }])
   }
 
+  /**
+   * Acts on one result of fork choice. Frames, and the *parts* in which a large one arrives, are kept until
+   * they are applied or dropped. Moves of the head and of finality are collected for the next commit.
+   */
   #handleEffect(effect: Exclude<FeedEffect, { kind: 'rebased' }>, body: RecordBody, position: number): void {
     switch (effect.kind) {
       case 'partKept':
@@ -442,6 +452,9 @@ export class Applier {
     reportHeadChange(this.#deps, { from, heads, undone: undo.length, applied: apply.length, wasHeld })
 
     if (wasHeld) this.#hold.released()
+
+    // Let the hold measure the time between blocks, except during catch-up, when they arrive as fast as they
+    // are read.
     if (this.#deps.sharedStatus.isReady() && apply.length > 0) this.#hold.applied(heads.head.number)
     this.#compactor.written(apply.length, this.#pendingRows)
     if (heads.head.hash !== from.hash) this.#deps.sharedStatus.setHeadAtMs(this.#deps.clock.wallMs())
@@ -459,6 +472,7 @@ export class Applier {
 class HeadMoveQueue {
   #moves: HeadMove[] = []
 
+  /** Queues a move. One with too many blocks to list becomes a `cut`, whose receiver must request them by range. */
   push(position: number, { join, undo, apply, isDirect }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
     const change =
       undo.length + apply.length > MOVE_BLOCKS_MAX ? 'cut' : { join, removed: undo, added: apply }

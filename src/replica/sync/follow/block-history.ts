@@ -23,6 +23,11 @@ export function blocksToPrune(
 ): number | undefined {
   if (window === undefined) return undefined
 
+  // `chainFrom` is the oldest stored block. Keep all blocks from the oldest of these three on:
+  // - `wanted`: the start of the window, or the finalized block if that is older. `oldestRetained` is written
+  // for the state history, so it gets `chainFrom` as the start of that history.
+  // - `prunedTo`: the start of the state history, down to which the store can be undone.
+  // - The start of the shortest allowed window, 128 blocks below the head.
   const { chainFrom, prunedTo, heads } = storeView
   const wanted = oldestRetained(window, { ...storeView, historyFrom: chainFrom }, store.blockBytes)
   const below = Math.min(wanted, prunedTo, heads.head.number - SHORTEST_WINDOW.blocks)
@@ -37,16 +42,19 @@ export function oldestWanted(window: Horizon, storeView: StoreView, store: Sized
   const head = storeView.heads.head.number
   const oldest = Math.min(head, storeView.chainFrom)
 
+  // Estimate where the window starts, by scaling the number of stored blocks from the time or bytes that they
+  // take (`used`) to the window's `limit`.
   const extrapolate = (used: number, limit: number): number =>
     head + 1 - Math.ceil(((head + 1 - oldest) * limit) / Math.max(1, used))
   const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
 
-  // A store that was reset to a newer block keeps its earlier blocks hidden, until the gap above them is
-  // filled. They count towards the size all the same, so a size limit must not stop the filling before it
-  // reaches them.
+  // A store that was reset to a newer block keeps its earlier blocks, up to `belowGap`, hidden until the gap
+  // above them is filled. They count towards the size all the same, so a size limit must not stop the filling
+  // before it reaches them.
   const bytesMax = sizeLimitOf(window)
   const belowGap = storeView.retainedTo() ?? Number.POSITIVE_INFINITY
 
+  // Each of the window's limits (blocks, time and size) yields an oldest block. The tightest one applies.
   return Math.max(
     0,
     window.kind === 'blocks' ? head - window.blocks : 0,

@@ -44,7 +44,8 @@ export class CatchUpBatch {
   readonly #start: StartingPoint
   readonly #stepMachine: AnnouncingStep
   /**
-   * The block at which a batch was to end that a kill has interrupted. The store may have some of its writes.
+   * The number of the block at which an earlier batch was to end, if the process was killed during that
+   * batch. The store may have some of its writes.
    */
   readonly #interruptedTarget: number | undefined
 
@@ -122,6 +123,7 @@ export class CatchUpBatch {
     }
   }
 
+  /** Passes one record to fork choice, and carries out the resulting effects. */
   #step({ position, bytes, frame }: PreparedRecord): void {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'heartbeat') this.#heartbeats.add(envelope.producer, body)
@@ -134,6 +136,7 @@ export class CatchUpBatch {
     this.#lastRecord = bytes
   }
 
+  /** Carries out one decision of fork choice. A move of the head is only collected, for `#addDecided`. */
   #handleEffect(effect: FeedEffect, part: FramePart | undefined, frame: PreparedFrame | undefined): void {
     const { sideChain } = this.#start
     switch (effect.kind) {
@@ -161,8 +164,8 @@ export class CatchUpBatch {
   }
 
   /**
-   * Adds the decided blocks to the batch. Called at a finalized block, so none can be undone. Returns false
-   * if a frame is bad.
+   * Adds the blocks that fork choice has made canonical to the bulk write. The head is a finalized block at
+   * this point, so none of them can be undone. Returns false if a frame is bad.
    */
   #addDecided(): boolean {
     const { apply, undo } = this.#pending
@@ -172,6 +175,7 @@ export class CatchUpBatch {
       const rows = this.#rowsOf(block)
       if (rows === undefined) return this.#giveUp(block)
 
+      // Advance `#verified` only if it is this block's parent, so that it never passes an unproven block.
       const isNext = this.#verified.hash === this.#bulk.last().hash
       this.#bulk.add(rows)
       if (isNext && isProven(rows.level)) this.#verified = block
@@ -254,6 +258,8 @@ export class CatchUpBatch {
     const lastRecord = this.#lastRecord
     assert(lastRecord !== undefined, 'a batch has records')
 
+    // Publish the commit's sequence number beforehand. Other threads renew their view of the store when its
+    // number differs from the published one.
     sharedStatus.setSequence(withView(store, ({ sequence }) => sequence + 1))
     this.#bulk.finish((writer) => {
       sideChain.write(writer, obsolete)

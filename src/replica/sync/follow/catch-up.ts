@@ -72,7 +72,8 @@ export async function catchUp(
 ): Promise<StartingPoint> {
   const { feed, store, log } = deps
 
-  // Complete whatever a kill or a full disk has interrupted.
+  // Complete whatever a kill or a full disk has interrupted: a reset to a new start block, or a head change
+  // of several transactions. Then remove the blocks that an unfinished batch has left above the head.
   store.finishRestart()
   finishPlannedCommit(options, deps)
   store.dropAboveHead()
@@ -89,7 +90,9 @@ export async function catchUp(
   const found = readStartingPoint(store)
   if (interrupted === undefined && next - found.position < blocksMin) return found
 
-  // Scan the feed for the blocks that need no history. The scan advances its own copy of fork choice.
+  // Scan the feed for the blocks that need no history, which are those older than the state history window
+  // (`horizon`). The scan advances its own copy of fork choice. It returns a `reset` if the feed continues at
+  // a newer start block after a gap.
   const horizonBlocks = await historyWanted(options, deps, { from: found.position, end: next }, signal)
   const scan = await scanFeed(
     feed,
@@ -196,8 +199,9 @@ async function runBatches(
 }
 
 /**
- * Prunes the store between two batches. Even a long catch-up must keep to the limits on the block history and
- * on the state's size, because the database file never shrinks.
+ * Prunes the store between two batches: it drops an on-demand replica's state if that has outgrown its limit,
+ * and the blocks that have left the block history. Even a long catch-up must keep to these limits, because
+ * the database file never shrinks.
  */
 function prune({ store, blockWindow, stateBytesMax, sharedStatus }: CatchUpDeps): void {
   const commit = (change: (writer: StoreWriter) => void): void => {

@@ -75,8 +75,9 @@ export function createChainWatch({ sharedStatus, clock, metrics, conditions, hea
     const isStalled = isReceiving && number > 0 && announced.idleMs() > Math.max(STALLED_MS_MIN, limitMs)
     conditions.set('chain/stalled', isStalled, { number })
 
-    // Measure the wait for the next block by the head's timestamp only on a public chain. Another chain can be stale
-    // only if it seems to be running: its blocks arrive steadily, or its head has a recent timestamp.
+    // On a public chain, the wait for the next block is the age of the head's timestamp. On another chain, it
+    // is the time since the store's head last moved, but at most that age. Such a chain can be stale only if
+    // it seems to be running: its blocks arrive steadily, or its head has a recent timestamp.
     const isLive = observedMs !== undefined || ageMs < REAL_TIMESTAMP_AGE_MS_MAX
     let waitedMs = 0
     if (chain?.kind === 'public') waitedMs = ageMs

@@ -191,6 +191,8 @@ export class CommitWriter {
       const result = this.#undoAndApply(writer, pending.blocks())
       if (!result.isDone) throw new TooLarge()
       verified = result.verified
+
+      // Store the frames of the non-canonical blocks, except those that this head change applies or drops.
       this.#sideChain.write(writer, pending.obsoleteAfter())
       writer.setFinality({ safe, finalized, verified })
       this.#writeFeedState(writer, read)
@@ -202,7 +204,8 @@ export class CommitWriter {
   /**
    * Computes the state root after each block of a head change in memory, if the store has a trie, and reports
    * the first that is wrong. It checks even the blocks that a master claims to have proven, because a stored
-   * plan cannot be abandoned.
+   * plan cannot be abandoned. A healing frame is exempt, because it carries only a part of the state's
+   * difference.
    */
   #findWrongRoot({ apply }: HeadChangeBlocks, storeView: StoreView): Outcome | undefined {
     const below = apply[0] && rewoundTrie(storeView, apply[0].number - 1)
@@ -248,6 +251,10 @@ export class CommitWriter {
     writeFeedState(writer, this.#machine, { position, decidedAt, lastRecord })
   }
 
+  /**
+   * Undoes and applies as many blocks as fit into one transaction. The result includes the new `verified`
+   * head, up to which all blocks are proven at the cluster's level.
+   */
   #undoAndApply(writer: StoreWriter, blocks: HeadChangeBlocks): UndoApplyResult {
     const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, writer)
     const parts = { compress: this.#deps.compress, frameOf }

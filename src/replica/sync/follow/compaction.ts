@@ -157,9 +157,12 @@ export class Compactor {
       const task = storeView.nextMaintenanceTask()
       const blocksFrom = blocksToPrune(this.#blockWindow?.(), storeView, this.#store)
 
-      // Finish the last pruning first, because the size of the history is meaningful only after its rows are deleted.
+      // Finish the last pruning first, because the size of the history is meaningful only after its rows are
+      // deleted. `prunedTo` is the block up to which that pruning goes.
       if (task === 'prune') return { task, from: prunedTo, blocksFrom, hasWork: true }
 
+      // Prune up to the start of the history window, but keep a block that is pinned because a snapshot is
+      // being taken of it, or the staged state is being checked against it.
       const wanted = this.#historyLimit.oldest({ ...storeView, historyFrom: prunedTo })
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > prunedTo ? kept : undefined

@@ -69,8 +69,8 @@ export function createFeedHealth(
       conditions.withdraw('feed/silent')
     }
 
-    // Do not count the time by which this check is late as silence, because it means that this process was
-    // paused.
+    // Count the silence from the last record, or from when the feed was last unreachable. Leave out the time
+    // by which this check is late, because that means that this process was paused.
     const lateMs = Math.max(0, nowMs - checkedMs - 2 * CHECK_INTERVAL_MS)
     listenedSinceMs = Math.min(nowMs, Math.max(receivedMs, listenedSinceMs) + lateMs)
     checkedMs = nowMs
@@ -97,6 +97,9 @@ export function createFeedHealth(
       while (!signal.aborted) {
         const nowMs = clock.nowMs()
         checkEnd(nowMs)
+
+        // Tell the check whether the feed is delivering records, because only then does a lack of new blocks
+        // show that the chain has stalled.
         checkChain(nowMs - receivedMs < STALLED_MS_MIN && !conditions.has('feed/unreachable'))
         checkFeed(nowMs)
         await waitForTick(clock, CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
@@ -146,6 +149,8 @@ function createEndWatch(deps: FeedHealthDeps, onRecords: () => void) {
   const measure = (nowMs: number, position: number): void => {
     // Lag is not reported while another condition explains it.
     const isExplained = conditions.has('store/disk-low') || conditions.has('replica/bad-frame')
+
+    // Once the target is reached, its wait becomes the lag, and the feed's end becomes the next target.
     if (position >= targetEnd || isExplained) {
       behindMs = isExplained ? 0 : unmetMs
       unmetMs = 0

@@ -102,8 +102,9 @@ export async function scanFeed(
   const heads = machine.heads()
   assert(heads !== undefined, 'a scan starts after the generation record')
 
-  // Find the highest block that needs no history, by the window's length or else by its size limit. The size
-  // limit never leaves fewer blocks than the shortest window.
+  // Find the highest block that needs no state history. History covers the newest `horizonBlocks` blocks, or
+  // fewer if their records exceed `horizonBytes`. That size limit never leaves fewer blocks than
+  // `SHORTEST_WINDOW`.
   const bySize =
     finalized.findLast((entry) => scannedBytes - entry.scannedBytes > horizonBytes)?.block.number ?? 0
   const withoutHistory = Math.max(
@@ -111,6 +112,8 @@ export async function scanFeed(
     Math.min(bySize, heads.head.number - SHORTEST_WINDOW.blocks),
   )
 
+  // List only the blocks that need no history and can never be undone, which are those up to fork choice's
+  // `floor`. Always reach the target of an interrupted batch.
   const limit = Math.max(Math.min(heads.floor.number, withoutHistory), resumeTarget ?? 0)
   return { finalized: finalized.filter(({ block }) => block.number <= limit), undoneAt, reset }
 }

@@ -65,7 +65,10 @@ export class HistoryLimit {
     const oldestBySize = oldestRetained({ kind: 'bytes', bytes: bytesMax }, storeView, () => bytes)
     const oldest = Math.max(intended, oldestBySize)
 
-    // Report a history that the size limit makes shorter than intended, until it is well below that limit.
+    // Report a history that the size limit makes shorter than intended. If only a size is set, clear the
+    // report once a low disk no longer reduces that size. Otherwise clear it once the history is well below
+    // the limit. The history has its intended length if its oldest block (`historyFrom`) is older than
+    // `intended`.
     const share = intended > storeView.historyFrom ? FULL_WINDOW_SHARE : PARTIAL_WINDOW_SHARE
     const hasRecovered = isSizeAlone ? bytesMax === configured : bytes < share * bytesMax
     if (oldest > intended)

@@ -79,14 +79,16 @@ export async function joinAtHead(
   const isNearFeedEnd = next - position < RESUME_RECORDS_MAX
   if (identity && canContinue && isNearFeedEnd) return
 
-  // Fetch a complete replica's head as a join point. It must be on the feed, and not behind the store.
+  // Fetch a complete replica's head as a join point. It must not lie before the feed's oldest record
+  // (`first`), nor behind the store, whose position counts only up to the feed's end (`next`).
   const positionMin = Math.max(first, Math.min(position, next))
   const point = await fetchJoinPoint(positionMin, signal).catch((error) => {
     if (!(error instanceof Fault)) throw error
     if (canContinue) return log.info('reading the feed without a join point', { reason: error.message })
 
-    // The store cannot continue, so throw, and the caller retries. The alternative is a new store that reads
-    // the whole feed. That needs an untrimmed feed, and is the last resort if no complete replica is known.
+    // The store cannot continue, so throw, and the caller retries. The last resort is a new store that reads
+    // the whole feed. It is chosen only if the feed is untrimmed, there was no complete replica to ask
+    // (`tried` is 0), and the store has been stuck for `PEER_WAIT_MS`.
     const isFeedTrimmed = first > 0
     const isReplicaKnown = error.detail['tried'] !== 0
     if (isFeedTrimmed || isReplicaKnown) throw error
@@ -102,8 +104,10 @@ export async function joinAtHead(
   log.info('starting at the head of a complete replica', { block: describeBlock(point.header) })
   if (identity === undefined) return store.initialise(point.identity, point)
 
-  // Replace the store's content. If the replica is serving already, report the head's move as a `cut`, which
-  // does not list the blocks in between.
+  // Replace the store's content. Announce the commit's sequence number first, so that other threads stop
+  // reusing their views of the old content, and afterwards make them reload the forks. `reserve` allows the
+  // write on a low disk. If the replica is serving already, report the head's move as a `cut`, which does not
+  // list the blocks in between.
   sharedStatus.setSequence(sequence + 1)
   store.commit((writer) => writer.replaceWith(point), 'reserve')
   sharedStatus.incrementForksRevision()

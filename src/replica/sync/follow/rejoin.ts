@@ -9,7 +9,8 @@
  * A frame is published in one or more *parts*, and is *unfinished* until its last part is on the feed. Parts
  * and frames wait in the *side-chain store* until their block is canonical.
  *
- * Invariant: nothing is written before that commit, so an interrupted attempt is simply repeated.
+ * Invariant: nothing is written before the commit of that head change, so an interrupted attempt is simply
+ * repeated.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { isHealFrame } from '#ethereum/chain/block/frame.ts'
@@ -96,7 +97,10 @@ class Replay {
   readonly #stored: StartingPoint
   /** The hashes of the store's recent canonical blocks. */
   readonly #storedChain: Set<BlockHash>
-  /** The number of the highest block that the store cannot undo. */
+  /**
+   * The number of the highest block that the store cannot undo: fork choice's own floor (usually the
+   * finalized block), or the block `RETAINED_BLOCKS` below the head if that is higher.
+   */
   readonly #floor: number
 
   /** Fork choice on the feed as it is now. */
@@ -296,7 +300,7 @@ class Replay {
       const own = view.provenance(block.number)
       if (own?.level !== 'healing') return level !== 'healing'
 
-      // The store of an index replica keeps no delta to compare.
+      // A replica that holds only the `index` (transactions, receipts and logs) keeps no delta to compare.
       const isSameDelta = view.holds === 'index' || toHex(own.deltaHash) === deltaHash
       return level === 'healing' && isSameDelta && this.#storedChain.has(parent)
     })

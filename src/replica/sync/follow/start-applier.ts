@@ -73,6 +73,7 @@ export function followSettings(options: FollowOptions, deps: FollowContext): Ann
   const { sharedStatus, conditions } = deps
   shareTraceFormat(deps)
   return new AnnouncedSettings(sharedStatus.settings, deps.log, (formats) => {
+    // Report nothing for a master's local store, which serves no traces.
     if (options.isLocalStore) return
 
     const isChosen = options.traceFormat !== undefined
@@ -133,8 +134,10 @@ async function open(
   })
 
   const prepare = async () => {
-    // Never move the store of an archive (`--state-history all`) to a join point, because only an operator
-    // may discard its state history.
+    // Move the store to another member's join point if necessary. An on-demand replica does so unless it is
+    // near the feed's end, and any other only if the feed has been trimmed past its position. In the latter
+    // case, never move the existing store of an archive (`--state-history all`), because only an operator may
+    // discard its state history.
     if (fetchJoinPoint && isOnDemand)
       await joinAtHead({ stuckSinceMs: deps.stuckSinceMs, genesisPath }, { ...deps, fetchJoinPoint }, signal)
     else if (fetchJoinPoint && (horizon.kind !== 'all' || store.identity() === undefined))

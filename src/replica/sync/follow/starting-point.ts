@@ -60,6 +60,7 @@ export async function prepareStore(
   log: RecordLog,
   signal: AbortSignal,
 ): Promise<StartingPoint> {
+  // Complete any pending restart of the store at a newer block, because it must not be used before that.
   store.finishRestart()
 
   // Check for the fork-choice state too, because a kill may have come between creating the store and writing
@@ -72,8 +73,10 @@ export async function prepareStore(
 }
 
 /**
- * Initialises a store at another member's join point if the feed has been trimmed past its position. An untrimmed feed
- * is read from its start instead, because that also yields all blocks.
+ * Initialises a store at another member's join point if the feed has been trimmed past the store's position.
+ * An untrimmed feed is read from its start instead, because that also yields all blocks. A store that belongs
+ * to another feed, or that began with the full state, is left unchanged.
+ *
  * @throws Fault state-sync/no-source, feed/foreign
  */
 export async function joinTrimmedFeed(
@@ -273,6 +276,9 @@ function restore(storeView: StoreView): StartingPoint {
  */
 function canonicalOf(storeView: StoreView, plan: CommitPlan | undefined): BlockRef[] {
   const { head, finalized } = storeView.heads
+
+  // Take the stored blocks up to `kept`, which the plan does not undo, and then those that it adds. `from` is
+  // the oldest block that fork choice remembers.
   const kept = plan === undefined ? head.number : commonAncestorNumber(plan)
   const added = plan?.apply ?? []
   const from = Math.max(0, canonicalRetainedFrom(finalized.number, kept + added.length))

@@ -37,11 +37,15 @@ const SAMPLE_RECORDS = 512
 /** The shortest window, which equals geth's. It is enough for a store that serves no state to callers. */
 export const SHORTEST_WINDOW = { kind: 'blocks', blocks: 128 } as const satisfies Horizon
 
-/** The part of a store view that the window depends on. */
+/**
+ * The part of a store view that the window depends on. `historyFrom` is the oldest block whose state is
+ * readable, and `chainFrom` is the oldest whose header is.
+ */
 export type Reads = Pick<StoreView, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
 
 /**
- * Returns the oldest block whose state the window requires, but never one that is already pruned.
+ * Returns the oldest block whose state must be kept: the start of the window (`horizon`), or the finalized
+ * block if that is older. It is never a block that is already pruned.
  * @param historyBytes returns the current size of the history
  */
 export function oldestRetained(horizon: Horizon, storeView: Reads, historyBytes: () => number): number {
@@ -49,7 +53,10 @@ export function oldestRetained(horizon: Horizon, storeView: Reads, historyBytes:
   return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, storeView, historyBytes)))
 }
 
-/** Returns the oldest block within the window's length and size limit, regardless of finality. */
+/**
+ * Returns the oldest block within the window's length, regardless of finality. While the history exceeds its
+ * size limit, the result is at least `BLOCKS_AT_ONCE` above the oldest block that is kept now.
+ */
 function wanted(horizon: Horizon, storeView: Reads, historyBytes: () => number): number {
   const bytesMax = sizeLimitOf(horizon)
   const isTooLarge = bytesMax !== undefined && historyBytes() > bytesMax

@@ -60,7 +60,8 @@ export class ReorgHold {
 
   /**
    * Returns how many milliseconds a reorg from block number `served` down to `decided` must still wait, or 0.
-   * The first call for a lower head starts the hold, and a call for a head that is not lower ends it.
+   * The first call for a lower head starts the hold, which lasts for two block times but at most `maxMs`. A
+   * call for a head that is not lower ends it.
    */
   waitMs(served: number, decided: number, maxMs: number): number {
     if (decided >= served) {

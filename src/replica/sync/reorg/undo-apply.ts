@@ -60,8 +60,9 @@ export function undoAndApply(
       const frame = writer.undo()
       rows += estimateRows(frame)
 
-      // Keep the frame, because a later reorg may return to it and subscribers need its logs. The exception
-      // is a block from `voidFrom` on, for which the feed has lost this frame and now has another.
+      // Keep the frame, unless the block is from `voidFrom` on, where the feed has lost this frame and now
+      // has another. One copy goes to the side-chain table for a later reorg back to it, except if the plan
+      // lists the block as `dropped`. Another is retained for subscribers, who need its removed logs.
       if (block.number < voidFrom) {
         const encoded = encodeFrame(frame, compress)
         if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
@@ -79,6 +80,8 @@ export function undoAndApply(
     // complete by now, or a block would be undone again after it has been applied.
     if (plan.voidFrom !== undefined) plan = { undo: [], apply: plan.apply, dropped: [] }
 
+    // Apply the block. It extends the verified chain if its parent is verified and it is proven itself. Then
+    // delete its side-chain copy, and a few expired frames of those retained for subscribers.
     const isNext = verified.hash === writer.head().hash
     writer.apply(frame)
     if (isNext && isProven(frame.level)) verified = block

@@ -118,7 +118,7 @@ export class SideChainStore {
 
   /**
    * Forgets that a block's frame was rejected. Call it if the feed has lost that frame and now has another
-   * one.
+   * one for the block.
    */
   discard(hash: BlockHash): void {
     this.#rejected.delete(hash)

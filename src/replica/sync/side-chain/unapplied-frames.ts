@@ -68,8 +68,9 @@ export class UnappliedFrames {
   }
 
   /**
-   * Rejects a descendant of a bad frame without keeping it. The applier commits nothing while it is halted at
-   * the bad frame, so such frames would pile up in memory.
+   * Rejects a descendant of a bad frame, and discards its bytes. Keeping such frames would pile them up in
+   * memory, because only a commit writes them to disk, and the applier commits nothing while it is halted at
+   * the bad frame.
    */
   skip({ block, producer }: CompleteFrame): void {
     this.#sideChain.dropParts(producer)

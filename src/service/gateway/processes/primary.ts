@@ -39,8 +39,8 @@ import { workerOptions } from '#service/options/roles/gateway-workers.ts'
 /** How long `/status` and `/keys` wait for a busy worker before they use its previous report. */
 const GATHER_MS = 250
 /**
- * The most sockets of the internal port that the primary may have passed to one worker without getting its
- * confirmation. Further peers are rejected, and retry.
+ * The most sockets of the internal port, at which other gateways connect, that the primary may have passed to
+ * one worker without getting its confirmation. Further peers are rejected, and retry.
  */
 const PASSING_PEERS_MAX = 32
 /** Size of the secret with which the workers authenticate each other if there is no control store. */
@@ -82,6 +82,7 @@ class Primary {
   #isDraining = false
 
   readonly #supervisor: Supervisor
+  /** Accepts callers' connections, and queues them until `dispatch` finds a worker that can take them. */
   readonly #acceptor = new Acceptor(() => this.#supervisor.all())
   /** The workers that receive updates of the settings and of the tracked transactions. */
   readonly #subscribers = new Set<Worker>()
@@ -99,6 +100,7 @@ class Primary {
   readonly #store = createMemoryStore()
   readonly #groupSecret: string
   readonly #tracker: TransactionTracker
+  /** Divides the gateway's limit on requests in flight among the workers. */
   readonly #slots: SlotAllocator
   #settings: LiveSettings = { members: { replica: [], master: [] } }
   #access: Access | undefined
@@ -171,6 +173,7 @@ class Primary {
     return best && withTotals(best.status, this.#totals())
   }
 
+  /** Lists the contracts, functions and API keys whose calls have needed a node, over all responsive workers. */
   nodeConsumers(): NodeConsumer[] {
     return mergeConsumers(this.#responsive().flatMap(({ report }) => report?.consumers ?? []))
   }
@@ -200,6 +203,7 @@ class Primary {
     await this.#askAll(grace.graceMs, ({ channel }) => unlessClosed(channel.request('closeListeners', grace)))
   }
 
+  /** Makes the workers answer the requests that still wait, before they exit. */
   async answerWaiting(): Promise<void> {
     await this.#askAll(GATHER_MS, ({ channel }) => unlessClosed(channel.request('answerWaiting', undefined)))
   }
@@ -254,6 +258,7 @@ class Primary {
         return true
       },
 
+      // Keep the first chain that any worker proposes, so that all of them serve the same one.
       propose: (choices) => {
         const isChainTaken = choices.chain !== undefined && this.#settings.chain !== undefined
         if (!isChainTaken) this.#update(choices)
@@ -316,6 +321,8 @@ class Primary {
    * the worker's slots: how many requests it may have in flight, out of the gateway's limit.
    */
   async #requestReport(worker: Worker): Promise<void> {
+    // Messages to a worker are ordered. So once it has replied, `checkConfirmed` closes as lost any
+    // connection that was passed to it earlier and is still unconfirmed.
     const checkConfirmed = this.#acceptor.expectConfirmation(worker)
     const known = {
       totals: this.#totals(),

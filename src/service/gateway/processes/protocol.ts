@@ -57,9 +57,11 @@ export interface WorkerReport {
   readonly isReady: boolean
   readonly peers: readonly PeerStatus[]
   readonly connections: number
+  /** The worker's demand for a share of the gateway's limit on requests in flight. */
   readonly slots: SlotDemand
   readonly spending: readonly Spending[]
   readonly usage: ReadonlyMap<string, Usage>
+  /** The contracts, functions and API keys whose calls have needed a node. */
   readonly consumers: readonly NodeConsumer[]
 }
 

@@ -135,6 +135,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
     compress,
     trie: options.trie,
     holds,
+    // The number of blocks that backfill stores. A store that starts over at a newer block keeps its old blocks
+    // only if backfill will reach them.
     blockHistory: keepsNoBlockHistory ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,
   })
 
@@ -179,6 +181,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
     runApplier(
       {
         ...options,
+        // The length of the state history. A replica with `--serve index` serves no state, so it keeps the minimum.
         horizon: holds === 'index' ? SHORTEST_WINDOW : options.horizon,
         feedRetentionMinMs: FEED_RETENTION_MIN_MS,
         verify: options.verify as 'digest' | 'strict',
@@ -186,8 +189,9 @@ await runThread('applier', async ({ scope, onCommand }) => {
       {
         store,
         sharedStatus: status,
-        // `drover snapshot create` first reads the store's own state rows, and then its blocks. During the
-        // second step, `held` returns `base`, and no blocks may be pruned.
+        // `drover snapshot create` places a *hold* on the store while it reads first the store's own state
+        // rows, and then its blocks. During the second step, `held` returns `base`, and no blocks may be
+        // pruned.
         blockWindow: () => (held() === 'base' ? undefined : window),
         // An on-demand replica drops its stored state once that exceeds this size. Lower the limit by up to a
         // quarter at random, so that replicas which started together do not all drop their state at the same
@@ -195,6 +199,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         stateBytesMax: isOnDemand && syncLimits.onDemandStateBytesMax.value * (1 - createRandom().unit() / 4),
         onApplier(next) {
           applier = next
+          // If this store has replaced a wrong one, serve no state until the trie has verified it.
           if (options.trie) distrustReplacement(path, store, commit)
         },
         restore,

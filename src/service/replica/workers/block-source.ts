@@ -46,6 +46,7 @@ export async function startBlockExchange(
   const storageLocations = locations.filter((location) => locationKind(location) !== 'peer')
   const named = [...options.stateFrom, ...peerLocations.map((location) => location.slice('peer:'.length))]
 
+  // `found` returns the members that gossip has discovered, and is undefined without gossip.
   const caller = { id: options.id, secret: resolveSecret(options) }
   const isAlone = found === undefined && named.length === 0
   const peers = new PeerBlocks(
@@ -78,6 +79,7 @@ export async function startBlockExchange(
     serveBlockSource(createBlockSource(readers), createMailbox(backfillPort))
   }
 
+  // The sequence number is 0 until the applier's first commit.
   const view: Store['view'] = () => {
     if (sharedStatus.sequence() === 0) throw notReady('replica is starting')
     if (scope.signal.aborted) throw notReady('replica is shutting down')
@@ -86,7 +88,8 @@ export async function startBlockExchange(
 
   // If no replica has a block, the replicas elect one that fetches it from the node. A replica that knows no
   // other replica will fetch its blocks from the node in any case. It therefore claims to be fetching even
-  // before it begins, so that the replicas which know it copy its blocks instead of electing another.
+  // before it begins, so that the replicas which know it copy its blocks instead of electing another. It
+  // stops claiming that once its backfill is complete, or has raised a condition.
   const willFetch = (): boolean =>
     isAlone &&
     wantsBackfill(options) &&

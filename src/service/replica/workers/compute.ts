@@ -60,6 +60,7 @@ await runThread('compute', async ({ scope }) => {
     data.evidencePort.close()
   })
 
+  // While the thread is idle, free the memory and caches of its EVM instances if they have grown much.
   const clock = createClock()
   const release = (): void => {
     dropInstances()

@@ -165,6 +165,10 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
   if (sharedStatus.isReady()) await service.storeOpened
   const close = await listen(service, scope)
 
+  /**
+   * Stops accepting requests from gateways at once, and from other callers after `noticeMs`. Ends the thread when
+   * the open requests are served or have timed out.
+   */
   const drain = async (noticeMs: number): Promise<void> => {
     const draining = service.drain()
     await clock.sleep(noticeMs, scope.signal)

@@ -43,13 +43,14 @@ const { options, sharedStatus, meterPort, backfillPort } = workerData as Applier
 
 await runThread('state-sync', async ({ scope, onCommand }) => {
   installPrebuiltWasm()
+  // `copy` is the database into which the full state is downloaded.
   const copy = downloadsState(options) ? openSyncedState(options, 'writer', scope) : undefined
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
 
   let store: Store | undefined
   /**
-   * Returns the bytes in the file of a master's local store that a rebuilt trie can reuse: those of the
-   * current trie, and the free pages. Returns 0 for a replica.
+   * Returns the bytes in the store's file that a rebuilt trie can reuse: those of the current trie, and the
+   * free pages. This applies only if the thread fills a master's local store. For a replica it returns 0.
    */
   let trieSpace = (): number => 0
   /** Opens the replica's store read-only on first use, because the applier must have created it by then. */
@@ -64,9 +65,9 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     return store
   }
 
-  // `copy` is the database into which the full state is downloaded. If a damaged one has been moved aside,
-  // count its files as reusable space, because they are deleted as soon as the first range of keys has
-  // arrived in the new one.
+  // Count the space that the download can use without taking more of the disk. That includes a damaged `copy`
+  // that has been moved aside, because it is deleted as soon as the first range of keys has arrived in the
+  // new one.
   const reusableBytes = (): number =>
     (copy?.reusableBytes?.() ?? 0) + trieSpace() + setAsideBytes(syncedStatePath(options))
 
@@ -90,6 +91,8 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     meter,
     condition: createApplierMetrics(meter).condition,
   }
+
+  // Tell the other threads that they may now open `copy` too.
   deps.sharedStatus.setSyncedStateOpen()
 
   // Start the exchange of blocks. Start state sync too if there is state to download, and otherwise serve

@@ -38,7 +38,8 @@ export async function openBaseSources(
   { sharedStatus, clock }: Pick<TrieBuilderDeps, 'clock'> & { readonly sharedStatus: SharedStatus },
   scope: Scope,
 ): Promise<BaseSources> {
-  // Wait for the state sync thread, which starts at the same time and must open its database first.
+  // Wait for the state sync thread, which starts at the same time and must open its database first. There is
+  // nothing to wait for if no option can give this replica the full state (`mayFindState`).
   while (options.mayFindState && !sharedStatus.isSyncedStateOpen())
     await clock.sleep(POLL_INTERVAL_MS, scope.signal)
 
@@ -64,6 +65,8 @@ export function startTrieBuilder(
 ): void {
   const { store, kv, found, sharedStatus, clock, log } = deps
   scope.spawn('build the state trie', async (signal) => {
+    // Wait until the applier has published the sequence number of a commit. Then check the repair marker,
+    // which records whether the state has failed to match its root.
     while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
     if (!options.trie && withView(store, (storeView) => isTrusted(storeView.repairMarker()))) return
 

@@ -70,6 +70,9 @@ export interface TlsSettings {
  */
 export function transportFor(settings: TlsSettings & Partial<AddressOptions>): Transport {
   const transport = createTransport(followIdentity(settings))
+
+  // Dial this process's own advertised address locally, because behind a NAT it may be unreachable from the
+  // inside.
   const bypass = bypassOwnAddress(settings)
   return { ...transport, connect: (address, options) => transport.connect(bypass(address), options) }
 }

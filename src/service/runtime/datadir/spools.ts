@@ -13,7 +13,10 @@ export interface SpoolOptions extends FloorOptions {
   readonly responseBytesMax: number
 }
 
-/** Opens the spool directory with its size and age limits. */
+/**
+ * Opens the spool directory. It has room for at least four of the largest responses, and one caller may use
+ * half of it. `floorOf` gives the disk space that must stay free.
+ */
 export function openSpools(options: SpoolOptions): Spools {
   const { dataPath, responseBytesMax } = options
   const bytesMax = Math.max(spoolLimits.spoolsBytesMax.value, 4 * responseBytesMax)

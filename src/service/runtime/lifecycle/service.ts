@@ -55,6 +55,8 @@ export async function runService(
     // A startup that is still waiting for other processes can be interrupted too.
     const interrupted = stopRequested.then(() => undefined)
     const info = await Promise.race([start(), scope.failed.then(() => undefined), interrupted])
+
+    // Free the garbage from loading the program, unless the machine has ample memory.
     collectAfterLoading()
     if (info !== undefined) notifySupervisor({ kind: 'ready', ...info })
 

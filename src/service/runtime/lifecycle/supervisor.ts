@@ -202,7 +202,10 @@ class SupervisedChild {
     }
   }
 
-  /** Handles a message. Those with a `kind` come from `runService`, and all others are for the mailbox. */
+  /**
+   * Handles a message from the child. Those with a `kind` report that its service is ready or has failed, and
+   * all others are for the mailbox.
+   */
   #onMessage(run: Run, message: unknown): void {
     const { kind, code } = message as { kind?: unknown; code?: string }
     if (kind === 'failed') {
@@ -290,8 +293,8 @@ class SupervisedChild {
 }
 
 /**
- * Extracts the message and code from a line that `reportFatal` has written, as JSON or as text. Returns undefined for
- * any other line.
+ * Extracts the message and code from the line that a child prints about its fatal error, as JSON or as text.
+ * Returns undefined for any other line.
  */
 function fatalErrorIn(line: string): string | undefined {
   const [, message, code] =

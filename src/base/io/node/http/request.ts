@@ -19,6 +19,7 @@ export class Request implements HttpRequest {
    * Set when the body has arrived. It is still empty when the listener's admission control sees the request.
    */
   body: Uint8Array = NOTHING
+  /** How long the request has waited for admission. */
   waitedMs = 0
   #controller: AbortController | undefined
   #aborted = false
@@ -38,6 +39,7 @@ export class Request implements HttpRequest {
     return this.#controller.signal
   }
 
+  /** Frees a large body without waiting for garbage collection. The body must not be read afterwards. */
   releaseBody(): void {
     releaseRead(this.body)
   }

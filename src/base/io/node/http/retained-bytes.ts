@@ -21,8 +21,8 @@ export function retain(bytes: Buffer): Buffer {
 const growableBuffers = new WeakSet<ArrayBufferLike>()
 
 /**
- * Returns `kept` followed by `bytes`. The buffer grows geometrically, because otherwise each byte of a slowly
- * arriving head would cause a copy of all the bytes before it.
+ * Returns `kept` followed by `bytes`. The buffer grows geometrically, because otherwise each byte of slowly
+ * arriving HTTP headers would cause a copy of all the bytes before it.
  *
  * @param kept bytes read from the socket, or a suffix of the previous result
  */

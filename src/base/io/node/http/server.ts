@@ -50,7 +50,8 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
       const newConnections = new Connections(all.newConnectionsMax)
       const sharedState = createHost(options, { handler, limits: all, connections })
 
-      // Accept connections, and track each one until it closes.
+      // Accept connections, and track each one until it closes. `newConnections` has those that have not sent
+      // a request yet, and `blockList` throttles the callers that open many of them.
       const blockList = new SilentCallers(connections, newConnections, all)
       const socketOptions = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
       let context = certificate && contextOf(certificate)
@@ -192,8 +193,8 @@ function createHost(
 }
 
 /**
- * Wraps a socket in TLS. Unlike with `tls.createServer`, a handshake counts as a connection of its caller and
- * has the same timeout as a request head.
+ * Wraps an accepted socket in TLS. Unlike with `tls.createServer`, the socket is tracked during its
+ * handshake, so it counts towards its caller's connections, and has the same timeout as a request's headers.
  */
 function wrapInTls(socket: Socket, secureContext: SecureContext): TLSSocket {
   const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX, ALPNProtocols: PROTOCOLS }

@@ -62,6 +62,7 @@ export class SilentCallers extends BlockList {
       this.#exemptUntilMs.set(caller, this.#nowMs + EXEMPT_MS)
   }
 
+  /** Resets each caller's count of new connections, and ends the exemptions that have expired. */
   sweep(nowMs: number): void {
     this.#nowMs = nowMs
     this.#openings.clear()

@@ -67,7 +67,9 @@ function version1(dir: string): CgroupReader {
   }
 }
 
-/** Returns the used memory without the caches that the kernel can reclaim, which excludes unwritten pages. */
+/**
+ * Returns the used memory minus the caches that the kernel can reclaim. Unwritten pages still count as used.
+ */
 function unreclaimableBytes(usedBytes: number, cachedBytes: number, unwrittenBytes: number): number {
   return Math.max(0, usedBytes - Math.max(0, cachedBytes - unwrittenBytes))
 }

@@ -108,6 +108,7 @@ export function createWebSocketServer(options: {
 class OpenSockets {
   readonly #unfinishedBytesMax: number
   readonly #sockets = new Set<TrackedSocket>()
+  /** The unfinished bytes and the backlogs of all sockets together. */
   #unfinishedBytes = 0
 
   readonly #unsentBytesMax: number

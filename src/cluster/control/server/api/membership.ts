@@ -98,6 +98,9 @@ export function transferLeadership(member: Member, to: number): Topology | Error
 export function changeMembers(member: Member, specs: readonly MemberSpec[]): Topology | ErrorReply {
   const { role, membership, log } = member.raft
   if (role.kind !== 'leader') return redirect(member)
+
+  // Allow one change at a time. The last one is under way until its log entry (at or below `changeIndex`) is
+  // applied, and until joint consensus with the old voters (`outgoing`) has ended.
   if (role.changeIndex > log.applied || membership.outgoing.length > 0)
     return notYet('a membership change is in progress')
 
@@ -181,7 +184,10 @@ function proposeAddress(member: Member, { id, address }: MemberSpec): ErrorReply
   return notYet('address change started')
 }
 
-/** Proposes a membership change, in one entry with the addresses that `specs` contain. */
+/**
+ * Proposes a membership change, in one entry with the addresses that `specs` contain. A change of several
+ * members passes `through` joint consensus, whereas that of a single member is `direct`.
+ */
 function proposeChange(member: Member, specs: readonly MemberSpec[]): ErrorReply {
   const operations = specs
     .filter(({ address }) => address !== undefined)

@@ -111,6 +111,8 @@ export async function recoverMemberId(deps: DiskDeps): Promise<number | undefine
   const identity = (await readMetadataFile(MEMBER, deps)) as Identity | undefined
   if (identity === undefined || identity.store !== undefined) return identity?.id
 
+  // The member knows no store's identity. It has still joined one if it has a snapshot, whose index is above
+  // 0.
   const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest | undefined
   if (manifest?.mark.index !== 0) return identity.id
 

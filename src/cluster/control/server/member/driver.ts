@@ -161,7 +161,10 @@ export class Driver {
     if (this.#skippedDueMs !== undefined && !this.#isIdle()) this.#tickAt(this.#skippedDueMs)
   }
 
-  /** Checks whether this member is the only one and has no leases, so that it needs no regular ticks. */
+  /**
+   * Checks whether this member is the only one and no key has a lease that could expire, so that it needs no
+   * regular ticks.
+   */
   #isIdle(): boolean {
     const { raft, settings, store } = this.member
     const { role } = raft
@@ -263,11 +266,15 @@ export class Driver {
   #transferIfStalled(): void {
     const { raft, settings, clock, step } = this.member
     const { role, log, membership } = raft
+
+    // The leader waits for its own disk if it has not stored all committed entries, or if its log grows faster than
+    // it is written.
     const isStuck = role.kind === 'leader' && (log.stored < log.commit || this.persistence.isBehind())
     this.#stuckTicks = isStuck ? this.#stuckTicks + 1 : 0
     if (!isStuck || this.#stuckTicks < STUCK_ELECTIONS_MAX * settings.electionTicks) return
 
-    // Choose a responsive voter that has stored the whole log.
+    // Choose a voter that has stored the whole log, and is responsive: the lease from its last reply to a
+    // heartbeat has not expired.
     const [member] =
       [...role.progress].find(
         ([id, { match, leaseUntilMs }]) =>

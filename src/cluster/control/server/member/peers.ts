@@ -26,8 +26,8 @@ const KNOWN_MEMBERS_MAX = 1_024
 export class Peers {
   readonly pool: ConnectionPool
   /**
-   * Addresses that peers advertised for themselves. A lagging member does not find a new leader's address in
-   * its store.
+   * Addresses that peers advertised for themselves in their messages. They are needed because a lagging
+   * member does not find a new leader's address in its store.
    */
   readonly advertised = new Map<number, string>()
   readonly #member: Member
@@ -164,6 +164,10 @@ export class Peers {
     return true
   }
 
+  /**
+   * Tells Raft that the member at a lost connection's address is unreachable. If the peer has disconnected because this
+   * member has lost its data, it also fails the scope, which stops this member.
+   */
   #onLost(address: string, fault: Fault): void {
     const { scope, step } = this.#member
     this.#hosts.delete(address)

@@ -103,6 +103,9 @@ export class Persistence {
    */
   tick(tickMs: number): void {
     const { settings, dataDir, store } = this.#member
+
+    // Take a snapshot if the log has grown enough, or if deletions have left the last snapshot's files much
+    // larger than the live data.
     if (this.#backlogBytes >= settings.snapshotAfterBytes || dataDir.snapshots.isBloated(store))
       void this.snapshot()
     if (!this.#isWriting) this.#writeCommitIfDue(tickMs)

@@ -89,14 +89,16 @@ export class Reads {
    */
   #canServeLocally({ read, atLeast = 0 }: ReadOptions): boolean {
     const { raft, store, clock } = this.#member
-    // Never serve locally before the first entry is applied, because a member that has not joined yet would
-    // report every key as absent.
+    // Never serve locally while a snapshot from the leader is being stored (`isInstalling`). Nor do so before
+    // the first entry is applied, because a member that has not joined yet would report every key as absent.
     if (raft.isInstalling || raft.log.applied === 0 || store.revision < atLeast) return false
 
     if (read === 'lease') {
       const index = leasedIndex(raft, clock.nowMs())
       return index !== undefined && index <= raft.log.applied
     }
+
+    // Overestimate the elapsed time by `DRIFT`, the largest factor by which two clocks may disagree.
     if (typeof read === 'object') return (clock.nowMs() - this.#freshMs) * DRIFT < read.staleMs
     return read === 'any'
   }

@@ -138,6 +138,8 @@ export class Writes {
     for (const row of store.leases.rows.values()) {
       const endsMs = this.#leaseEndsMs.get(row)
       if (endsMs === undefined) {
+        // The row's value is the TTL. Lengthen it by the most that the client's clock may disagree with this
+        // one.
         this.#leaseEndsMs.set(row, nowMs + Number(row.value) * DRIFT)
       } else if (nowMs >= endsMs && raft.role.kind === 'leader') {
         // Suspend the deadline while the expiry is pending. Restore it afterwards, so that a failed one is

@@ -47,6 +47,7 @@ export function createLineage(blocksMax: number): Lineage {
   return {
     addParent,
     addMove({ position, change, isDirect }) {
+      // A move is `cut` if it had too many blocks to list, so it reveals no parents.
       if (change === 'cut') return
 
       addBranch(change.removed.toReversed(), change.join)

@@ -126,7 +126,7 @@ export function createLogMatcher(): LogMatcher {
   }
 }
 
-/** Formats ascending numbers by their ranges, such as `0-7,9`. */
+/** Formats ascending numbers as a map key, with a comma before each range, such as `,0-7,9`. */
 function rangesOf(numbers: readonly number[]): string {
   let text = ''
   numbers.forEach((number, i) => {

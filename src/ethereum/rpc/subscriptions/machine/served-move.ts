@@ -48,7 +48,7 @@ export function reportedBlocks({ change, heads }: Pick<ServedMove, 'change' | 'h
   if (added.length > 0)
     return { blocks: [...blocks, ...added.map((block) => ({ block, isRemoved: false }))], heads }
 
-  // The move adds no block. If it rewinds the chain, report the block that it ends at as a new head. Unlike
-  // geth, do not resend that block's logs, which were never removed.
+  // The move adds no block. If it rewinds the chain, report the block that it ends at (`join`) as a new head.
+  // Unlike geth, do not resend that block's logs, which were never removed.
   return { blocks, heads: removed.length === 0 ? [] : [join] }
 }

@@ -32,8 +32,9 @@ export function oldestBlockOf({ from, to, block }: Cursor): number {
 }
 
 /**
- * Returns true if a cursor is from a later head than the served one. Node heads all have the same feed
- * position, so they are compared only by block number.
+ * Returns true if a cursor is from a later head than the served one, by feed position and then by block
+ * number. If a node head is served, only the numbers are compared, because the position stands still while
+ * gateways follow the node.
  */
 export function isAheadOf(served: ServedPosition, { to }: Cursor): boolean {
   const byPosition = isNodeHead(served) ? 0 : to.position - served.position

@@ -63,6 +63,9 @@ export async function replay(
         sending = sending.then(async () => {
           for (const { json, logIndex = 0 } of results) {
             const at = { ...event, logIndex }
+
+            // Of the first change, skip the events up to the cursor. The subscriber has missed all of the
+            // second.
             const isMissed = event.to !== first.to || isAfter(at, cursor)
             if (isMissed) await notify(utf8(json), at)
           }

@@ -140,6 +140,7 @@ export class Inbox {
     this.#pump()
   }
 
+  /** Starts a message if the gate admits it at once. Otherwise pauses the inbox until the gate has decided. */
   #admit(message: Uint8Array, nowMs: number): void {
     const entry = this.#deps.gate.enter(message, this.#deps.signal)
     if (!(entry instanceof Promise)) return this.#start(message, entry, nowMs)
@@ -161,6 +162,8 @@ export class Inbox {
       this.#inFlight--
       this.#respondedMs = this.#deps.clock.nowMs()
 
+      // Halve the window after a slow response, and otherwise grow it by one. Then limit it to as many
+      // responses of this size as fit in `WINDOW_BYTES`.
       const next = this.#respondedMs - startMs > SLOW_MS ? this.#window / 2 : this.#window + 1
       this.#window = Math.max(WINDOW_MIN, Math.min(next, WINDOW_BYTES / responseBytes, WINDOW_MAX))
 
@@ -169,7 +172,10 @@ export class Inbox {
     })
   }
 
-  /** While messages wait for a full window, sets a timer that doubles the window if no response arrives. */
+  /**
+   * While messages wait for a full window, sets a timer that doubles the window if no call completes. It does
+   * not if the caller has yet to read earlier responses.
+   */
   #watchForStall(): void {
     if (this.#waitingBytes === 0 || this.#inFlight < this.#window) return
 
@@ -182,6 +188,7 @@ export class Inbox {
     })
   }
 
+  /** Adds a message to the waiting bytes or subtracts it, and reports the new total to the socket. */
   #count({ length }: Uint8Array, sign: 1 | -1): void {
     this.#waitingBytes += sign * (MESSAGE_BYTES + length)
     this.#deps.socket.setBacklog?.(this.#waitingBytes)

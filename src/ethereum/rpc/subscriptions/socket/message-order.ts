@@ -20,6 +20,7 @@ export interface MessageResponses {
   readonly response: SocketResponse
 }
 
+/** Runs each item of a message through the session (`handlers.subscription`) or the handler (`handlers.others`). */
 export async function runMessage(
   items: readonly BodyItem[],
   handlers: {
@@ -44,6 +45,8 @@ export async function runMessage(
     } else {
       own.push(undefined)
       waiting.push(item.call)
+
+      // Assume a side effect unless the method is known to be idempotent.
       hasSideEffect ||= methodOf(item.call.method)?.repeatable !== true
     }
   }
@@ -66,6 +69,8 @@ function join(parts: readonly Part[]): Part {
     return { jsons: answered.map(({ idText }) => errorText(idText, response.error)) }
   })
 
+  // Combine the parts' callbacks, so that each part is still told when its responses have been sent or may be
+  // freed.
   const all = (name: 'free' | 'sent') => {
     const callbacks = responses.flatMap((response) => response[name] ?? [])
     return callbacks.length === 0 ? undefined : () => callbacks.forEach((callback) => callback())

@@ -233,6 +233,10 @@ export class SocketSession {
     }
   }
 
+  /**
+   * Runs the calls of a message, and sends the response. The session serves calls about subscriptions itself
+   * (`own`), and passes the `others` to the handler. Returns the response's size, or Infinity if it is streamed.
+   */
   async #handle({ batch, items }: Calls, bytes: Uint8Array, { waitedMs }: GateEntry): Promise<number> {
     const caller = {
       waitedMs,
@@ -263,6 +267,8 @@ export class SocketSession {
     const message = asMessage(joined, batch)
     this.#send(message)
     const flushed = this.#socket.flushed()
+
+    // Send the notifications that were held back until the caller had the ids of its new subscriptions.
     for (const notification of this.#subscriptions.release(newIds)) void this.#notify(notification)
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
@@ -330,6 +336,10 @@ export class SocketSession {
     if (message.length > 0 && !this.#isClosed) this.#socket.send(message)
   }
 
+  /**
+   * Queues a notification for the end of this turn. Once `NOTIFIED_BYTES_MAX` is exceeded, it returns a promise
+   * for which the subscription must wait before it sends more.
+   */
   #notify(notification: ByteParts): Backpressure {
     if (this.#isClosed) return undefined
 

@@ -81,10 +81,15 @@ type SocketConsumer = Consumer & StateConsumer & { notify(result: Uint8Array): B
 export interface SocketSubscriptionsDeps {
   readonly settings: () => Pick<RpcSettings, 'logQueryLimit'>
   readonly events: ChainEvents
+  /** The source of pending transactions. Undefined on a replica. */
   readonly pending?: PendingEvents | undefined
+  /** Opens the kinds of subscription that only a node has. Undefined on a replica. */
   readonly clientSubscriptions?: ClientSubscriptions | undefined
+  /** The methods that the caller's API key enables and denies. */
   readonly forwardLists?: ForwardLists | undefined
+  /** Returns the limit that the caller's API key sets on the old blocks that one subscription reads. */
   readonly rangeBlocks?: (() => number | undefined) | undefined
+  /** Returns the error for a subscription that the gateway's options or the caller's API key (`ofKey`) deny. */
   readonly denialOf?:
     | ((call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined)
     | undefined
@@ -95,6 +100,7 @@ export interface SocketSubscriptionsDeps {
    */
   readonly canStart?: (() => Promise<boolean>) | undefined
   readonly random: Random
+  /** Enforces the caller's limits, towards which each open subscription counts with the size of its call. */
   readonly gate: Pick<MessageGate, 'callerKey' | 'subscribe' | 'ended'>
   readonly send: (notification: ByteParts) => Backpressure
   readonly onLost: Consumer['onLost']
@@ -254,7 +260,10 @@ export class SocketSubscriptions {
       )
   }
 
-  /** Creates the consumer that turns a subscription's events into notifications, and sends or holds them. */
+  /**
+   * Creates the consumer that turns a subscription's events into notifications, and sends or holds them. With
+   * `wantsWaiting`, the caller is also notified when events are delayed, and when they have caught up.
+   */
   #createConsumer(id: string, { wantsCursors = false, wantsWaiting = false } = {}): SocketConsumer {
     const { gate, send, onLost } = this.#deps
     // Copy the bytes, because V8 keeps so short a copy on its heap, which halves the memory that it takes.

@@ -34,6 +34,9 @@ export function withSockets(
 
     return server.accept(request, (socket) => {
       connections.set(++open)
+
+      // Start the session. Its *gate* admits each message under the limits of the caller that opened the socket.
+      // Whatever the guard has replaced is laid over the dependencies that all sessions share.
       const gate = deps.gate.messagesOf(request)
       const [guarded, own] = guard(request, socket, deps)
       const guardedDeps = own === deps ? shared : { ...shared, ...own }

@@ -50,9 +50,8 @@ const RETRY_MS = 200
 /** Time after which the delivery of a page yields to the event loop. */
 const SLICE_MS = 5
 /**
- * A page is encoded once for each filter, beginning with the callers that have the fewest. This is the
- * longest time for which subscribers that have their events wait for the rest, before they read the next
- * page.
+ * The longest time for which subscribers that have received a page wait for the rest of their batch, before
+ * they read the next one. Delivery can be slow, because a page is encoded once for each filter.
  */
 const HOLD_MS = 100
 const WAITING = utf8('{"waiting":true}')
@@ -161,6 +160,7 @@ export class StateStream {
     return this.#subscribers.size
   }
 
+  /** Records a new served head, and starts the read of each batch that is behind it. */
   served(head: ServedPosition): void {
     this.#head = isNodeHead(head) ? undefined : head
     if (this.#head === undefined) return this.#report(this.#subscribers.values(), WAITING)
@@ -296,6 +296,8 @@ export class StateStream {
     const head = this.#head
     if (head === undefined) return this.#join(subscribers, { cursor, isLive })
 
+    // Let the replica apply the filter if all subscribers share one. Otherwise read an unfiltered page, which
+    // `#deliver` narrows for each group.
     const groups = [...Map.groupBy(subscribers, ({ filterKey }) => filterKey).values()]
     const filter = groups.length === 1 ? subscribers[0]?.filter : undefined
     const body = cursor && pageRequest(filter ?? {}, cursor, failure?.body)
@@ -305,8 +307,9 @@ export class StateStream {
     for (const subscriber of subscribers) subscriber.onResumed?.()
     const { to } = parseCursor(page.cursor) as Cursor
 
-    // Reset the feed position to 0, so that all subscribers at this block share a batch. The position needs no check,
-    // because this process has served the block.
+    // A cursor also has a feed position, by which a server checks whether it has reached the cursor's block.
+    // That is needless here, because this process has served the block. Reset the position to 0, so that all
+    // subscribers at this block share a batch.
     const next = { cursor: cursorAt({ position: 0, head: to.head }), isLive: !page.more }
     for await (const served of this.#deliver(page.changes, { groups, from: cursor, position: to.position }))
       this.#join(
@@ -421,7 +424,10 @@ export class StateStream {
       return
     }
 
+    // Do not count this as a failure while the replicas lack the served head. Wait for them instead.
     if (!isFinal && this.#head === undefined) return this.#join(subscribers, { cursor, isLive })
+
+    // Fail the `resume` calls that are waiting for this page, which closes their subscribers.
     for (const { onResumed } of subscribers) onResumed?.(isFinal ? error : retryError('cursor_ahead'))
     if (isFinal) return this.#broadcast.publish(subscribers, [{ result: new Uint8Array(0), at: error }])
     this.#report(subscribers, WAITING)

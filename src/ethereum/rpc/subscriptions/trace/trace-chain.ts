@@ -124,6 +124,7 @@ async function tracesOf(
   }
 }
 
+/** Repeats a read while it fails with the error code for an exceeded limit, for up to `BLOCK_READ_TIMEOUT_MS`. */
 async function withRetry<T>(read: () => Promise<T>, { clock, signal }: TraceChainDeps): Promise<T> {
   const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
   for (;;) {
@@ -153,7 +154,6 @@ async function resultOf(
   const response = await request(call, signal)
 
   // A streamed response always has a result, because errors are never streamed.
-
   if ('next' in response) return (await readThrough(response, BEFORE, BEFORE.length)).rest
   const bytes = joinParts(response)
   if (String.fromCharCode(...bytes.subarray(0, BEFORE.length)) === BEFORE)

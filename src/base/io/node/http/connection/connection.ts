@@ -120,7 +120,10 @@ export class HttpConnection implements Http1Owner {
     if (this.#endedMs === undefined) this.#upgraded?.draining()
   }
 
-  /** Reports the connection's first admitted request, after which the listener no longer counts it as new. */
+  /**
+   * Reports that a request has been admitted. After the first, the listener no longer counts the connection
+   * as new.
+   */
   onAdmitted(): void {
     this.#onFirstRequest?.()
     this.#onFirstRequest = undefined
@@ -196,6 +199,7 @@ export class HttpConnection implements Http1Owner {
     this.#http1 = undefined
   }
 
+  /** Closes the sending side, and gives the caller a limited time to close its own. */
   #linger(): void {
     this.#deadline.forClose()
     this.socket.end()
@@ -212,6 +216,10 @@ export class HttpConnection implements Http1Owner {
     this.discard(bytes)
   }
 
+  /**
+   * Handles a change in the number of unread response bytes. While there are some, each change restarts the
+   * caller's time to read them. Once there are none, a connection that has ended begins its lingering close.
+   */
   #onUnread(changeBytes: number): void {
     this.host.onUnread(changeBytes)
     if (this.socket.destroyed) return

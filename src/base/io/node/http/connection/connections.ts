@@ -35,9 +35,9 @@ export class Connections {
     this.#all.add(connection)
     if (this.#all.size <= this.#connectionsMax) return
 
-    // Evict the candidate that has been idle longest. If every candidate has a request in progress, evict one
-    // only if the new connection's caller has at least two connections fewer than their caller. Otherwise
-    // reject the new connection.
+    // Evict the candidate that has been idle longest. If every candidate has a request in progress
+    // (`idleSinceMs` is infinite), evict one only if the new connection's caller has at least two connections
+    // fewer than their caller. Otherwise reject the new connection.
     const idlest = this.#candidates().reduce((a, b) => (b.idleSinceMs < a.idleSinceMs ? b : a))
     const mayEvictIdlest = Number.isFinite(idlest.idleSinceMs) || own.size + 1 < this.#most
     const victim = mayEvictIdlest ? idlest : connection

@@ -172,6 +172,7 @@ export class Http1Connection implements Channel {
     current?.exchange.close()
   }
 
+  /** Resumes parsing after the exchange has waited at the gate. */
   onWaited(): void {
     this.#advance()
   }
@@ -457,6 +458,8 @@ export class Http1Connection implements Channel {
     current.callbacks?.sent?.()
     current.exchange.close()
 
+    // Go on only if the connection still carries HTTP/1.1, Node has not ended it, and the listener is not
+    // closing idle connections for a shutdown (`endsIdle`).
     if (this.#isDiscarding) return this.#owner.end()
     if (current.upgrade !== undefined) return this.#owner.handOver(current.upgrade, this.#unparsed)
     if (this.#parser?.writableEnded || this.#owner.host.endsIdle) return this.#owner.end()

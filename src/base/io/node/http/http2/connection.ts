@@ -36,8 +36,12 @@ export class Http2Connection implements SocketOwner, StreamOwner {
   readonly #duplex: Duplex
   readonly #session: ServerHttp2Session
   readonly #streams = new Set<Http2Stream>()
-  /** The deadline that applies while there are no streams. */
+  /**
+   * The deadline that applies while there are no streams: for the first request's headers, or for the next
+   * request.
+   */
   readonly #deadline: Deadline
+  /** Called when admission control has accepted a request, or has let it wait. */
   readonly onAdmitted: () => void
   /** The callback of a write that waits for the socket to become writable. */
   #onWritten: (() => void) | undefined

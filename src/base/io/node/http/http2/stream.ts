@@ -18,7 +18,9 @@ import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
 const PIECE_BYTES = 64 * 1024
 
 export interface StreamOwner extends ExchangeOwner {
+  /** Reports a change of the stream's `heldBytes`. */
   onHeld(changeBytes: number): void
+  /** Reports a change of the stream's `unreadBytes`. */
   onUnread(changeBytes: number): void
   onEnded(stream: Http2Stream): void
 }
@@ -58,6 +60,7 @@ export class Http2Stream implements Channel {
     this.#update()
   }
 
+  /** Enforces the deadlines for receiving the request and for reading the response. It is called periodically. */
   sweep(): void {
     this.exchange.sweep()
     this.#update() // a paused stream may have buffered more on its own
@@ -90,6 +93,10 @@ export class Http2Stream implements Channel {
     this.#writePieces(Buffer.concat(coalesceParts(parts)), done)
   }
 
+  /**
+   * Writes the last parts of the response, and ends the stream. Calls `taken` once the parts may be reused, and
+   * `sent` once they have been written.
+   */
   end(parts: ByteParts, { taken, sent }: Pick<HttpResponse, 'taken' | 'sent'> = {}): void {
     const finish = (): void => {
       this.#deadline.forClient()
@@ -146,6 +153,7 @@ export class Http2Stream implements Channel {
     if (change !== 0) this.#owner.onHeld(change)
   }
 
+  /** Writes `bytes` one piece after another. Each piece restarts the deadline for the caller to read it. */
   #writePieces(bytes: Buffer, done: () => void): void {
     this.#deadline.forClient()
     if (this.#isOpen) this.#setUnread(bytes.length)
