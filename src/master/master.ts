@@ -21,8 +21,8 @@
  *
  * While joining, the master reads the feed to its end, and writes the first record if the feed is empty. If that
  * takes long, it serves gateways from its *checkpoint*, the saved copy of what its previous run has read. A failed
- * pipeline closes at once. The stage then changes only if the master knows its cluster, from the feed or from the
- * checkpoint. Otherwise the master exits.
+ * pipeline closes at once. The stage then changes only if `mayOutlive` allows that, and if the master knows its
+ * cluster, from the feed or from the checkpoint. Otherwise the master exits.
  *
  * The following state exists in every stage. It changes only through the methods of its owner.
  *
@@ -45,7 +45,8 @@
  *   `health`        when the last feed record arrived       the feed's reader, and its own checks
  *   `maintenance`   this master's lease, which is the       operators, `controlFlushes`, the feed's reader and its own
  *                   permission for its node to stall        timeout; it has the feed from `joined` until a failure
- *   `statusSource`  the view of the feed that gateways get  `joinFromCheckpoint`, then this file at `joined`;
+ *   `statusSource`  the view of the feed that gateways get  `joinFromCheckpoint` sets a frozen copy of the checkpoint;
+ *                                                           at `joined`, this file replaces it with `feed.readBack`;
  *                                                           `pollClient` updates the view's finality
  *
  * The stages add this state:
@@ -56,14 +57,15 @@
  *                                                           what they see
  *   `node.settings`       the node's limits and dialect,    its probes; `followHeads` reports each new head, and the
  *                         and the fees that it suggests     forwarder each transaction that the node rejects
- *   `node.chain.store`    the local store, if there is one  its own threads, from `joined` on; the provers report to it
- *                                                           when it cannot prove a block
+ *   `node.chain.store`    the local store, if there is one  its supervising task from `joined` on, whose threads write
+ *                                                           the data; provers report when it cannot prove a block
  *   `reader.readBack`     the feed's heads and its masters  the feed's records, after `joinCluster` has restored it
  *                                                           from the checkpoint
  *                         the numbering of its own records  `joinCluster` and the publisher
  *   `feed.publisher`      the records to append             the walker, the healing of gaps, the heartbeats,
  *                                                           `maintenance`, and `pollClient` with the safe and finalized
- *                                                           blocks; `crossGaps` skips a gap, and drops queued frames
+ *                                                           blocks while `following`; `crossGaps` skips a gap, and drops
+ *                                                           queued frames
  *   `feed.rules`          the forks, and which are trusted  the chain, the prover and `watchForks`; it also merges what
  *                                                           other masters report on the feed
  *   the walker            the proven head                   itself; `crossGaps` resets it
@@ -71,7 +73,8 @@
  *                         is the proven head between two    provers advance it; the walker moves it back at a reorg, and
  *                         blocks                            forward over blocks that another master has published
  *
- * Two of these have a second name. `reader` is a local variable of `#runPipeline`, and its `readBack` becomes
+ * The executor's thread exists from the start, and test proofs run on it without moving its block.
+ * Two of the owners have a second name. `reader` is a local variable of `#runPipeline`, and its `readBack` becomes
  * `feed.readBack`. `feed.rules` is `node.chain.rules()`, which exists once `joinCluster` has opened the chain.
  *
  * One block: `follow-heads.ts` takes the node's new head, `chain-walker.ts` fetches its branch,

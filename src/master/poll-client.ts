@@ -31,8 +31,8 @@ export interface PollParts {
   readonly statusSource: Pick<StatusTracker, 'changed' | 'finality'>
   readonly safeReports: SafeReports
   /**
-   * Returns the master's current stage, such as `following` the node or `forwardingOnly`. Polls run in every
-   * stage: before the master has joined the feed, and after it has stopped proving blocks.
+   * Returns the master's current stage, such as `following` the node or `forwardingOnly`. Polls run from
+   * `joining` on: also before the master has joined the feed, and after it has stopped proving blocks.
    */
   readonly stage: () => Stage
 }

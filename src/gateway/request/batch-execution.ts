@@ -377,7 +377,8 @@ export class BatchExecution {
 
     this.#forwards.set(call, originOfForward('unknown_transaction', response))
 
-    // Keep a receipt from a block after `head`. One from a block that was searched comes from another branch.
+    // Return the node's receipt if its block is after `head`, and otherwise null. A replica has not found the
+    // transaction up to `head`, so a receipt from those blocks means that the node is on another branch.
     const searched = { head, chainFrom: 0, preconfirmations: true }
     return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
   }

@@ -68,7 +68,7 @@ export interface MasterLinkDeps {
 }
 
 /**
- * Spawns a task in `scope` that listens for gateways once the master has joined its feed. Returns a function that stops
+ * Spawns a task in `scope` that listens for gateways once the master knows its cluster. Returns a function that stops
  * taking calls, and waits a few seconds for those in flight.
  */
 export function startMasterLink(

@@ -38,9 +38,9 @@ import type { StatusListener } from '#cluster/link/server-deps.ts'
 const OFF_FEED = ['feed/unreachable', 'feed/silent', 'master/pipeline-failed'] as const
 
 export interface MasterStatusSource {
-  /** Resolves once this master has joined its feed. */
+  /** Resolves once this master knows its cluster, from the feed or from its checkpoint. */
   readonly joined: Promise<StoreIdentity>
-  /** Returns the current status, or undefined until the master has joined its feed. */
+  /** Returns the current status, or undefined until the master knows its cluster. */
   now(): TrackedStatus | undefined
   /** Subscribes to status changes and returns a function that unsubscribes. */
   onChange(changed: StatusListener): () => void
@@ -107,7 +107,7 @@ export interface StatusTracker extends MasterStatusSource {
   join(identity: StoreIdentity, view: FeedView, position?: number): void
   /** Returns the finality of the current view, or undefined if there is none. */
   finality(): SharedFinality | undefined
-  /** Returns the ids of the masters on the feed, or undefined until this one has joined. */
+  /** Returns the ids of the masters on the feed, or undefined until this one knows its cluster. */
   masters(): readonly string[] | undefined
   readonly changed: StatusListener
 }

@@ -111,7 +111,12 @@ export class AntiEntropy {
       this.#sendDelta(peer, membership.table.missingFrom(delta.wanted, 'named', clock.nowMs()), [])
   }
 
-  /** Returns all entries and settings for a peer's full sync. @throws Fault member/busy */
+  /**
+   * Returns what a peer's full sync needs: all entries of the table, and each cluster-wide gossip setting that
+   * has been changed from its default.
+   *
+   * @throws Fault member/busy
+   */
   serveFullSync(peer: string): Result<'fullSync'> {
     const { membership, admission, clock } = this.#deps
     admission.admit('fullSync', 'sync', peer)

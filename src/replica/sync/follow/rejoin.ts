@@ -204,8 +204,9 @@ class Replay {
   }
 
   /**
-   * Resets the store to the feed's new start block `base`, which discards its state, as after any gap. It
-   * does so only if no frames connect that block with the store's chain. Returns whether it has done so.
+   * Resets the store to the feed's new start block `base`, and discards its state. A feed gets a new start block
+   * when its masters skip a gap that they cannot heal. The store is reset only if no frames connect that block
+   * with its chain. Returns whether it has been reset.
    */
   #resetTo(
     { base, baseHeader, startBlock }: Pick<Generation, 'base' | 'baseHeader' | 'startBlock'>,
