@@ -3,12 +3,12 @@
  * the end of the previous segment.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempDisposableSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
-import { faultCode } from '#base/lib/fault.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
 import { checksum } from '#base/io/node/checksum/crc32c.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createDisk } from '#base/io/node/disk/disk.ts'
@@ -252,4 +252,46 @@ test('verify and open find a damaged header, a lost record and a lost file in ea
     await log.verify(async () => {})
     await log.close()
   })
+})
+
+test('a segment that is finished after a failed write keeps none of its bytes', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-segments-'))
+  const real = createDisk(dir.path)
+  let isFull = false
+  const disk: Disk = {
+    ...real,
+    async open(name) {
+      const file = await real.open(name)
+      return {
+        ...file,
+        async write(offset, parts) {
+          await file.write(offset, isFull ? [new Uint8Array(10).fill(1)] : parts)
+          if (isFull) throw new Fault('disk/full', 'the disk is full')
+        },
+      }
+    },
+  }
+  const options = { segmentBytesMin: 200, segmentBytesMax: 1_000_000 }
+  const deps = { disk, random: createRandom(), checksum, clock: createClock(), log: silent }
+  const records = [new Uint8Array(400)]
+
+  // Grow the log until its active segment is above the least size, but has capacity for more.
+  const log = await openSegmentedLog(options, deps)
+  while (log.bounds().next < 100 || log.segments().at(-1)?.first !== log.bounds().next - 1)
+    await log.append(records)
+
+  isFull = true
+  await assert.rejects(log.append(records), { code: 'disk/full' })
+  isFull = false
+
+  // Segments grow with the log, so after a trim the next append finishes the active one.
+  await log.trim(log.bounds().next)
+  await log.append(records)
+  const bounds = log.bounds()
+  assert.equal(log.segments().length, 2)
+  await log.close()
+
+  const reopened = await openSegmentedLog(options, deps)
+  assert.deepEqual(reopened.bounds(), bounds)
+  await reopened.close()
 })

@@ -536,6 +536,13 @@ class Log implements SegmentedLog {
     const isEmpty = last.next === last.first
     if (hasCapacity || isEmpty) return last
 
+    // Remove what a failed write has left, and sync that before the next segment exists. A finished segment that
+    // is longer than its successor says would count as damaged when the log is opened.
+    if (this.#dirty) {
+      await last.file?.truncate(last.end)
+      await last.file?.sync().catch((error: unknown) => this.#break(last, error))
+    }
+
     const head = {
       first: next(this.#segments),
       identity: this.#identity,
