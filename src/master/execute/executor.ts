@@ -29,7 +29,7 @@ import {
   createConfigParser,
 } from './shared.ts'
 import type { ExecutorMethods, DecodedInput, ExecutionInput, StoreObstacle } from './messages.ts'
-import { LocalProver } from './local-prover.ts'
+import { type BlockChanges, LocalProver } from './local-prover.ts'
 import type { SendersRequest } from './shared-senders.ts'
 import { RecentChain } from './recent-chain.ts'
 
@@ -52,6 +52,9 @@ interface OpenStore {
 const NO_STORE = { reason: 'this master has none running (docs/operations/full-state.md#local-proving)' }
 const STORE_CLOSED = { obstacle: 'unproven', reason: 'the store is not open' } as const
 
+/** The walker publishes a head at least this often, so no more proven blocks than these can lack one. */
+const UNPUBLISHED_BLOCKS_MAX = 32
+
 const WRONG_FLAT_STATE =
   'local store has a wrong or missing value; proved the block on its trie, which is slower. If this recurs, stop the master and delete local-store'
 
@@ -66,6 +69,11 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
   let opened: { readonly config: ChainConfig; readonly chain: RecentChain } | undefined
   /** The prover on the local store, while that store is open. */
   let local: (Omit<OpenStore, 'store'> & { readonly prover: LocalProver }) | undefined
+  /**
+   * The last proven blocks, for a store that opens in the middle of a branch. The store applies a block only once a
+   * head above it is published, which the master cannot do while it waits for the store to prove the next block.
+   */
+  const lastProven: BlockChanges[] = []
 
   const current = (): { readonly config: ChainConfig; readonly chain: RecentChain } => {
     assert(opened !== undefined, 'the executor is opened before any other request')
@@ -89,6 +97,10 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
   const extend = (verified: Frame) => {
     const frame = toEncodedFrame(verified, compress)
     current().chain.add(frame.block)
+
+    lastProven.push({ block: { header: verified.block.header }, delta: verified.delta })
+    if (lastProven.length > UNPUBLISHED_BLOCKS_MAX) lastProven.shift()
+
     metrics.blocksProven.add(1, { source: verified.source })
     metrics.head.set(frame.block.number)
     return { frame }
@@ -181,6 +193,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
         assert(deps.openStore !== undefined, 'a master with a local store can open it')
         const { store, ...rest } = deps.openStore()
         local = { prover: new LocalProver(store, compress), ...rest }
+        for (const changes of lastProven) local.prover.remember(changes)
       }
       return local.prover.check(current().chain.head)
     },

@@ -62,10 +62,14 @@ const LAYER_CHANGES_MAX = 150_000
  */
 const RECREATED_SLOTS_MAX = 1_000_000
 
-/** The changes of a block of the master's chain that is not canonical in the store. */
-interface Layer {
+/** The parts of a frame that are needed to prove its block's child. */
+export interface BlockChanges {
   readonly block: { readonly header: Header }
   readonly delta: Delta
+}
+
+/** The changes of a block of the master's chain that is not canonical in the store. */
+interface Layer extends BlockChanges {
   /** The trie rows that the block changes. If it was not proven here, they are computed on first use. */
   rows?: StagedTries
 }
@@ -188,7 +192,7 @@ export class LocalProver {
   }
 
   /** Remembers a block that was verified in another way, so that its child can be proven before the store has it. */
-  remember({ block: { header }, delta }: Frame): void {
+  remember({ block: { header }, delta }: BlockChanges): void {
     this.#keep({ block: { header }, delta })
   }
 
