@@ -52,13 +52,18 @@
  * The stages add this state:
  *
  *   owner                 holds                             changed by
- *   `clientSync`          whether the node is syncing       its own task, and `joinCluster` before it begins a feed
+ *   `clientSync`          the condition of a syncing node   its own task, and `joinCluster` before it begins a feed
  *   `node.chain.profile`  what the node supports            its probes; the chain, the walker and the prover report
  *                                                           what they see
  *   `node.settings`       the node's limits and dialect,    its probes; `followHeads` reports each new head, and the
  *                         and the fees that it suggests     forwarder each transaction that the node rejects
+ *   `node.prover`         each way of proving's backoff     each proof; the walker and the crossing of a gap report
+ *                                                           blocks that they skip
  *   `node.chain.store`    the local store, if there is one  its supervising task from `joined` on, whose threads write
  *                                                           the data; provers report when it cannot prove a block
+ *   `checkpoint`          the id of the feed to join        the saved checkpoint or the opened feed, whichever is first;
+ *                                                           if they differ, it deletes the checkpoint's file
+ *   `feed.link`           the connection to the feed        `joinCluster` appends while joining, and then the publisher
  *   `reader.readBack`     the feed's heads and its masters  the feed's records, after `joinCluster` has restored it
  *                                                           from the checkpoint
  *                         the numbering of its own records  `joinCluster` and the publisher
@@ -67,7 +72,7 @@
  *                                                           blocks while `following`; `crossGaps` skips a gap, and drops
  *                                                           queued frames
  *   `feed.rules`          the forks, and which are trusted  the chain, the prover and `watchForks`; it also merges what
- *                                                           other masters report on the feed
+ *                                                           other masters report on the feed, whenever it is queried
  *   the walker            the proven head                   itself; `crossGaps` resets it
  *   the executor          its last executed block, which    `joinCluster` and `crossGaps` open it at the feed's head; the
  *                         is the proven head between two    provers advance it; the walker moves it back at a reorg, and

@@ -37,7 +37,7 @@ export interface JoinedFeed {
   readonly readBack: ReadBack
   readonly identity: StoreIdentity
   readonly publisher: Publisher
-  /** The block of the feed from which this master goes on to prove its node's blocks. */
+  /** The block of the feed at which this master has joined. It is the walker's first head, and never changes. */
   readonly localHead: BlockRef
   readonly rules: RulesTracker
 }

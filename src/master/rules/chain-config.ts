@@ -76,6 +76,10 @@ export type BlockRules =
     }
   | { readonly kind: 'none'; readonly reason: string }
 
+/**
+ * The chain's rules, and which of them are trusted. `rulesFor`, `untrusted` and `record` are not pure: they first take
+ * in what has been learned since the last call, and the first two may then notify the listeners.
+ */
 export interface RulesTracker {
   now(): ClientRules
   /**
