@@ -24,6 +24,7 @@ import { ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import type { MasterMetrics } from './metrics.ts'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from './limits.ts'
+import { HEAD_EVENT_EVERY_BLOCKS } from './limits.ts'
 
 /** When the master is more than this many blocks behind, it looks up hashes by number. */
 const FAR_BEHIND_BLOCKS = 256
@@ -41,8 +42,6 @@ const PREFETCH_BLOCKS_MAX = 8
  * published from the feed, without executing them. It does the same at a gap.
  */
 const FROM_FEED_BLOCKS = 32
-/** A head event is published at least this often while a long branch is executed. */
-const HEAD_EVENT_EVERY_BLOCKS = 32
 /**
  * A head event is also published once the blocks since the last one make a replica write this many rows to
  * its store: 30,000 / 4 = 7,500, or about two mainnet blocks. A replica does not serve while it applies a

@@ -135,3 +135,6 @@ export const ADMIN_BODY_BYTES_MAX = 64 * 1024
 export const FOLLOW_FAILURE_TIMEOUT_MS = 15_000
 /** Timeout of one eth_createAccessList call, which never returns for some transactions. */
 export const ACCESS_LIST_TIMEOUT_MS = 300
+
+/** A head event is published at least this often while a long branch is executed. */
+export const HEAD_EVENT_EVERY_BLOCKS = 32

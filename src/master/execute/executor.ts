@@ -29,6 +29,7 @@ import {
   createConfigParser,
 } from './shared.ts'
 import type { ExecutorMethods, DecodedInput, ExecutionInput, StoreObstacle } from './messages.ts'
+import { HEAD_EVENT_EVERY_BLOCKS } from '#master/limits.ts'
 import { type BlockChanges, LocalProver } from './local-prover.ts'
 import type { SendersRequest } from './shared-senders.ts'
 import { RecentChain } from './recent-chain.ts'
@@ -51,9 +52,6 @@ interface OpenStore {
 
 const NO_STORE = { reason: 'this master has none running (docs/operations/full-state.md#local-proving)' }
 const STORE_CLOSED = { obstacle: 'unproven', reason: 'the store is not open' } as const
-
-/** The walker publishes a head at least this often, so no more proven blocks than these can lack one. */
-const UNPUBLISHED_BLOCKS_MAX = 32
 
 const WRONG_FLAT_STATE =
   'local store has a wrong or missing value; proved the block on its trie, which is slower. If this recurs, stop the master and delete local-store'
@@ -99,7 +97,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
     current().chain.add(frame.block)
 
     lastProven.push({ block: { header: verified.block.header }, delta: verified.delta })
-    if (lastProven.length > UNPUBLISHED_BLOCKS_MAX) lastProven.shift()
+    if (lastProven.length > HEAD_EVENT_EVERY_BLOCKS) lastProven.shift()
 
     metrics.blocksProven.add(1, { source: verified.source })
     metrics.head.set(frame.block.number)
