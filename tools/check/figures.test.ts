@@ -24,7 +24,7 @@ test('commitViolations requires a commit', () => {
 })
 
 test('commitViolations rejects any other hash', () => {
-  for (const other of ['commit bb6ea05d', 'commit 01488447', 'up to 57fb730c', '`57fb730`'])
+  for (const other of ['commit bb6ea05d', 'commit 01488447', 'up to 57fb730c', '`57fb730`', 'drover@57fb730'])
     assert.match(commitViolations(`At commit 6255e976, and ${other}.`).join(), /at one commit/, other)
 })
 

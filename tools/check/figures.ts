@@ -28,10 +28,10 @@ const BUDGETS: readonly Budget[] = [
 
 const COMMIT = /(?<=\b[Cc]ommits?\s+`?)[0-9a-f]{7,40}\b/g
 /**
- * Without "commit" before it, only a mix of digits and letters tells a hash from a number or a word. Another project's
- * commit is written as `PROJECT@HASH`, and does not count.
+ * Without "commit" before it, only a mix of digits and letters tells a hash from a number or a word. The measured
+ * reth's commit is written as `reth@HASH`, and does not count.
  */
-const HASH = /(?<!\w@)\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g
+const HASH = /(?<!reth@)\b(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,40}\b/g
 
 /** Checks the pages of this checkout, and returns a message for each violation. */
 export function checkFigures(): readonly string[] {
