@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import type { ChildProcess } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { waitFor } from '#test/support/wait.ts'
@@ -62,15 +63,22 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
   },
 
   async roll({ callers }) {
-    const uids = async () => (await sh('kubectl get pods -o jsonpath={..metadata.uid}')).split(' ')
-    const before = await uids()
     const { resumed } = callers.counts
-    await upgrade('config.logFormat=json,config.gateway.port=9545')
-    assert.ok(
-      (await uids()).every((uid) => !before.includes(uid)),
-      'every pod is replaced',
-    )
+    await assertReplacesEveryPod(() => upgrade('config.logFormat=json,config.gateway.port=9545'))
     assert.ok(callers.counts.resumed > resumed, 'the subscription has resumed')
+  },
+
+  async secret() {
+    const old = await sh('kubectl get secret drover -o jsonpath={.data.secret} | base64 -d')
+    const next = randomBytes(32).toString('hex')
+    for (const lines of [[old, next], [next, old], [next]]) {
+      writeFileSync('secret', `${lines.join('\n')}\n`)
+      await assertReplacesEveryPod(() => sh(commandOf(GUIDE, 'apply a round')))
+      await healthy()
+    }
+
+    await doctorWith(next)
+    await assert.rejects(doctorWith(old), /give every machine the same secret/)
   },
 
   async s3(trial) {
@@ -153,6 +161,24 @@ async function install({ key }: Chain): Promise<void> {
   await healthy()
   for (const pod of ['drover-gateway-1', 'drover-replica-1 -c replica', ...(await podsOf('on-demand'))])
     await sh(`kubectl exec ${pod} -- drover doctor`)
+}
+
+/** Makes a change, waits for its rollout, and checks that no pod from before it remains. */
+async function assertReplacesEveryPod(change: () => Promise<unknown>): Promise<void> {
+  const uids = async () => (await sh('kubectl get pods -o jsonpath={..metadata.uid}')).split(' ')
+  const before = await uids()
+
+  await change()
+  await settle()
+
+  const remaining = (await uids()).filter((uid) => before.includes(uid))
+  assert.deepEqual(remaining, [], 'every pod is replaced')
+}
+
+/** Runs `drover doctor` in a pod, so that it greets the other members with this secret. @throws if they refuse it */
+async function doctorWith(secret: string): Promise<void> {
+  const script = `umask 077; echo ${secret} >/tmp/secret; DROVER_SECRET_FILE=/tmp/secret drover doctor`
+  await sh(`kubectl exec drover-gateway-0 -- sh -c '${script}'`)
 }
 
 /** Sets the number of on-demand replicas as an autoscaler would, and waits until each of them serves calls. */
