@@ -49,26 +49,44 @@ export function drawLines(
   ].join('\n')
 }
 
-/** Draws a horizontal bar for each ratio, and a line at 1. */
-export function drawRatios(
-  bars: readonly { readonly name: string; readonly ratio: number }[],
-  title: string,
-): string {
-  const left = 200
-  const top = 32
-  const step = 24
-  const bottom = top + step * bars.length
-  const x = axis([1, ...bars.map(({ ratio }) => ratio)], left, AREA.right - 24)
+/** Draws a group of horizontal bars for each of `groups`, with a bar for each of up to three series. */
+export function drawBars(groups: readonly string[], series: readonly Line[], title: string): string {
+  const left = 216
+  const top = 36
+  const barHeight = 14
+  const groupHeight = barHeight * (series.length + 1)
+  const height = top + groupHeight * groups.length
+  const x = axis(
+    series.flatMap(({ ys }) => ys),
+    left,
+    AREA.right - 24,
+  )
+
+  const labels = groups.map((name, group) => {
+    const middle = top + groupHeight * group + (barHeight * series.length) / 2
+    return `<text x="${left - 8}" y="${middle + 4}" text-anchor="end">${name}</text>`
+  })
+  const legend = series.map(
+    ({ name }, i) =>
+      `<text x="${left + i * LEGEND.step}" y="${LEGEND.y}" fill="${COLOURS[i]}">■ ${name}</text>`,
+  )
+  const bars = series.flatMap(({ ys }, i) =>
+    ys.flatMap((value, group) => {
+      const y = top + groupHeight * group + barHeight * i
+      return [
+        `<rect x="${left}" y="${y}" width="${x.at(value) - left}" height="${barHeight - 2}" fill="${COLOURS[i]}"/>`,
+        `<text x="${x.at(value) + 6}" y="${y + 10}" font-size="11">${value.toFixed(2)}</text>`,
+      ]
+    }),
+  )
+
   return [
-    `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" viewBox="0 0 ${WIDTH} ${bottom + 12}" font-family="sans-serif" font-size="13">`,
-    `<rect width="${WIDTH}" height="${bottom + 12}" fill="#fff"/>`,
-    `<text x="${left}" y="${LEGEND.y}">${title}</text>`,
-    `<path d="M${x.at(1)} ${top}V${bottom}" stroke="${COLOURS[0]}"/>`,
-    ...bars.flatMap(({ name, ratio }, i) => [
-      `<text x="${left - 8}" y="${top + step * i + 16}" text-anchor="end">${name}</text>`,
-      `<rect x="${left}" y="${top + step * i + 3}" width="${x.at(ratio) - left}" height="${step - 6}" fill="${COLOURS[1]}"/>`,
-      `<text x="${x.at(ratio) + 6}" y="${top + step * i + 16}">${ratio.toFixed(2)}</text>`,
-    ]),
+    `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" viewBox="0 0 ${WIDTH} ${height}" font-family="sans-serif" font-size="13">`,
+    `<rect width="${WIDTH}" height="${height}" fill="#fff"/>`,
+    `<text x="${left - 8}" y="${LEGEND.y}" text-anchor="end" font-weight="bold">${title}</text>`,
+    ...legend,
+    ...labels,
+    ...bars,
     '</svg>\n',
   ].join('\n')
 }

@@ -6,7 +6,7 @@
  *   --only NAME,…  `heads`, `latency`, `mix`, `idle` (with `mix`), or kinds of requests (workload/requests.ts)
  *                  `calls,realCalls` gives the figures `calls`, `calls_real` and `calls_uncached`
  *   --beside DIR   also measures the replica and gateway of another installed checkout, in the same turns
- *   --plot FILE    draws the ratios of a replica and its gateway to geth as SVG
+ *   --plot FILE    draws the CPU time of calls at geth, reth and Drover as SVG
  *   --keep DIR     works in this new directory, and leaves the data directories and logs there
  */
 import { writeFileSync } from 'node:fs'
@@ -15,11 +15,11 @@ import { gethVersionOf } from '#test/support/geth-version.ts'
 import { GETH, needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/lib/flags.ts'
 import type { Bench } from './bench.ts'
-import { drawRatios } from './charts.ts'
+import { drawBars } from './charts.ts'
 import { openBed } from './workload/bed.ts'
 import { Deployment } from './workload/deployment.ts'
 import { measureHeads } from './workload/heads.ts'
-import { hasMixCalls, isExecuting, LOADS } from './workload/requests.ts'
+import { hasMixCalls, isExecuting, LOADS, type Load } from './workload/requests.ts'
 import { createRunDir } from './workload/run-dir.ts'
 import { incompatibleFormats } from './workload/other-checkout.ts'
 import { AFTER_IDLE, bundleCheckout, measureServing, PAIRS, ROWS } from './workload/serving.ts'
@@ -28,6 +28,15 @@ const PARTS = ['heads', ...LOADS, 'idle', 'latency']
 const PLANS = {
   quick: { warmUpBlocks: 6, nodeCostBlocks: 1, delayBlocks: 3, recentBlocks: 16, scale: 0.5, seconds: 0.6 },
   full: { warmUpBlocks: 12, nodeCostBlocks: 4, delayBlocks: 10, recentBlocks: 32, scale: 2, seconds: 2 },
+}
+
+/** The loads that `--plot` draws, with their labels. */
+const PLOTTED: Partial<Record<Load, string>> = {
+  calls: "a provider's mix of calls",
+  realCalls: 'the same, as programs send it',
+  balanceOf: 'one balanceOf',
+  multicall100: 'Multicall3 of 100 balanceOf',
+  quoteLarge: 'a large Uniswap V3 quote',
 }
 
 /** The share of the mix's calls that must end on the fast path. */
@@ -84,8 +93,7 @@ export const bench: Bench = {
 
     const ratioAt = (server: string, what: string) =>
       serving.find((row) => row.server === server && row.what === what)?.['ratio'] as number | undefined
-    const bars = loads.map((name) => ({ name, ratio: ratioAt(PAIRS.cached, name) as number }))
-    if (flags['plot'] !== undefined) writeFileSync(flags['plot'], drawRatios(bars, 'CPU time ÷ geth'))
+    if (flags['plot'] !== undefined) writeFileSync(flags['plot'], plotCalls(loads, ratioAt))
     const executing = loads.filter(isExecuting).map((load) => ratioAt('replica', load) as number)
     const memory = loads.filter(hasMixCalls).flatMap((load) => ratioAt(PAIRS.cached, ROWS.memory(load)) ?? [])
     const violations = loads
@@ -123,6 +131,24 @@ export const bench: Bench = {
       },
     }
   },
+}
+
+/** Draws the cost of those loads in `PLOTTED` that have run. It omits reth if the run had none. */
+function plotCalls(
+  loads: readonly Load[],
+  ratioAt: (server: string, load: Load) => number | undefined,
+): string {
+  const plotted = loads.filter((load) => load in PLOTTED)
+  const ratiosOf = (server: string) => plotted.flatMap((load) => ratioAt(server, load) ?? [])
+  const series = [
+    { name: 'geth', ys: plotted.map(() => 1) },
+    { name: 'reth', ys: ratiosOf('reth') },
+    { name: 'Drover', ys: ratiosOf(PAIRS.cached) },
+  ]
+
+  const labels = plotted.map((load) => PLOTTED[load] as string)
+  const measured = series.filter(({ ys }) => ys.length > 0)
+  return drawBars(labels, measured, 'CPU time ÷ geth')
 }
 
 function rounded(ratio: number | undefined): number | undefined {
