@@ -6,6 +6,7 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { compareBytes } from '#base/lib/bytes.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { silent } from '#base/io/logger.ts'
 import { reading } from '#base/io/storage/key-value.ts'
 import { END_KEY, FIRST_KEY, isEnd, keyOf } from '#store/base-state/entries.ts'
@@ -17,7 +18,12 @@ import {
 } from '#store/base-state/staged-state.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import type { TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
-import { type DatabaseContent, fileOf, writeDatabase } from '#replica/state-sync/testing/reth-database.ts'
+import {
+  type DatabaseContent,
+  fileOf,
+  PAGE_BYTES,
+  writeDatabase,
+} from '#replica/state-sync/testing/reth-database.ts'
 import { Replica, World } from '#replica/state-sync/testing/world.ts'
 import { RethSource } from './reth-source.ts'
 import { stageState } from './stage-state.ts'
@@ -30,8 +36,11 @@ class Rig {
   readonly replica: Replica
   readonly status = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   readonly mismatches: string[] = []
-  readonly file = fileOf(() => this.#image)
+  readonly file = fileOf(() => this.outage?.() ?? this.#image)
   readonly deps
+  /** While it is set, it supplies the file's content, or throws. */
+  outage: (() => Uint8Array) | undefined
+  isElected = (): boolean => true
   #image: Uint8Array = new Uint8Array(0)
   #commitId = 0
 
@@ -61,7 +70,10 @@ class Rig {
       onMismatch: (reason) => this.mismatches.push(reason),
       log: silent,
     })
-    this.replica.preferred = () => [source.candidate(() => true) ?? []].flat()
+    this.replica.preferred = () => {
+      const candidate = source.candidate(() => this.isElected())
+      return candidate !== undefined && this.isElected() ? [candidate] : []
+    }
     this.replica.start()
   }
 
@@ -164,6 +176,33 @@ test('a database that stays behind is reported, leaves the election, and is used
   assert.deepEqual([replica.problem?.kind, status.rethProgress()], ['stalled', undefined])
   rig.persist()
   await world.untilSynced()
+})
+
+test('a copy that has lost the election in an outage of the database is resumed afterwards', async () => {
+  const outages: Record<string, (rig: Rig) => Uint8Array> = {
+    unreadable() {
+      throw new Fault('reth-db/not-readable', 'no such file')
+    },
+    empty: () => new Uint8Array(0),
+    truncated: ({ world }) => writeDatabase({ chain: world.chain }).subarray(0, 3 * PAGE_BYTES),
+    'in a staged sync': ({ world }) => writeDatabase({ chain: world.chain, executed: 999 }),
+  }
+  for (const [name, outage] of Object.entries(outages)) {
+    const rig = new Rig(1)
+    const { world, replica, status } = rig
+    rig.start()
+    while (rig.staged().readAt === undefined) await world.clock.advance(100)
+
+    // Another replica takes over as soon as this one reports no progress.
+    rig.isElected = () => status.rethProgress() !== undefined
+    rig.outage = () => outage(rig)
+    await world.clock.advance(200_000)
+    assert.equal(rig.isElected(), false, name)
+
+    rig.outage = undefined
+    await world.clock.advance(400_000)
+    assert.ok(replica.isWhole(), name)
+  }
 })
 
 test('a copy with a wrong root is never served, and is tried only twice', async () => {

@@ -41,6 +41,8 @@ const WAIT_INTERVAL_MS = 250
  * minutes.
  */
 const WAIT_MS_MAX = 180_000
+/** How long a replica with a partial copy stays out of the election after it has failed to read the database. */
+const REJOIN_MS = 300_000
 /** Complete copies with a wrong root before the source gives up. Each may take hours. */
 const COPIES_MAX = 2
 /**
@@ -76,8 +78,8 @@ export class RethSource {
 
   #found: FoundDatabase | undefined
   #searchedMs = Number.NEGATIVE_INFINITY
-  /** True from a failure to read the database until the next successful step. */
-  #hasFailed = false
+  /** The time of the last failure to read the database, or undefined once a step has succeeded. */
+  #failedMs: number | undefined
   /** Since when staging has been waiting for reth or the feed, or undefined if it is making progress. */
   #waitingSinceMs: number | undefined
   #wrongCopies = 0
@@ -100,6 +102,7 @@ export class RethSource {
    */
   candidate(isWanted: () => boolean): RethCandidate | undefined {
     const found = this.#search()
+    this.#expireFailure()
     this.#report()
     if (found === undefined) return undefined
 
@@ -186,7 +189,7 @@ export class RethSource {
         await clock.sleep((WAIT_INTERVAL_MS * this.#dutyCyclePercent) / 100, run.signal)
       } else {
         this.#waitingSinceMs = undefined
-        this.#hasFailed = false
+        this.#failedMs = undefined
       }
 
       run.preparing()
@@ -243,9 +246,20 @@ export class RethSource {
     try {
       return await read()
     } catch (error) {
-      if (error instanceof Fault && error.code.startsWith('reth-db/')) this.#hasFailed = true
+      if (error instanceof Fault && error.code.startsWith('reth-db/'))
+        this.#failedMs = this.#deps.clock.nowMs()
       throw error
     }
+  }
+
+  /**
+   * Forgets an old failure if there is a partial copy, so that this replica can be elected again. It takes no
+   * step while another one is elected, so a restart of reth could otherwise cost days of copying.
+   */
+  #expireFailure(): void {
+    const { copy, clock } = this.#deps
+    if (this.#failedMs === undefined || clock.nowMs() - this.#failedMs < REJOIN_MS) return
+    if (reading(copy, readStagedMarker).readAt !== undefined) this.#failedMs = undefined
   }
 
   /** Discards a copy with the wrong state root. Returns the Fault that makes the syncer try again. */
@@ -259,7 +273,7 @@ export class RethSource {
 
   #isUsable(): boolean {
     const isReadable = this.#found !== undefined && this.#found.fault === undefined
-    return isReadable && !this.#hasFailed && this.#wrongCopies < COPIES_MAX
+    return isReadable && this.#failedMs === undefined && this.#wrongCopies < COPIES_MAX
   }
 
   /** Returns the database, or undefined if there is none or none is needed. Searches again while it does not work. */
