@@ -1,5 +1,5 @@
 /** Finds and opens the database files of reth on this machine. It never locks, maps or writes them. */
-import { closeSync, constants, existsSync, fstatSync, openSync, readdirSync, readSync } from 'node:fs'
+import { closeSync, constants, existsSync, openSync, readdirSync, readSync, statSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { createUncachedReader } from '#base/io/node/disk/read-uncached.ts'
@@ -11,6 +11,8 @@ import type { RethFiles } from '#replica/state-sync/reth/find-database.ts'
 const IN_DATADIR = 'db/mdbx.dat'
 /** Matches a line of /proc/PID/maps that maps reth's database, and captures the file's path. */
 const MAPPED_FILE = /^[^/\n]*(\/.*\/db\/mdbx\.dat)$/m
+/** The flag with which Linux resolves a path to a descriptor without opening the file. Node does not export it. */
+const O_PATH = 0o10_000_000
 
 /**
  * Creates the access to reth's database files. It lists the file in `--reth-datadir` or, without that option,
@@ -31,7 +33,7 @@ export function createRethFiles({
       const processes = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
       return [...new Set(processes.flatMap(databasesOf))]
     },
-    open: (path) => openDatabase(path, readUncached),
+    open: (path) => withReadFault(() => withRegularFile(path, (file) => openDatabase(file, readUncached))),
   }
 }
 
@@ -40,10 +42,12 @@ function openDatabase(
   path: string,
   readUncached: ReturnType<typeof createUncachedReader>,
 ): ReturnType<RethFiles['open']> {
-  const cached = withReadFault(() => openFile(path, 0))
+  // Use `O_NONBLOCK`, so that another process's lease on the file cannot block the thread.
+  const flags = constants.O_RDONLY | constants.O_NONBLOCK
+  const cached = openSync(path, flags)
   let direct: number | undefined
   try {
-    direct = openFile(path, constants.O_DIRECT)
+    direct = openSync(path, flags | constants.O_DIRECT)
   } catch {
     // The file system has no direct I/O, so reads go through the page cache.
   }
@@ -91,14 +95,20 @@ function databasesOf(pid: string): string[] {
 }
 
 /**
- * Opens a regular file read-only. It uses `O_NONBLOCK`, so that a named pipe at this path cannot block the
- * thread.
+ * Checks that `path` leads to a regular file, and calls `open` with a path to that same file, even if a link
+ * changes meanwhile. The check must come first, because any local user can make a process name a path, and
+ * merely opening a device, such as a watchdog, has effects.
  */
-function openFile(path: string, flags: number): number {
-  const file = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK | flags)
-  if (fstatSync(file).isFile()) return file
-  closeSync(file)
-  throw new Error(`${path} is not a regular file`)
+function withRegularFile<T>(path: string, open: (path: string) => T): T {
+  const handle = existsSync('/proc/self/fd') ? openSync(path, O_PATH) : undefined
+  try {
+    // Use the path itself if there is no /proc, because only the operator can have named it then.
+    const resolved = handle === undefined ? path : `/proc/self/fd/${handle}`
+    if (!statSync(resolved).isFile()) throw new Error(`${path} is not a regular file`)
+    return open(resolved)
+  } finally {
+    if (handle !== undefined) closeSync(handle)
+  }
 }
 
 /** Calls `access`, and converts any error into a fault that tells the operator how to grant access. */
