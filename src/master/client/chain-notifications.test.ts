@@ -17,11 +17,15 @@ function headerOf(number: number, branch = 0): Header {
 
 /** Builds a notification in which the account with the first block's number is deleted. */
 function notificationOf(kind: 'Commit' | 'Reorg', ...headers: Header[]): object {
+  return notificationWith({ info: null }, kind, headers)
+}
+
+function notificationWith(account: object, kind: 'Commit' | 'Reorg', headers: readonly Header[]): object {
   const blocks = headers.map(({ number, parentHash, stateRoot }) => {
     const header = { number: `0x${number.toString(16)}`, parentHash, stateRoot: toHex(stateRoot) }
     return [number, { block: { header: { header } } }]
   })
-  const state = { [toHex(bigintTo(BigInt(headers[0]?.number ?? 0), 20))]: { info: null } }
+  const state = { [toHex(bigintTo(BigInt(headers[0]?.number ?? 0), 20))]: account }
   return { [kind]: { new: { blocks: Object.fromEntries(blocks), execution_outcome: { bundle: { state } } } } }
 }
 
@@ -116,6 +120,36 @@ test('a node that is silent, or sends an unknown form, delays only one block', a
     assert.deepEqual([first.isFound, first.hasWaited], [false, true])
     assert.deepEqual(await ask(headerOf(12)), { isFound: false, ...AT_ONCE })
   }
+})
+
+test('a subscription is renewed after a minute without a usable notification, and kept otherwise', async () => {
+  const sent = [
+    { connections: 1, send: (header: Header) => notificationOf('Commit', header) },
+    { connections: 2, send: () => ({ Commit: { new: { blocks: { 11: 'unknown' } } } }) },
+    { connections: 2, send: () => undefined },
+  ]
+  for (const { connections, send } of sent) {
+    const { node, ask } = open()
+    for (let number = HEAD + 1; number <= HEAD + 30; number++) {
+      const notification = send(headerOf(number))
+      await ask(headerOf(number), () => notification && node.notify(notification))
+    }
+    assert.deepEqual([node.connections, node.isOpen], [connections, true])
+  }
+})
+
+test('new code counts against the limit of the cache', async () => {
+  const { node, ask } = open()
+  await ask(headerOf(HEAD))
+
+  // Send 100 blocks that each deploy 1 MB.
+  const code = { LegacyAnalyzed: { bytecode: `0x${'00'.repeat(1e6)}`, original_len: 1e6 } }
+  const account = { info: { nonce: 1, balance: '0x0', code_hash: toHex(word(1)), code }, storage: {} }
+  for (let number = HEAD + 1; number <= HEAD + 100; number++)
+    node.notify(notificationWith(account, 'Commit', [headerOf(number)]))
+
+  assert.equal((await ask(headerOf(HEAD + 1))).isFound, false)
+  assert.equal((await ask(headerOf(HEAD + 100))).isFound, true)
 })
 
 test('a lost connection ends the wait, and is opened again for a later block', async () => {

@@ -26,7 +26,7 @@ const HEAD_ID = 2
 
 /** How long a new block waits for its notification, which may arrive after its head. */
 const WAIT_MS = 2_000
-/** The connection closes after this time without a request for a block. */
+/** The connection closes after this time without a request for a block, or without a usable notification. */
 const IDLE_MS = 60_000
 /**
  * The pause before the next attempt to subscribe. A refusal is retried too, because the node may restart with
@@ -38,6 +38,8 @@ const RETRY_MS = { lost: 1_000, refused: 60_000 }
  * accounts and slots.
  */
 const KEPT_MAX = { blocks: 256, changes: 250_000 }
+/** New code counts as one change for each this many bytes, which is about the memory that a slot takes. */
+const CODE_BYTES_PER_CHANGE = 256
 
 /**
  * The fields by which a notification is matched to its block, since a notification lacks the block's hash.
@@ -57,7 +59,7 @@ export class ChainNotifications {
   readonly #blocks = new LRUCache<string, readonly OutcomeAccount[]>({
     max: KEPT_MAX.blocks,
     maxSize: KEPT_MAX.changes,
-    sizeCalculation: (accounts) => accounts.reduce((sum, { claim }) => sum + 1 + claim.slots.size, 1),
+    sizeCalculation: (accounts) => accounts.reduce((sum, { claim }) => sum + changesIn(claim), 1),
   })
 
   /** The latest attempt to subscribe. It resolves with the reason if it has failed. */
@@ -89,8 +91,13 @@ export class ChainNotifications {
     const { clock } = this.#deps
     if (this.#isClosed) return Promise.resolve('the master is stopping')
 
-    this.#idleTimer?.cancel()
-    this.#idleTimer = clock.after(IDLE_MS, () => this.#disconnect(0))
+    // Let the timer run out while the node is silent, so that a later request subscribes again. The node may
+    // have ended the subscription and left the connection open.
+    const isSilent = this.#connection !== undefined && this.#newest === Number.POSITIVE_INFINITY
+    if (!isSilent) {
+      this.#idleTimer?.cancel()
+      this.#idleTimer = clock.after(IDLE_MS, () => this.#disconnect(0))
+    }
 
     if (clock.nowMs() >= this.#retryAtMs || this.#subscribing === undefined) {
       this.#retryAtMs = Number.POSITIVE_INFINITY
@@ -105,7 +112,7 @@ export class ChainNotifications {
     const key = keyOf(header)
 
     // Wait for the block's notification. After a timeout, stop waiting for later blocks too until a
-    // notification arrives, so that a silent node delays only one block.
+    // notification arrives, so that a silent node delays only one block of each subscription.
     const timer = this.#deps.clock.after(WAIT_MS, () => this.#advance(Number.POSITIVE_INFINITY))
     while (header.number > this.#newest && !this.#blocks.has(key)) await this.#changed.promise
     timer.cancel()
@@ -205,6 +212,11 @@ export class ChainNotifications {
     this.#retryAtMs = this.#deps.clock.nowMs() + pauseMs
     this.#advance(Number.POSITIVE_INFINITY)
   }
+}
+
+/** Returns the size of a claim in the cache. */
+function changesIn({ slots, code }: OutcomeAccount['claim']): number {
+  return 1 + slots.size + Math.ceil((code?.length ?? 0) / CODE_BYTES_PER_CHANGE)
 }
 
 /** Decodes the header in the JSON of reth's `RecoveredBlock`. */
