@@ -50,10 +50,10 @@ async function fetchAccountInfo(client: ExecutionClient, address: Hex, at: objec
   const outcome = await client.request('eth_getAccountInfo', [address, at])
   if ('result' in outcome && outcome.result !== null) return outcome.result
 
-  const methods = ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode']
-  const [balance, nonce, code] = await Promise.all(
-    methods.map((method) => client.call(method, [address, at])),
-  )
+  // Send one call at a time, because `mapInBatches` counts each account as one place in the node's queue.
+  const balance = await client.call('eth_getBalance', [address, at])
+  const nonce = await client.call('eth_getTransactionCount', [address, at])
+  const code = await client.call('eth_getCode', [address, at])
   return { balance, nonce, code }
 }
 
