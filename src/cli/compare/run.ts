@@ -212,7 +212,7 @@ export async function runComparison(values: Values): Promise<Run> {
 
     if (invalid.count > 0)
       notes.push(
-        `Lines that are not JSON-RPC requests: ${invalid.count}, the first at line ${invalid.firstLine}.`,
+        `Lines that are too large or not JSON-RPC requests: ${invalid.count}, the first at line ${invalid.firstLine}.`,
       )
     if (path !== undefined && requests === requestsMax)
       notes.push(`The limit of --requests ${requestsMax} was reached.`)

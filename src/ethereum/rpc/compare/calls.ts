@@ -132,7 +132,7 @@ export function pinCall({ method, params }: Call, tags: Tags): Call {
 
   // Fill in a missing block only where it is optional, so that an invalid call stays invalid.
   const blocks = need.blocks.filter(({ param: { index, field }, value }) => {
-    const isWritten = JSON.stringify(params[index] ?? null).includes(`"${String(value)}"`)
+    const isWritten = JSON.stringify(params[index] ?? null).includes(JSON.stringify(value))
     const isLeftOut = field ? isPlainObject(params[index]) : index <= params.length && params[index] == null
     return value !== 'earliest' && (isWritten || isLeftOut)
   })
