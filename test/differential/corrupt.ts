@@ -3,7 +3,7 @@ import type { Prng } from '#base/lib/prng.ts'
 import { Fields, Raw } from './json-text.ts'
 
 /** One of these may be appended to an object. */
-export const STRAY_KEYS: readonly string[] = ['', 'x', '0x', 'blockHash', 'from', `0x${'0'.repeat(40)}`]
+const STRAY_KEYS: readonly string[] = ['', 'x', '0x', 'blockHash', 'from', `0x${'0'.repeat(40)}`]
 
 const JUNK: readonly unknown[] = [null, true, false, 0, 1, -1, 5, 1.5, new Raw('1e3'), new Raw('123456789012345678901234567890'), '', '0x', '0x0', '0x1', '0x00', '0x01', '0X1', '0xg', 'x', '1', 'latest', 'Latest', 'latest ', '\u00e9', '<>&', '"', {}, [], [[]], [null], { a: 1 }, '0xffffffffffffffff', '0x10000000000000000', `0x${'f'.repeat(64)}`, `0x1${'0'.repeat(64)}`, `0x${'0'.repeat(64)}`, `0x${'0'.repeat(40)}`, `0x${'zz'.repeat(20)}`, `0x${'zz'.repeat(32)}`] // biome-ignore format: one table
 

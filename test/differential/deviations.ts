@@ -4,9 +4,17 @@
  */
 import { KNOWN_DIFFERENCES, type RpcReply } from '#ethereum/rpc/dialect/known-differences.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
-import { STRAY_KEYS } from './corrupt.ts'
 import type { Request } from './requests.ts'
-import { Fields, jsonText, Raw } from './json-text.ts'
+import { Fields, jsonText } from './json-text.ts'
+import {
+  asksForStructLogs,
+  entriesOf,
+  field,
+  isUnboundedCall,
+  listOf,
+  paramsOf,
+  tracersOf,
+} from './unbounded-calls.ts'
 import { OVERRIDE_TOO_LARGE } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 
@@ -18,6 +26,8 @@ export interface ResponsePair {
   readonly by: 'replica' | 'gateway'
   /** Hashes of blocks that were reorged out. */
   readonly sides: readonly string[]
+  /** The number of the latest block, if that is known. */
+  readonly head?: number | undefined
   /** Whether a node produced the response, if that is known. */
   readonly isForwarded?: boolean
   /** Whether the chain had moved past the served head by the time of the comparison, if that is known. */
@@ -30,41 +40,44 @@ export type { RpcReply }
 /** Replaces geth's response if there was none. */
 export const NO_RESPONSE: RpcReply = { error: { message: 'no response within a minute' } }
 const TOO_LONG = /^(execution (aborted \()?timeout|request timed out|no response within a minute)/
+/** The methods that execute transactions, and so may take long. */
+const EXECUTES =
+  /^(trace_|debug_(trace|intermediateRoots|executionWitness|storageRangeAt)|eth_(call|estimateGas|createAccessList|fillTransaction|simulateV1))/
+const REPLICA_TRACER = /^(call|flatCall|prestate|4byte|erc7562|keccak256Preimage|parity|noop|mux)Tracer$/
+/** The contracts of EIP-7002 and EIP-7251. */
+const REQUEST_CONTRACT =
+  /^0x(00000961ef480eb55e80d19ad83579a64c007002|0000bbddc7ce488642fb579f8b00f3a590007251)$/i
+const DECODING_ERROR = /invalid argument \d|cannot unmarshal/
 
 const INVALID_ACCOUNT =
   /^invalid argument 0: .*( in state override for |BlockStateCalls(\.(nonce|code|balance|state|move)| of type override\.OverrideAccount)|has length \d+, want)/
 
 export const DEVIATIONS = {
   ...KNOWN_DIFFERENCES,
-  /**
-   * No replica can serve a trace of transactions that are not mined, a vmTrace or a long range, and the node cannot
-   * limit its output (P11). The same holds for a simulation of a form that the gate does not know.
-   */
-  'unbounded-call': ({ request, ours }) =>
-    (mayBeUnbounded(request) || refusesUnknownField(request, ours.error?.message)) &&
-    (ours.error?.message ?? '').includes('set --forward-methods unboundedCalls'),
+  /** No replica can serve the call, and the node cannot limit its work. */
+  'unbounded-call': ({ request, ours, head }) => isRefusal(ours) && isUnboundedCall(request, head),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
     by === 'replica' &&
     jsonText(request.params).includes('"pending"') &&
     /^pending (block|state) is not available$/.test(ours.error?.message ?? ''),
   /** A standalone replica has no transaction pool. A gateway forwards to a master's node. */
-  'client-only': ({ ours, by }) =>
+  'client-only': ({ request, ours, by }) =>
     by === 'replica' &&
-    ours.error?.message === 'this request needs a node: send it to a gateway that has --masters',
-  /** The chain's rule set delegates the method to a node, which a standalone replica does not have. */
-  'client-rules': ({ ours, by }) =>
-    by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only a node has'),
+    ours.error?.message === 'this request needs a node: send it to a gateway that has --masters' &&
+    needsNode(request),
   /** Only a node can override the block number or time with 2^53 or more, or a fee with more bits than its type has. */
-  'large-block-override': ({ ours, by }) =>
-    by === 'replica' && (ours.error?.message ?? '').endsWith(OVERRIDE_TOO_LARGE),
+  'large-block-override': ({ request, ours, by }) =>
+    by === 'replica' &&
+    (ours.error?.message ?? '').endsWith(OVERRIDE_TOO_LARGE) &&
+    someFields(request.params, ({ entries }) => entries.some(isLargeOverride)),
   /** The trie covers only the canonical chain, so a standalone replica has no proofs for reorged blocks. */
   'side-proof': ({ request, ours, by, sides }) => {
     const text = jsonText(request.params).toLowerCase()
     return (
       by === 'replica' &&
       request.method === 'eth_getProof' &&
-      ours.error !== undefined &&
+      (ours.error?.message ?? '').startsWith('proofs require the state trie') &&
       sides.some((hash) => text.includes(hash))
     )
   },
@@ -80,11 +93,12 @@ export const DEVIATIONS = {
    * JavaScript tracers are off by default, and a standalone replica has no node to run them or geth's other
    * tracers. geth runs an unknown name as JavaScript too, but may reject the call for another reason first.
    */
-  'javascript-tracer': ({ ours, by }) =>
-    /^(JavaScript tracers are off by default|ReferenceError: |SyntaxError: )/.test(
-      ours.error?.message ?? '',
-    ) ||
-    (by === 'replica' && /^[\w ]+racer\w* needs a node/.test(ours.error?.message ?? '')),
+  'javascript-tracer': ({ request, ours, by }) => {
+    const message = ours.error?.message ?? ''
+    if (tracersOf(request).every(({ name }) => REPLICA_TRACER.test(String(name)))) return false
+    if (/^(JavaScript tracers are off by default|ReferenceError: |SyntaxError: )/.test(message)) return true
+    return by === 'replica' && /^[\w ]+racer\w* needs a node/.test(message)
+  },
   /** Several accounts have invalid overrides. geth reports a random one of them, and Drover the first. */
   'override-order': ({ request, geth, ours }) =>
     request.method === 'eth_simulateV1' &&
@@ -96,20 +110,48 @@ export const DEVIATIONS = {
       ),
     ),
   /** One side exceeds its time limit, or geth takes longer than a minute (its estimates have no limit). */
-  'too-long': ({ geth, ours }) => [geth, ours].some(({ error }) => TOO_LONG.test(error?.message ?? '')),
+  'too-long': ({ request, geth, ours }) => {
+    if (geth.error?.message === NO_RESPONSE.error?.message) return true
+    const late = [geth, ours].filter(({ error }) => TOO_LONG.test(error?.message ?? ''))
+    return EXECUTES.test(request.method) && late.length === 1
+  },
   /** Drover accepts every JSON notation of a number; geth rejects `1e1` for `10`. */
-  'number-form': ({ request: { method, params }, geth, ours }) =>
-    (/^trace_(block|replayBlockTransactions)$/.test(method) && /^\[\d[\de]*[,\]]/.test(jsonText(params))) ||
-    (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
-    (method === 'eth_sendRawTransactionSync' && Array.isArray(params) && params[1] instanceof Raw) ||
-    ((PASS_THROUGH.has(method) || method === 'trace_filter') &&
-      /cannot unmarshal number \d+e\d+ into/.test(geth.error?.message ?? '')) ||
-    // Drover accepts the limit, and may then find that the transaction or the block is unknown.
-    ((ours.error === undefined || / not found$/.test(ours.error.message ?? '')) &&
-      /cannot unmarshal number \d+e\d+ into .*Tracer?Config/.test(geth.error?.message ?? '')) ||
-    /cannot unmarshal number \d\S*e\S+ into/.test(ours.error?.message ?? ''),
-  /** If a key is repeated, Drover only reads the last value. geth also checks the earlier ones. */
-  'repeated-key': ({ request }) => someFields(request.params, hasRepeatedKey),
+  'number-form': ({ request: { method, params }, geth, ours }) => {
+    const message = geth.error?.message ?? ''
+    const [first] = listOf(params).map(jsonText)
+    if (/^trace_(block|replayBlockTransactions)$/.test(method) && /^\d[\de]*$/.test(first ?? ''))
+      return message.startsWith('invalid argument 0: ')
+    if (method === 'eth_feeHistory' && /^\d+e\d+$/.test(first ?? ''))
+      return message.startsWith('invalid argument 0: ')
+    if (/cannot unmarshal number \d+e\d+ into/.test(message)) {
+      if (PASS_THROUGH.has(method) || /^(trace_filter|eth_sendRawTransactionSync)$/.test(method)) return true
+
+      // Drover accepts the limit of a trace, and may then find that the transaction or the block is unknown.
+      const isAccepted = ours.error === undefined || / not found$/.test(ours.error.message ?? '')
+      if (isAccepted && /Tracer?Config/.test(message)) return true
+    }
+
+    // Both reject a number of many digits, which Drover prints with an exponent.
+    const withoutNumber = (text = ''): string => text.replace(/(?<=cannot unmarshal number )\S+/, '')
+    return (
+      message !== '' &&
+      withoutNumber(message) === withoutNumber(ours.error?.message) &&
+      message !== ours.error?.message
+    )
+  },
+  /**
+   * If a key is repeated, Drover only reads the last value. geth also decodes the earlier ones, so it may reject
+   * one, or keep the parts of it that the last value does not replace.
+   */
+  'repeated-key': ({ request, geth }) => {
+    const isRejected = DECODING_ERROR.test(geth.error?.message ?? '')
+    return someFields(request.params, ({ entries }) =>
+      entries.some(([key, earlier], i) => {
+        const last = entries.findLast(([other], j) => j > i && other === key)
+        return last !== undefined && (isRejected || mayBeKept(key, earlier, last[1]))
+      }),
+    )
+  },
 } satisfies Record<string, (responses: ResponsePair) => boolean>
 
 /** The name of an intended difference. */
@@ -126,24 +168,55 @@ export function deviationOf(responses: ResponsePair, more: Deviations = {}): Dev
 
 /** While all replicas are down, an unbounded call is to be retried (docs/concepts/architecture.md#the-life-of-a-request). */
 export const WITHOUT_REPLICAS: Deviations = {
-  'unbounded-call': (pair) =>
-    DEVIATIONS['unbounded-call'](pair) ||
-    (mayBeUnbounded(pair.request) && pair.ours.error?.message === retryError('no_replica').message),
+  'unbounded-call': ({ request, ours, head }) =>
+    (isRefusal(ours) || ours.error?.message === retryError('no_replica').message) &&
+    isUnboundedCall(request, head),
 }
 
-/** Returns true if docs/reference/forwarding.md#unbounded-calls lists calls of this kind. */
-function mayBeUnbounded({ method, params }: Request): boolean {
-  const text = jsonText(params)
-  if (/^(debug_trace(Call|Block)|trace_(call(Many)?|rawTransaction|filter))$/.test(method)) return true
-  if (method !== 'eth_simulateV1') return method.includes('trace') && /"(pending|vmTrace)"/i.test(text)
-  const hasStrayKey = someFields(params, ({ entries }) =>
-    STRAY_KEYS.some((key) => key === entries.at(-1)?.[0]),
+/** Beside a node that does not limit struct logs in bytes, they are unbounded too. */
+export const WITHOUT_STRUCT_LOG_LIMIT: Deviations = {
+  'unbounded-call': ({ request, ours, head }) =>
+    isRefusal(ours) && (isUnboundedCall(request, head) || asksForStructLogs(request)),
+}
+
+/** On chains other than Ethereum, the rule set leaves some methods to a node, which a standalone replica does not have. */
+export const ON_OTHER_CHAINS: Deviations = {
+  'client-rules': ({ ours, by }) =>
+    by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only a node has'),
+}
+
+function isRefusal({ error }: RpcReply): boolean {
+  return error?.code === -32_000 && (error.message ?? '').includes('set --forward-methods unboundedCalls')
+}
+
+/** Returns true if a request is about the transaction pool, or is otherwise one that only a node can run. */
+function needsNode(request: Request): boolean {
+  const { method } = request
+  const [first] = paramsOf(request)
+  if (method === 'eth_fillTransaction')
+    return field(first, 'nonce') === undefined || field(first, 'blobs') !== undefined
+  if (method !== 'eth_simulateV1') return /^(txpool_|eth_sendRaw|debug_intermediateRoots$)/.test(method)
+
+  const blocks = listOf(field(first, 'blockStateCalls'))
+  const accounts = blocks.flatMap((block) => entriesOf(field(block, 'stateOverrides')))
+  const calls = blocks.flatMap((block) => listOf(field(block, 'calls')))
+  return (
+    accounts.some(([at, account]) => REQUEST_CONTRACT.test(at) && field(account, 'code') !== undefined) ||
+    calls.some((call) => listOf(field(call, 'blobVersionedHashes')).length > 0)
   )
-  return hasStrayKey || /"(code|state|stateDiff|move\w+|pending)"/i.test(text)
 }
 
-function hasRepeatedKey({ entries }: Fields): boolean {
-  return new Set(entries.map(([key]) => key)).size < entries.length
+function isLargeOverride([name, value]: readonly [string, unknown]): boolean {
+  const bits = { number: 53, time: 53, basefeepergas: 64, blobbasefee: 128 }[name.toLowerCase()]
+  return (
+    bits !== undefined && /^0x[\da-f]+$/i.test(String(value)) && BigInt(String(value)) >> BigInt(bits) > 0n
+  )
+}
+
+/** Go replaces the entry of a map, whose keys are hex here. It merges objects and lists, and skips a `null`. */
+function mayBeKept(key: string, earlier: unknown, last: unknown): boolean {
+  if (/^0x/i.test(key) || jsonText(earlier) === jsonText(last)) return false
+  return last === null || /^[[{]/.test(jsonText(earlier))
 }
 
 /** Returns true if any object inside `value` matches. */
@@ -151,17 +224,4 @@ function someFields(value: unknown, matches: (fields: Fields) => boolean): boole
   if (Array.isArray(value)) return value.some((each) => someFields(each, matches))
   if (!(value instanceof Fields)) return false
   return matches(value) || value.entries.some(([, each]) => someFields(each, matches))
-}
-
-/** The fields that geth has in a simulation, outside its calls. It ignores their case. */
-const SIMULATION_FIELD =
-  /^(blockStateCalls|traceTransfers|validation|returnFullTransactions|calls|(state|block)Overrides|number|time|gasLimit|feeRecipient|prevRandao|difficulty|baseFeePerGas|blobBaseFee|beaconRoot|withdrawals|balance|nonce|code|state|stateDiff)$/i
-
-/** Returns true if a simulation was refused for a field that geth lacks (docs/reference/forwarding.md#simulations). */
-function refusesUnknownField({ method, params }: Request, message = ''): boolean {
-  const field = /a simulation with the field (.*?)\. Change the call/s.exec(message)?.[1]
-  if (method !== 'eth_simulateV1' || field === undefined || SIMULATION_FIELD.test(field)) return false
-
-  // The message is the subject's own, so check that the request has that field.
-  return someFields(params, ({ entries }) => entries.some(([key]) => key === field))
 }

@@ -35,6 +35,8 @@ export interface NodePair {
 export interface PairOptions {
   /** Additional intended differences. */
   readonly deviations?: Deviations
+  /** The number of the latest block. */
+  readonly head?: number
   /**
    * Set for a cluster that is attached to geth, on a chain that stands still. No request is repeated, because
    * neither a refusal nor a response that is only right the second time is acceptable. Where geth has pruned what
@@ -46,7 +48,7 @@ export interface PairOptions {
 export function createNodePair(
   urls: Urls,
   sides: readonly string[],
-  { deviations: more, attached }: PairOptions = {},
+  { deviations: more, attached, head }: PairOptions = {},
 ): NodePair {
   const endpoints = {
     geth: httpEndpoint(urls.geth),
@@ -61,7 +63,7 @@ export function createNodePair(
     const what = firstDifference(theirs, own, { words: 'count' })
     if (what === undefined) return { kind: 'same' }
     const deviation = deviationOf(
-      { request, geth: theirs as RpcReply, ours: own as RpcReply, by, sides },
+      { request, geth: theirs as RpcReply, ours: own as RpcReply, by, sides, head },
       more,
     )
     return deviation === undefined

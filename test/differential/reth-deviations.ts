@@ -1,11 +1,11 @@
 /**
  * Known differences between an archive geth and a cluster whose node is reth 2.5.1 on default flags.
- * All but the first apply only to a response that reth produced. What a replica serves must otherwise equal geth's.
+ * All but the first two apply only to a response that reth produced. What a replica serves must otherwise equal geth's.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
-import type { Deviations, ResponsePair, RpcReply } from './deviations.ts'
+import { type Deviations, type ResponsePair, type RpcReply, WITHOUT_STRUCT_LOG_LIMIT } from './deviations.ts'
 import { jsonText } from './json-text.ts'
 
 type Applies = (responses: ResponsePair) => boolean
@@ -51,6 +51,7 @@ const fromReth =
 const IN_DIALECT = /"(prestateTracer|flatCallTracer)"/
 
 export const RETH_DEVIATIONS = {
+  ...WITHOUT_STRUCT_LOG_LIMIT,
   /** Replicas follow reth's dialect, which test/conformance/dialect.test.ts compares with reth's own responses. */
   'node-dialect': (responses) => {
     const { request, geth, ours } = responses

@@ -4,7 +4,7 @@ import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { after, test } from 'node:test'
 import { createPrng } from '#base/lib/prng.ts'
-import { DEVIATIONS } from './deviations.ts'
+import { DEVIATIONS, ON_OTHER_CHAINS } from './deviations.ts'
 import { readEnvelopes } from './envelopes.ts'
 import type { Facts } from './facts.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
@@ -124,6 +124,6 @@ test('docs/internals/conformance.md describes every named difference from op-get
 test('docs/reference/differences-from-geth.md describes every intended difference', () => {
   const page = readFileSync(new URL('../../docs/reference/differences-from-geth.md', import.meta.url), 'utf8')
   const ofEnvelopes = readEnvelopes().flatMap(({ deviation }) => deviation ?? [])
-  for (const name of [...Object.keys(DEVIATIONS), ...ofEnvelopes])
+  for (const name of [...Object.keys({ ...DEVIATIONS, ...ON_OTHER_CHAINS }), ...ofEnvelopes])
     assert.ok(page.includes(`| \`${name}\` |`), name)
 })

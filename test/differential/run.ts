@@ -11,7 +11,7 @@ import {
   type PairOptions,
   type Urls,
 } from './node-pair.ts'
-import type { Deviation } from './deviations.ts'
+import { type Deviation, ON_OTHER_CHAINS } from './deviations.ts'
 import type { Facts } from './facts.ts'
 import { batchText, randomRequest, type Request, requestText } from './requests.ts'
 import { shrinkRequest } from './shrink.ts'
@@ -45,7 +45,7 @@ const WITH_JAVASCRIPT = { 'javascript-tracer': () => false }
 
 /** Returns the deviations that follow from the kind of node and from what the gateway forwards. */
 function deviationsOf(facts: Facts): PairOptions['deviations'] {
-  if (facts.isOpGeth) return OP_GETH_DEVIATIONS
+  if (facts.isOpGeth) return { ...ON_OTHER_CHAINS, ...OP_GETH_DEVIATIONS }
   return facts.forwards === 'all' ? WITH_JAVASCRIPT : {}
 }
 
@@ -62,6 +62,7 @@ export async function runDifferential(
   const pair = createNodePair(urls, facts.sides, {
     deviations: { ...deviationsOf(facts), ...deviations },
     attached,
+    head: facts.blocks.length - 1,
   })
   const allowed = new Map<Deviation, number>()
   const shown = new Map<string, number>()

@@ -156,7 +156,16 @@ function compared(
   if (what === undefined) return { kind: 'equal' }
   const isBehind = head?.hash !== tip().hash
   const deviation = deviationOf(
-    { ...asked, geth: theirs, ours: own, by: 'gateway', sides: sideBlocks?.() ?? [], isForwarded, isBehind },
+    {
+      ...asked,
+      geth: theirs,
+      ours: own,
+      by: 'gateway',
+      sides: sideBlocks?.() ?? [],
+      head: head?.number,
+      isForwarded,
+      isBehind,
+    },
     deviations,
   )
   return deviation === undefined

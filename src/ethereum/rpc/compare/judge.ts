@@ -233,7 +233,7 @@ function isSameErrorWithDetails(
 function ownDetailsOf(call: Call, theirs: unknown, ours: unknown): string | undefined {
   if (theirs == null || ours == null) return undefined
 
-  const rows = Object.entries(NODE_DETAILS).filter(([, { applies }]) => applies(call, theirs))
+  const rows = Object.entries(NODE_DETAILS).filter(([, { applies }]) => applies(call, theirs, ours))
   const rest = (result: unknown): unknown => rows.reduce((left, [, { without }]) => without(left), result)
   if (rows.length === 0 || firstDifference(rest(theirs), rest(ours)) !== undefined) return undefined
   return rows.map(([name]) => name).join(', ')

@@ -27,7 +27,7 @@ const CASES: Readonly<Record<string, readonly [Call, object, object, object]>> =
     { method: 'eth_getHeaderByNumber', params: ['0x1'] },
     { number: '0x1', size: '0x200' },
     { number: '0x1' },
-    { number: '0x2' },
+    { number: '0x1', size: '0x201' },
   ],
   'deposit-address': [
     RECEIPT,

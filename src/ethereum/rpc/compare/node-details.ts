@@ -13,7 +13,7 @@ type Fields = Readonly<Record<string, unknown>>
 
 interface Detail {
   /** Returns whether the node's result for a call has such parts. */
-  applies(call: Call, theirs: unknown): boolean
+  applies(call: Call, theirs: unknown, ours: unknown): boolean
   /** Returns a copy of a result in which those parts are removed or normalised. */
   without(result: unknown): unknown
 }
@@ -43,7 +43,8 @@ export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
   },
   /** A replica that stores only state does not know the size of a block. */
   'header-size': {
-    applies: ({ method }) => /^eth_getHeaderBy(Hash|Number)$/.test(method),
+    applies: ({ method }, _theirs, ours) =>
+      /^eth_getHeaderBy(Hash|Number)$/.test(method) && isPlainObject(ours) && !('size' in ours),
     without: (result) => mapObjects(result, (fields) => ({ ...fields, size: undefined })),
   },
   /**
