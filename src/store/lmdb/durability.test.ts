@@ -11,7 +11,7 @@ import { faultCode } from '#base/lib/fault.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { COMMIT, dataFile, PAGE_BYTES, readAt, readLastCommit, withFile } from './data-file.ts'
-import { type LmdbOptions, openLmdb } from './key-value.ts'
+import { type LmdbKeyValue, type LmdbOptions, openLmdb } from './key-value.ts'
 import { storeLimits } from './limits.ts'
 import { isPatched } from './load.ts'
 
@@ -304,6 +304,59 @@ for (const [name, operation] of Object.entries(OPERATIONS))
       )
     assert.ok(found > 1, `only ${found} faults were found`)
   })
+
+/** Every operation of an open store. */
+const STORE_OPERATIONS: Record<Exclude<keyof LmdbKeyValue, 'pageCache'>, (kv: LmdbKeyValue) => unknown> = {
+  read: (kv) => contents(kv),
+  write: (kv) => kv.write((tx) => tx.put('code', keyOf(1), keyOf(1))),
+  clear: (kv) => kv.clear('code'),
+  sync: (kv) => kv.sync(),
+  bytes: (kv) => kv.bytes('code'),
+  reusableBytes: (kv) => kv.reusableBytes?.(),
+  maintain: (kv) => kv.maintain(),
+  close: (kv) => kv.close(),
+}
+
+for (const [name, operation] of Object.entries(STORE_OPERATIONS))
+  test(
+    `${name} fails only with damage that it reports, whichever field of a meta page is damaged`,
+    WITH_CHECKSUMS,
+    async (t) => {
+      const original = newStore()
+      const first = open(original, { durable: true })
+      for (let i = 0; i < 3; i++) first.write((tx) => tx.put('code', keyOf(i), new Uint8Array(2_000)))
+      await first.close()
+      const image = imageOf(original)
+
+      interceptSyncs(
+        t,
+        () => {},
+        (done) => done(),
+      )
+
+      // Damage the fourth byte of a field, which makes a page count exceed the memory map.
+      const positions = Array.from(
+        { length: 34 },
+        (_, i) => (i & 1) * PAGE_BYTES + COMMIT.at + 8 * (i >> 1) + 3,
+      )
+      const wrong: string[] = []
+      for (const position of positions) {
+        const path = newStore(image)
+        const onDamage = t.mock.fn()
+        const kv = open(path, { onDamage })
+        flipBit(path, position)
+        try {
+          await operation(kv)
+        } catch (error) {
+          const isReported = faultCode(error) === 'store/damaged' && onDamage.mock.callCount() > 0
+          if (!isReported) wrong.push(`byte ${position}: ${error}`)
+        }
+        await kv.close()
+        rmSync(path, { recursive: true })
+      }
+      assert.deepEqual(wrong, [])
+    },
+  )
 
 test('a long write does not copy a damaged row', WITH_CHECKSUMS, async () => {
   const path = newStore()

@@ -314,6 +314,19 @@ function findDamage(root: RootDatabase, path: string): Fault | undefined {
   return damaged(path, `page ${page} does not match its checksum, or is outdated`)
 }
 
+/**
+ * Returns the error of a meta page that is not intact. LMDB reports the last commit's page count and ID without
+ * checking that page, so damage can look like a full map or a stale transaction.
+ */
+function findMetaDamage(path: string): unknown {
+  try {
+    withFile(dataFile(path), 'r', (file) => readLastCommit(path, file))
+    return undefined
+  } catch (cause) {
+    return cause
+  }
+}
+
 /** Creates the buffers and the error handlers that this thread's transactions on the store share. */
 function createContext(options: LmdbOptions, root: RootDatabase, tables: Tables): Context {
   const { path } = options
@@ -346,13 +359,15 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
   const context = createContext(options, root, tables)
   const { fail } = context
 
-  const read = (): ReadTx => {
+  // Runs an operation, and turns its error into a fault, which is reported if it shows damage.
+  const guarded = <T>(operation: () => T): T => {
     try {
-      return bindReader(root, context)
+      return operation()
     } catch (cause) {
       return fail(cause)
     }
   }
+  const read = (): ReadTx => guarded(() => bindReader(root, context))
   const writtenBytes = (): number => {
     const { lastPageNumber, writtenPages = lastPageNumber } = environment.info()
     return writtenPages * PAGE_BYTES
@@ -376,7 +391,7 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
       checkpoints?.beforeCommit(unsyncedLimit.value)
 
       return writeOnce(root, new Transaction(context, 0, instructions), (tx) => {
-        if (root.getWriteTxnId() <= lastTxnId) throw staleTransaction(path)
+        if (root.getWriteTxnId() <= lastTxnId) throw findMetaDamage(path) ?? staleTransaction(path)
         return change(tx)
       })
     } catch (cause) {
@@ -392,7 +407,7 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
     write(change, space) {
       const { lastPageNumber, lastTxnId } = environment.info()
       const usedBytes = (lastPageNumber + 1) * PAGE_BYTES
-      if (usedBytes > usedBytesMax) throw mapFull(path)
+      if (usedBytes > usedBytesMax) fail(findMetaDamage(path) ?? mapFull(path))
 
       const isDiskLow = checkFloor(usedBytes, space)
       reserve?.ensure(usedBytes)
@@ -400,7 +415,7 @@ function keyValue(options: LmdbOptions, { root, tables, usedBytesMax, unlock }: 
     },
 
     clear: (table) => commit(environment.info().lastTxnId, false, (tx) => tx.clear(table)),
-    sync: () => checkpoints?.take(),
+    sync: () => guarded(() => checkpoints?.take()),
 
     bytes(table) {
       root.resetReadTxn()
