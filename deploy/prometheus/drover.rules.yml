@@ -42,7 +42,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{- if eq $labels.code "chain/stalled" }}{{ $labels.instance }}: the chain is stalled: masters send heartbeats, but none has a new block (chain/stalled){{ end }}'
-          description: '{{- if eq $labels.code "chain/stalled" }}Check the nodes and their consensus clients.{{ end }}'
+          description: '{{- if eq $labels.code "chain/stalled" }}Check the nodes, their peers, and any consensus client or rollup node.{{ end }}'
           runbook: docs/reference/runbooks.md#droverchainstalled
       - alert: DroverFeedStalled
         expr: |-
@@ -117,7 +117,7 @@ groups:
           description: |-
             {{- if eq $labels.code "master/stalled" }}See the masters' logs; if they give no reason, check the feed's latency, and restart one master.{{ end }}
             {{- if eq $labels.code "gateway/head-behind" }}Check the feed, the masters and the replicas; reads continue at the served head.{{ end }}
-            {{- if eq $labels.code "head/stale" }}Check the nodes and their consensus clients, the masters, the feed, and this machine's clock.{{ end }}
+            {{- if eq $labels.code "head/stale" }}Check that the nodes are synced, and then the masters, the feed, and this machine's clock.{{ end }}
           runbook: docs/reference/runbooks.md#droverheadstalled
       - alert: DroverReplicaFaulty
         expr: |-
@@ -261,10 +261,10 @@ groups:
             {{- if eq $labels.code "master/reorg-too-deep" }}{{ $labels.instance }}: the node's branch forks below the oldest block that can be undone: this master publishes no blocks (master/reorg-too-deep){{ end }}
           description: |-
             {{- if eq $labels.code "maintenance/overdue" }}drover maintain --status shows which node is affected.{{ end }}
-            {{- if eq $labels.code "master/client-syncing" }}Wait; if the master's log shows no progress, check the node's peers and its consensus client.{{ end }}
+            {{- if eq $labels.code "master/client-syncing" }}Wait; if the master's log shows no progress, check the node's peers and any consensus client or rollup node.{{ end }}
             {{- if eq $labels.code "master/client-unreachable" }}See the log for the reason; check the node, the network, DNS and the --client address.{{ end }}
-            {{- if eq $labels.code "master/client-behind" }}Check its consensus client and its peers; --engine and --peer-clients help it catch up.{{ end }}
-            {{- if eq $labels.code "master/reorg-too-deep" }}If the node is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.{{ end }}
+            {{- if eq $labels.code "master/client-behind" }}Check its peers and any consensus client or rollup node; --peer-clients or --engine may help.{{ end }}
+            {{- if eq $labels.code "master/reorg-too-deep" }}If the node is on a stale branch, check its peers and any consensus client or rollup node; if the chain has reorged below the feed's start block or finalized block, start a new feed.{{ end }}
           runbook: docs/reference/runbooks.md#drovernodeunhealthy
       - alert: DroverPeerUnreachable
         expr: label_replace(sum without (role) (drover_peers_unreachable) > 0, "code", "peer/unreachable", "", "")

@@ -54,7 +54,7 @@ export const ALERTS = {
     title: 'No node has a new block',
     callers: 'get reads at the last head.',
     action:
-      'Compare the head in `drover status` with a block explorer. If the chain has moved on, restart the consensus clients, or restore their peers. If the chain itself has halted, wait.',
+      "Compare the head in `drover status` with a block explorer. If the chain has moved on, restore the nodes' peers, or restart any consensus client or rollup node. If the chain has halted, wait.",
   },
   DroverFeedStalled: {
     severity: 'critical',
@@ -157,7 +157,7 @@ export const ALERTS = {
     title: 'A node is out of service',
     callers: 'notice nothing while another node serves.',
     action:
-      'Repair the node or its consensus client before another one fails. `drover maintain --status` shows whether the outage is planned.',
+      'Repair the node before another one fails. `drover maintain --status` shows whether the outage is planned.',
   },
   DroverPeerUnreachable: {
     severity: 'warning',

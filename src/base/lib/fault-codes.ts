@@ -695,7 +695,7 @@ export const ERROR_SECTIONS = [
       },
       'peer/lost': {
         cause: 'the P2P port is closed or unresponsive, or the node disconnected Drover',
-        remedy: "check the firewall and geth's `--netrestrict`",
+        remedy: "check the firewall, and filters such as geth's `--netrestrict`",
       },
       'peer/no-snap': {
         cause: 'the node does not offer snap/1, as with reth and Erigon',

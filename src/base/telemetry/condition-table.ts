@@ -350,14 +350,14 @@ export const CONDITIONS = {
   'chain/stalled': {
     message: 'the chain is stalled: masters send heartbeats, but none has a new block',
     resolved: 'the chain is no longer reported as stalled',
-    remedy: 'check the nodes and their consensus clients',
+    remedy: 'check the nodes, their peers, and any consensus client or rollup node',
     ready: 'ready',
     level: 'warn',
   },
   'head/stale': {
     message: "the head is too old for the chain's block time",
     resolved: 'the head is recent again',
-    remedy: "check the nodes and their consensus clients, the masters, the feed, and this machine's clock",
+    remedy: "check that the nodes are synced, and then the masters, the feed, and this machine's clock",
     ready: 'ready',
     level: 'warn',
   },
@@ -371,7 +371,8 @@ export const CONDITIONS = {
   'master/client-syncing': {
     message: 'the node is syncing: a new feed begins only after it has synced',
     resolved: 'the node has synced',
-    remedy: "wait; if the master's log shows no progress, check the node's peers and its consensus client",
+    remedy:
+      "wait; if the master's log shows no progress, check the node's peers and any consensus client or rollup node",
     ready: 'unready',
     level: 'warn',
   },
@@ -392,7 +393,7 @@ export const CONDITIONS = {
   'master/client-behind': {
     message: "the node is behind the cluster's head",
     resolved: 'the node is no longer reported as behind',
-    remedy: 'check its consensus client and its peers; --engine and --peer-clients help it catch up',
+    remedy: 'check its peers and any consensus client or rollup node; --peer-clients or --engine may help',
     ready: 'unready',
     level: 'warn',
   },
@@ -417,7 +418,7 @@ export const CONDITIONS = {
       "the node's branch forks below the oldest block that can be undone: this master publishes no blocks",
     resolved: 'the node is on a branch that this master can follow',
     remedy:
-      "if the node is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed",
+      "if the node is on a stale branch, check its peers and any consensus client or rollup node; if the chain has reorged below the feed's start block or finalized block, start a new feed",
     ready: 'ready',
     level: 'warn',
   },

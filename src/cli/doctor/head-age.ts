@@ -23,7 +23,7 @@ export function checkHeadAge(
   if (network === undefined || wallMs - head.timestamp * 1_000 <= HEAD_AGE_MS_MAX) return undefined
 
   const topic = 'head'
-  const remedy = 'check its consensus client and its peers, and let it sync before you attach'
+  const remedy = 'check its peers and any consensus client or rollup node, and let it sync before you attach'
   if (head.number === 0) {
     const text = `the node is behind ${network}: it is still at its genesis, so a master waits for it`
     return { topic, status: 'waiting', text, remedy }

@@ -141,7 +141,7 @@ export const PROBLEMS = {
   chainStalled: ({ head }) => ({
     title: 'Chain stalled',
     effect: `Reads are served at ${head}. Drover is working, but the node has no newer block.`,
-    advice: 'Check the node and its consensus client.',
+    advice: 'Check the node, its peers, and any consensus client or rollup node.',
   }),
   feedStalled: ({ finding, outcome }) => ({
     title: finding || 'Feed stalled',
@@ -185,7 +185,7 @@ export const PROBLEMS = {
   headStale: ({ head }) => ({
     title: 'Served head is old',
     effect: `Reads are served at ${head}, which is older than five block times.`,
-    advice: 'Check that the node is synced and has a consensus client, and that the clocks are right.',
+    advice: 'Check that the node is synced, and that the clocks are right.',
   }),
   noMasterReachable: ({ who, isOne, rejected, cause }) => ({
     title: `${isOne ? 'Gateway' : 'Gateways'} ${who} cannot reach a master`,

@@ -151,7 +151,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a chain without new blocks',
     cluster({ client: { state: 'stalled' } }),
-    'critical: Chain stalled. Reads are served at block 5,166. Drover is working, but the node has no newer block. → Check the node and its consensus client.',
+    'critical: Chain stalled. Reads are served at block 5,166. Drover is working, but the node has no newer block. → Check the node, its peers, and any consensus client or rollup node.',
   ],
   [
     'a node that is down while replicas have partial state',

@@ -31,7 +31,7 @@ const REMEDIES: Readonly<Partial<Record<FaultCode, string>>> = {
   'peer/no-snap': "Enable the node's snap server, if it has one",
 }
 const OPEN_THE_PORT =
-  "Let the master reach that port: check the firewall, published ports and geth's --netrestrict"
+  "Let the master reach that port: check the firewall, published ports, and filters such as geth's --netrestrict"
 
 export interface ClientPeerOptions {
   readonly dialer: PeerDialer
