@@ -176,11 +176,13 @@ export class Processes {
     })
   }
 
-  /** Runs a change after all earlier ones have finished. */
-  #enqueue<T>(change: () => Promise<T>): Promise<T> {
+  /** Runs a change after all earlier ones have finished or failed. */
+  async #enqueue<T>(change: () => Promise<T>): Promise<T> {
     const result = this.#changing.then(change)
-    this.#changing = result
-    return result
+    this.#changing = result.catch(() => {}) // the caller gets the error
+
+    // Return a promise of its own, so that a failure which no caller handles still ends this process.
+    return await result
   }
 
   #start(process: Process, file: ClusterFile): Running {
@@ -207,7 +209,10 @@ export class Processes {
       ...hooks(name),
     })
 
+    // List the process at once, so that it is stopped even if the rest of its change fails.
     const running = { process, fingerprint: fingerprintOf(process), child }
+    this.#running = [...this.#running, running]
+
     if (isJob(process.role))
       new Channel<JobSupervisorMethods>(child.mailbox).serve({
         setState: (state) => this.#setJobState(running, state),
