@@ -378,10 +378,10 @@ export class CallRoute {
     // For these two reasons, a replica passes on a transaction that it has found but cannot encode. Normally,
     // if a node finds a transaction in a block that a replica has searched, that node is on another branch,
     // and `atServedHead` rewrites the result as pending. Prevent that here by making the searched range
-    // empty.
+    // empty. Do the same beside a dev node, whose hash of an impersonated transaction replicas cannot derive.
     const isFound = this.lack?.reason === 'client_only' || this.lack?.reason === 'no_rules'
     const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
-    if (isFound) searched.chainFrom = Infinity
+    if (isFound || this.#context.mayRevert) searched.chainFrom = Infinity
     return atServedHead(method, withinLogLimits(pinned, served, settings().logsMax), searched)
   }
 

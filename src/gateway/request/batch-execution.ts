@@ -276,8 +276,8 @@ export class BatchExecution {
     if (item.kind === 'retry')
       return this.#isLate() ? failure(call, TIMED_OUT) : { json: item.json, retryLater: true }
 
-    if (call.method === 'eth_getTransactionReceipt' && mayBePreconfirmed(item, this.#deps))
-      return this.#preconfirmed(call, head)
+    if (call.method === 'eth_getTransactionReceipt' && nodeMayHaveReceipt(item, this.#deps))
+      return this.#receiptAtNode(call, head)
     return this.#confirmed(call, item, head)
   }
 
@@ -370,8 +370,8 @@ export class BatchExecution {
     return { ...(await this.#fromItem(call, served, routed.head)), origin }
   }
 
-  /** Asks a node for a receipt that no block up to `head` has. */
-  async #preconfirmed(call: Call, head: HeadContext): Promise<Settled> {
+  /** Asks a node for a receipt that a replica has not found up to `head`. */
+  async #receiptAtNode(call: Call, head: HeadContext): Promise<Settled> {
     const response = await this.#forward(call, { isOptional: true })
     if (response?.kind !== 'result') return success(call, { kind: 'result', json: 'null' })
 
@@ -379,7 +379,10 @@ export class BatchExecution {
 
     // Return the node's receipt if its block is after `head`, and otherwise null. A replica has not found the
     // transaction up to `head`, so a receipt from those blocks means that the node is on another branch.
-    const searched = { head, chainFrom: 0, preconfirmations: true }
+    // That does not hold for a dev node, so accept its receipts from all served blocks.
+    const { devNodeOverride, options } = this.#deps
+    const chainFrom = devNodeOverride.isActive() ? Infinity : 0
+    const searched = { head, chainFrom, preconfirmations: options.preconfirmations }
     return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
   }
 
@@ -513,11 +516,12 @@ export function prefersNode(call: Call, { preferNode }: BatchDeps): boolean {
 }
 
 /**
- * Returns true if a replica has returned null and `--preconfirmations` is on. A node may then already have a
- * receipt from a block that is still being built.
+ * Returns true if a replica has returned null, but a node may have a receipt. With `--preconfirmations`, it
+ * may be from the next block. anvil gives the transaction of an impersonated sender a hash that replicas cannot derive.
  */
-export function mayBePreconfirmed(item: ResponseItem, { options }: BatchDeps): boolean {
-  return options.preconfirmations === true && item.kind === 'responded' && hasNullResult(item.json)
+export function nodeMayHaveReceipt(item: ResponseItem, { options, devNodeOverride }: BatchDeps): boolean {
+  const asksNode = options.preconfirmations === true || devNodeOverride.isActive()
+  return asksNode && item.kind === 'responded' && hasNullResult(item.json)
 }
 
 /** Validates a call that the gateway serves itself. Returns its error response, or undefined if it is valid. */

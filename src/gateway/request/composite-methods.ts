@@ -95,11 +95,13 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
   eth_getTransactionCount: withNextNonce,
   eth_fillTransaction: withNextNonce,
   eth_getLogs: (route, { logsMax, limits }) => readSplitLogs(route, logsMax, limits.caller),
-  async eth_getTransactionReceipt(route, { transactions, limits, preconfirmations }) {
+  async eth_getTransactionReceipt(route, { transactions, limits, masters, preconfirmations }) {
     // If a replica has not found the receipt, and only lacks older blocks to be sure (`old_block`), return
     // null without asking a node if the masters can prove that the transaction is in none of those. Skip that
-    // with `--preconfirmations`, which returns a node's receipt even if its block is not served yet.
-    const isPoll = !preconfirmations && (route.lack?.reason ?? 'old_block') === 'old_block'
+    // with `--preconfirmations`, which returns a node's receipt even if its block is not served yet, and
+    // beside a dev node, whose hash of an impersonated transaction replicas cannot derive.
+    const asksNode = preconfirmations || masters.some(({ member }) => member.isDevNode)
+    const isPoll = !asksNode && (route.lack?.reason ?? 'old_block') === 'old_block'
     const isUnmined = isPoll && (await transactions.isUnmined(route.call.params, route.searched, limits))
     return isUnmined ? gatewayResult(null) : route.fromAnySource()
   },

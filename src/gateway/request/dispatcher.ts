@@ -32,7 +32,7 @@ import type { RouteResult } from '#gateway/routing/router.ts'
 import {
   type BatchDeps,
   BatchExecution,
-  mayBePreconfirmed,
+  nodeMayHaveReceipt,
   prefersNode,
   type RequestLimits,
   result,
@@ -263,9 +263,8 @@ function passThrough(
   const jsons: ResponseText[] = []
   const outcomes: Settled[] = []
   for (const item of routed.response.items) {
-    // Give up if a call must be forwarded or retried, or if a node may have a preconfirmed receipt in place
-    // of a null.
-    if (item.kind === 'forward' || item.kind === 'retry' || mayBePreconfirmed(item, deps)) return undefined
+    // Give up if a call must be forwarded or retried, or if a node may have a receipt in place of a null.
+    if (item.kind === 'forward' || item.kind === 'retry' || nodeMayHaveReceipt(item, deps)) return undefined
 
     // Do not pass "not found" through if a later block may change it. `mayDeny` recognises such a response by
     // its form, and `deniedBy` checks the call's parameters. A scanned body has none, so any such response

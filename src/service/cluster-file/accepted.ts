@@ -33,7 +33,7 @@ const CHECKS_THE_FILE = ['doctor', 'config show', 'run']
  * The commands that run programs or write to paths that the file names. They must not trust a copy that another user
  * could have changed.
  */
-const NEEDS_OWN_COPY = /^(snapshot (?!list)|check|import|state import)/
+const NEEDS_OWN_COPY = /^(snapshot (?!list)|check|state import)/
 
 /** Returns the name of the variable that holds the accepted text of the file at `path`. */
 export function acceptedName(path: string): string {

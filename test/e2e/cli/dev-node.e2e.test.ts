@@ -119,8 +119,9 @@ for (const startMode of ['by itself', 'with a genesis file'])
 
       await anvil.rpc('anvil_impersonateAccount', STRANGER)
       await anvil.rpc('anvil_setBalance', STRANGER, '0xde0b6b3a7640000')
-      await send({ from: STRANGER })
+      const hash = await send({ from: STRANGER })
       await followed('a transaction from an impersonated account')
+      await assertMined(gateway, hash)
     } catch (error) {
       throw new Error(dev.log.slice(-5_000), { cause: error })
     } finally {
@@ -128,6 +129,14 @@ for (const startMode of ['by itself', 'with a genesis file'])
       await anvil.stop()
     }
   })
+
+/** Checks that a gateway finds a mined transaction by the hash that anvil has given it. */
+async function assertMined(gateway: string, hash: unknown): Promise<void> {
+  for (const method of ['eth_getTransactionReceipt', 'eth_getTransactionByHash']) {
+    const found = (await result(gateway, method, [hash])) as { blockNumber: string | null } | null
+    assert.ok(found?.blockNumber, `${method} returned ${JSON.stringify(found)}`)
+  }
+}
 
 /** Returns the word at slot 0. */
 const READER = '0x5f545f5260205ff3'
@@ -183,6 +192,7 @@ for (const whose of ['its own anvil', 'a running anvil'])
           ? true
           : undefined
       })
+      await assertMined(gateway, hash)
       await expect('0x2001', 'eth_getBalance', STRANGER)
       await expect(word, 'eth_call', { to: STRANGER })
       assert.doesNotMatch(dev.log, /"level":"error"/)

@@ -18,7 +18,7 @@ export const feedHostOptions = {
     min: 1,
     default: '1',
     value: 'n',
-    help: 'Generation of the feed. Members name one above 1 in its address, as in HOST:PORT?generation=2',
+    help: 'Generation of the feed. From 2 on, members need it in --feed: HOST:PORT?generation=2',
   },
   ...floorOptions,
   ...metricsOptions,
