@@ -120,9 +120,9 @@ export class LinkCaller {
     return this.#running.size
   }
 
-  /** Returns true if no request is running and no response is waiting to be sent. */
+  /** Returns true if no request is running and no response is waiting to be sent, here or in the socket's queue. */
   isIdle(): boolean {
-    return this.#running.size === 0 && this.#outbox.size() === 0
+    return this.#running.size === 0 && this.#outbox.size() === 0 && this.#connection.queuedBytes() === 0
   }
 
   /** Sends an encoded status, after any new head moves. It closes the link instead if the caller has stopped reading. */
@@ -133,7 +133,7 @@ export class LinkCaller {
   }
 
   close(): void {
-    this.#connection.close()
+    this.#connection.close('linger')
   }
 
   #onMessage(message: ToServer): void {

@@ -86,12 +86,13 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
   }
 
   const heartbeat = (): void => {
+    // Check this first, because the status below stays in the socket's queue until the end of this turn.
+    if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
+
     // At the fast pace, skip the slow callers if the next heartbeat is still soon enough for them.
     const isFast = draining !== undefined || fastCallers().length > 0
     const maySkipSlow = isFast && deps.clock.nowMs() + intervalMs <= pushedToAllMs + STATUS_INTERVAL_MS.slow
     pushStatus(maySkipSlow ? fastCallers() : undefined)
-
-    if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
     schedule(isFast ? 'fast' : 'slow')
   }
 
@@ -162,7 +163,8 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
       timer?.cancel()
       done.resolve()
       stopWatching()
-      for (const caller of [...callers, ...exchanges]) caller.close()
+      for (const caller of callers) caller.close()
+      for (const exchange of exchanges) exchange.close('linger')
       await listener.close()
     },
   }

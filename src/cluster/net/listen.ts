@@ -149,7 +149,7 @@ export async function openPort(settings: PortSettings, deps: PortDeps): Promise<
         address,
         stopListening,
         close() {
-          for (const connection of open) connection.close('dropQueued')
+          for (const connection of open) connection.close('linger')
           return stopListening()
         },
       }

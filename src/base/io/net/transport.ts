@@ -54,6 +54,7 @@ export interface Listener {
   readonly address: string
   /** Releases the address and stops accepting connections. Open connections are not affected. */
   stopListening(): Promise<void>
+  /** Stops listening, and closes the open connections with `linger`. */
   close(): Promise<void>
 }
 
@@ -100,9 +101,10 @@ export interface Connection {
   onLost(handler: (cause: unknown) => void): void
   /**
    * Closes the connection. Queued messages are still sent for a limited time; `dropQueued` discards them
-   * immediately.
+   * immediately. `linger` is for a server that stops: it also waits, for a few seconds, until the peer has read
+   * what the operating system has accepted. The handlers see the connection as lost at once.
    */
-  close(how?: 'dropQueued'): void
+  close(how?: 'dropQueued' | 'linger'): void
 }
 
 /** Returns true if only processes on this machine can reach the address (`host:port` or `unix:PATH`). */

@@ -10,6 +10,10 @@ import { MessageStream } from './message-stream.ts'
 const NOTHING = new Uint8Array()
 /** How long a closing connection waits for the peer to read the remaining data. */
 export const CLOSE_TIMEOUT_MS = 5_000
+/** How long a stopping server waits for a peer to read the remaining data. A process has 8 s to stop. */
+const LINGER_MS = 3_000
+/** The silence after which it gives up on that peer. One that is alive sends a heartbeat sooner. */
+const LINGER_SILENCE_MS = 1_000
 /**
  * The first two bytes of a TLS alert or handshake record, read as a little-endian number: its type and major
  * version.
@@ -93,16 +97,40 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
   let lost: ((cause: unknown) => void) | undefined
   let cause: unknown
   let isLost = false
+  let isLingering = false
   let closed: Promise<void> | undefined
   const outbox = new MessageOutbox(socket)
 
   const flush = (): void => {
-    if (!isLost) outbox.flush()
+    // Write nothing after `end`, because that would destroy the socket and all that is still queued.
+    if (!isLost && !socket.writableEnded) outbox.flush()
+  }
+
+  const lose = (): void => {
+    if (isLost) return
+    isLost = true
+    lost?.(cause)
+  }
+
+  /**
+   * Ends the sending side, and discards input until the peer closes too. Input for a closed socket would reset
+   * the connection, which drops what the operating system has not delivered yet.
+   */
+  const linger = (): void => {
+    flush()
+    isLingering = true
+    queueMicrotask(lose)
+    stream.deliverTo(() => {}, 'borrowed', stream.bytesMax)
+    socket.resume().end()
+
+    const timer = setTimeout(() => socket.destroy(), LINGER_MS)
+    socket.setTimeout(LINGER_SILENCE_MS, () => socket.destroy())
+    socket.once('close', () => clearTimeout(timer))
   }
 
   const drain = (): Promise<void> => {
     flush()
-    if (isLost || socket.writableLength === 0) return Promise.resolve()
+    if (socket.closed || socket.writableLength === 0) return Promise.resolve()
 
     // After `end`, wait for the close instead, because a write would destroy the socket and all that is still
     // queued.
@@ -121,10 +149,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
   socket.on('error', (error) => {
     cause = error
   })
-  socket.on('close', () => {
-    isLost = true
-    lost?.(cause)
-  })
+  socket.on('close', lose)
 
   // Read nothing until the handlers are set, so that no message is lost between accept and `onMessage`.
   socket.pause()
@@ -132,7 +157,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
   return {
     peer,
     send(...parts) {
-      if (isLost) return
+      if (isLost || socket.writableEnded) return
       if (outbox.isEmpty && !stream.isDelivering) setImmediate(flush)
       outbox.put(parts)
     },
@@ -142,6 +167,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
     // During a read, wait for its end, so that its replies are still written together.
     drained: () => (stream.isDelivering ? Promise.resolve().then(drain) : drain()),
     onMessage(handler, bytes, bytesMax = MESSAGE_BYTES_MAX) {
+      if (isLingering) return
       const guarded = guardHandler(handler, (fault) => socket.destroy(fault))
       stream.deliverTo(guarded, bytes, bytesMax)
       socket.resume()
@@ -151,7 +177,8 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
       if (isLost) queueMicrotask(() => next(cause))
     },
     close(how) {
-      if (isLost) return
+      if (isLost || isLingering) return
+      if (how === 'linger') return linger()
       if (how === 'dropQueued') {
         socket.destroy()
         return

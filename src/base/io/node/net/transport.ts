@@ -67,12 +67,15 @@ export function createTransport(
       const bindTo = parseSocketAddress(address, kind)
       await removeStaleSocket(address)
 
-      const sockets = new Set<net.Socket>()
+      const sockets: OpenSockets = new Map()
       const awaitPreamble = createPreambleReader((arrival) => {
-        if (divert?.(arrival) !== true) onConnection(accept(arrival, identityAt(address, identity), kind))
+        if (divert?.(arrival) === true) return
+        const connection = accept(arrival, identityAt(address, identity), kind)
+        if (sockets.has(arrival.socket)) sockets.set(arrival.socket, connection)
+        onConnection(connection)
       })
       const server = net.createServer({ noDelay: true }, (socket) => {
-        sockets.add(socket)
+        sockets.set(socket, undefined)
         socket.on('close', () => sockets.delete(socket))
         awaitPreamble(socket)
       })
@@ -91,10 +94,7 @@ export function createTransport(
           // Wait for the sockets and not for the callback of `close`, which would also wait for the worker
           // processes that got a socket, even dead ones.
           server.close()
-          const closed = [...sockets].map(
-            (socket) => new Promise((done) => socket.once('close', done).destroy()),
-          )
-          await Promise.all(closed)
+          await closeAll(sockets)
         },
       } satisfies Listener
     },
@@ -197,7 +197,7 @@ export interface SocketReceiver extends Pick<Transport, 'listen'> {
 
 /** Creates a receiver. Its `listen` binds nothing, and takes the address that the other thread or process has bound. */
 export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
-  const sockets = new Set<net.Socket>()
+  const sockets: OpenSockets = new Map()
   const readBuffer = Buffer.allocUnsafeSlow(READ_BYTES)
   let serve: SocketReceiver['receive'] | undefined
 
@@ -206,9 +206,10 @@ export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
       serve = (given, head) => {
         const tls = identityAt(address, identity)
         const socket = openSocket(given, tls === undefined ? readBuffer : undefined)
-        sockets.add(socket)
+        const connection = accept({ socket, head }, tls, kind)
+        sockets.set(socket, connection)
         socket.on('close', () => sockets.delete(socket))
-        onConnection(accept({ socket, head }, tls, kind))
+        onConnection(connection)
       }
 
       const stopListening = async (): Promise<void> => {
@@ -217,9 +218,9 @@ export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
       return {
         address,
         stopListening,
-        close() {
-          for (const socket of sockets) socket.destroy()
-          return stopListening()
+        async close() {
+          await stopListening()
+          await closeAll(sockets)
         },
       }
     },
@@ -228,6 +229,19 @@ export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
       else serve(socket, head)
     },
   }
+}
+
+/** The sockets of a listener, each with its connection once it has one. */
+type OpenSockets = Map<net.Socket, Connection | undefined>
+
+/** Closes a listener's sockets, and waits until their peers have read what was sent or have run out of time. */
+async function closeAll(sockets: OpenSockets): Promise<void> {
+  const closed = [...sockets.keys()].map((socket) => new Promise((done) => socket.once('close', done)))
+  for (const [socket, connection] of sockets) {
+    if (connection === undefined) socket.destroy()
+    else connection.close('linger')
+  }
+  await Promise.all(closed)
 }
 
 /**
