@@ -125,6 +125,7 @@ const JUSTIFIED = {
   ],
   'the request has waited, for something that is missing rather than busy': [
     'headWaitMaxMs',
+    'departedNodeTimeMaxMs',
     'outageWaitMaxMs',
     'leaseWaitMaxMs',
     'blockWaitMaxMs',

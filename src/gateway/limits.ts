@@ -26,6 +26,12 @@ export const gatewayLimits = {
     what: 'time for which requests wait once replicas or nodes have become unreachable, or the gateway has no head',
     over: 'requests that need them are rejected with -32005 and 503',
   },
+  departedNodeTimeMaxMs: {
+    value: 600_000, // enough to restart or upgrade a node
+    unit: 'ms',
+    what: 'time for which an unavailable node is expected back',
+    over: 'calls that only it can serve get the error of the remaining nodes instead of -32005',
+  },
   leaseWaitMaxMs: {
     value: 10_000, // enough for an election in the control store and a takeover, on a busy machine
     unit: 'ms',

@@ -22,7 +22,7 @@ import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Holder } from '#gateway/routing/balancer.ts'
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
-import { clientOf, type FeedHead } from '#gateway/routing/members.ts'
+import type { FeedHead } from '#gateway/routing/members.ts'
 import type { Source } from '#gateway/routing/plan.ts'
 import type { ReplicaSources } from '#gateway/routing/replica-sources.ts'
 import { partToCheck, requirementsOf } from '#gateway/routing/requirements.ts'
@@ -40,6 +40,7 @@ import type { Routed, Router } from '#gateway/routing/router.ts'
 import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway/routing/stored-data.ts'
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
 import type { Link } from '#cluster/link/client.ts'
+import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
 import { isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
 import { PRUNED_HISTORY, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import {
@@ -109,7 +110,7 @@ export interface CallRouteDeps {
    * own head.
    */
   readonly earlier?: EarlierHead | undefined
-  readonly masters: Pick<MasterSelector, 'alive' | 'current'>
+  readonly masters: Pick<MasterSelector, 'alive' | 'current' | 'expectedClients'>
   readonly coverage: Coverage
   readonly settings: () => GatewayEnforced
   readonly options: ForwardLists & { readonly requestTimeMaxMs: number }
@@ -797,8 +798,8 @@ export class CallRoute {
     // is on a side chain if the call names it by hash, and the replica has reported no served block for it.
     const isOnSideChain =
       lack?.reason === 'missing_state' && lack.blocks.includes(undefined) && needOf(this.call).named
-    const hasBlock = (master: Link) => !isOnSideChain || clientOf(master)?.profile?.sideChains !== 'dropped'
-    return this.#deps.masters.alive().filter(hasBlock).some(suppliesState) ? fallback : undefined
+    const hasBlock = ({ profile }: ClientStatus) => !isOnSideChain || profile?.sideChains !== 'dropped'
+    return this.#deps.masters.expectedClients().filter(hasBlock).some(suppliesState) ? fallback : undefined
   }
 
   /**
@@ -889,7 +890,7 @@ export class CallRoute {
     // A fetch may still succeed if the node only lacks the method, or lacks data of a block that is known to
     // be served (`held`).
     const mayFetch = errorKind === 'unsupported' || (this.pinned.held === true && isMissingData(errorKind))
-    return mayFetch && this.#deps.masters.alive().some(suppliesState)
+    return mayFetch && this.#deps.masters.expectedClients().some(suppliesState)
   }
 }
 
@@ -899,9 +900,8 @@ function cancelStreamOf(served: Served): void {
   else if (served.kind === 'streamed') served.stream.cancel()
 }
 
-/** Returns true if a master's node serves the proofs with which replicas fetch state, or has not been probed yet. */
-function suppliesState(master: Link): boolean {
-  const profile = clientOf(master)?.profile
+/** Returns true if a node serves the proofs with which replicas fetch state, or has not been probed yet. */
+function suppliesState({ profile }: ClientStatus): boolean {
   return profile === undefined || profile.oldest.stateproofs !== undefined
 }
 

@@ -34,7 +34,7 @@ import {
 import type { Clock } from '#base/io/clock.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Link } from '#cluster/link/client.ts'
-import { keepsMore, lookupOf, oldestAt } from '#cluster/link/client-data.ts'
+import { keepsMore, lookupOf, oldestAt, type Read } from '#cluster/link/client-data.ts'
 import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
 import { isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
 import { CODE, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
@@ -132,7 +132,7 @@ export class Forwarder {
   /**
    * Sends a call to all nodes that are at the head, and returns their responses. After the first one has
    * answered, the other nodes have `slowAfterMs` to do so. If a node that is needed has not responded, the
-   * "not found" responses are left out, because that node may have what the others lack.
+   * "not found" and "unsupported" responses are left out, because that node may have what the others lack.
    */
   async requestAll(call: ForwardRequest, limits: CallLimits): Promise<readonly ForwardResponse[]> {
     const { masters, loop } = this.#deps
@@ -145,7 +145,7 @@ export class Forwarder {
       return reply.kind === 'answer' ? { ...reply, kind: 'tentative' as const } : reply
     }
     const view = () => ({
-      sources: this.#byHistory(masters.pendingSources(), call, attempts).map((node) => ({
+      sources: this.#afterReports(masters.pendingSources(), call, attempts).map((node) => ({
         ...node,
         hedgeAfterMs: 0,
         send: node.link && sendTo(node.link),
@@ -156,7 +156,8 @@ export class Forwarder {
     limits.caller.explain?.(`queried the transaction pools of ${attempts.length} masters`)
 
     const responses = attempts.flatMap(({ outcome }) => outcome.value ?? [])
-    return end.kind === 'missing' ? responses : responses.filter((response) => !isAbsent(response))
+    if (end.kind === 'missing') return responses
+    return responses.filter((response) => !isAbsent(response) && response.errorKind !== 'unsupported')
   }
 
   /**
@@ -220,8 +221,8 @@ export class Forwarder {
         return node.lacksHead ? checkLaggingReply(reply, request, node) : reply
       }
 
-    const nodes = this.#byHistory(this.#nodesFor(call, attempts), call, attempts).map(({ link, ...node }) =>
-      serverOf(node, link && askOf(link, node)),
+    const nodes = this.#afterReports(this.#nodesFor(call, attempts), call, attempts).map(
+      ({ link, ...node }) => serverOf(node, link && askOf(link, node)),
     )
     if (isPending || methodOf(method)?.forwarded !== true) return nodes
 
@@ -322,31 +323,77 @@ export class Forwarder {
   }
 
   /**
-   * Adjusts the list of nodes once one of them has reported missing data. A node that keeps older data than
-   * all that have reported gets `hasMore`, so that the planner asks it before it believes them.
+   * Adjusts the list of nodes once one of them has reported missing data, or lacks the method. A node that may
+   * have more than all that have reported gets `hasMore`, so that the planner asks it before it believes them.
+   */
+  #afterReports(nodes: NodeSource[], call: ForwardRequest, attempts: readonly Sent<unknown>[]): NodeSource[] {
+    const reports = attempts.flatMap((one) => reportOf(one) ?? [])
+    if (reports.length === 0) return nodes
+
+    const departed = this.#deps.masters.departed()
+    const unlisted = departed.filter(({ id }) => !nodes.some((node) => node.id === id))
+    const all = [...nodes, ...unlisted]
+
+    // If the nodes only lack the method, a departed one has more if it has served that method.
+    const missing = reports.filter(({ errorKind }) => errorKind !== 'unsupported')
+    const offers = ({ id }: NodeSource) =>
+      departed.some((one) => one.id === id && one.methods.has(call.method))
+    const adjusted =
+      missing.length === 0
+        ? all.map((node): NodeSource => (offers(node) ? { ...node, hasMore: 'surely' } : node))
+        : this.#byHistory(all, call, { reports: missing, departed })
+
+    // Keep a node whose master has left the directory only if it has more.
+    return adjusted.filter(({ id, hasMore }) => hasMore || !unlisted.some((node) => node.id === id))
+  }
+
+  /**
+   * Sets `hasMore` for each node that keeps older data, or side chains, which all nodes in `reports` lack.
    *
    * A node that keeps less than one that has reported *pruned* data is dropped. After a "not found" it stays,
    * because it may have the hash in its transaction pool or on a side chain.
    */
-  #byHistory(nodes: NodeSource[], call: ForwardRequest, attempts: readonly Sent<unknown>[]): NodeSource[] {
-    const reports = call.head === undefined ? [] : attempts.flatMap((one) => reportOfMissingData(one) ?? [])
-    if (reports.length === 0) return nodes
+  #byHistory(
+    nodes: NodeSource[],
+    call: ForwardRequest,
+    { reports, departed }: { readonly reports: readonly Report[]; readonly departed: readonly NodeSource[] },
+  ): NodeSource[] {
+    if (call.head === undefined) return nodes
 
     const need = needOf(call, { numberOf: () => call.blockNumber })
+    const mayBeSideChain = need.named?.by === 'block' && need.range === undefined
     // For each report, note its node and what that node lacks. If it has not found a hash, it lacks the means
     // to look that hash up, rather than the data that the call then reads.
-    const lacking = reports.map(({ id, isDenial }) => ({
-      reporter: this.#deps.masters.sources().find((node) => node.id === id)?.client,
-      read: isDenial && need.named ? lookupOf(need) : need,
-      hasPruned: !isDenial,
-    }))
+    const lacking = reports.map(({ id, isDenial, errorKind }) => {
+      const reporter = this.#deps.masters.sources().find((node) => node.id === id)?.client
+      const dropsSideChains = reporter?.profile?.sideChains === 'dropped'
+      return {
+        reporter,
+        read: isDenial && need.named ? lookupOf(need) : need,
+        hasPruned: !isDenial,
+        mayHaveDropped: mayBeSideChain && dropsSideChains && errorKind === 'unknownBlock',
+      }
+    })
 
     return nodes.flatMap((node) => {
+      const { id, state, client } = node
       const keepsLessThanPruned = lacking.some(
-        ({ reporter, read, hasPruned }) => hasPruned && keepsMore(reporter, node.client, read),
+        ({ reporter, read, hasPruned }) => hasPruned && keepsMore(reporter, client, read),
       )
-      const keepsMoreThanAll = lacking.every(({ reporter, read }) => keepsMore(node.client, reporter, read))
       if (keepsLessThanPruned) return []
+
+      // A node that is no longer expected back does not hold up an error. It still holds up a result, such as
+      // null for a transaction, because the caller could not tell that it is wrong.
+      const isDeparted = departed.some((one) => one.id === id)
+      const isGone = (state === 'down' || state === 'silent') && !isDeparted
+      if (isGone && !reports.some(({ isResult }) => isResult)) return node
+
+      const mayKeepSideChains = isDeparted && (client?.profile?.sideChains ?? 'dropped') !== 'dropped'
+      const keepsMoreThanAll = lacking.every(
+        ({ reporter, read, mayHaveDropped }) =>
+          (mayHaveDropped && mayKeepSideChains) ||
+          keepsMore(client, reporter, isDeparted ? upToHeadOf(client, read) : read),
+      )
       if (!keepsMoreThanAll) return node
       return { ...node, hasMore: need.range ? 'surely' : 'perhaps' }
     })
@@ -373,6 +420,9 @@ export class Forwarder {
 
     if (response === undefined)
       return kind === 'left' ? offChainReply(link, head, retryError('client_on_other_chain')) : { kind }
+
+    if (response.kind === 'result') this.#deps.masters.noteMethod(link, method, 'offered')
+    else if (response.errorKind === 'unsupported') this.#deps.masters.noteMethod(link, method, 'unsupported')
 
     // Try again later if the node has rewound below the head that the call needs.
     if (hasRewound(link, response, floor)) return { kind: 'deferred' }
@@ -534,15 +584,31 @@ function couldKnow(
   return lastFinalized + 1 >= chainFrom && oldestAt(client, lookupOf(read)) === 0
 }
 
-/**
- * Returns the node of an attempt that lacked the data, or undefined for any other attempt. `isDenial` is true
- * if the node reported that the data does not exist, rather than that it has pruned it.
- */
-function reportOfMissingData({ source: { id, tier }, outcome: { kind, value } }: Sent<unknown>) {
-  const { errorKind } = (value ?? {}) as Partial<ForwardResponse>
+/** A node's response that it lacks the data or the method. */
+interface Report {
+  readonly id: unknown
+  readonly errorKind: ForwardResponse['errorKind']
+  /** True if the node has reported that the data does not exist, rather than that it has pruned it. */
+  readonly isDenial: boolean
+  /** True for a result, such as null, and false for an error. */
+  readonly isResult: boolean
+}
+
+/** Returns the report of an attempt at a node, or undefined if the attempt has had another outcome. */
+function reportOf({ source: { id, tier }, outcome: { kind, value } }: Sent<unknown>): Report | undefined {
+  const { errorKind, kind: responseKind } = (value ?? {}) as Partial<ForwardResponse>
   const isReport = tier === 'node' && (kind === 'tentative' || kind === 'lacks' || kind === 'partial')
-  if (!isReport || errorKind === 'unsupported' || errorKind === 'unbounded') return undefined
-  return { id, isDenial: kind === 'tentative' || errorKind === 'unknownBlock' }
+  if (!isReport || errorKind === 'unbounded') return undefined
+
+  const isDenial = kind === 'tentative' || errorKind === 'unknownBlock'
+  return { id, errorKind, isDenial, isResult: responseKind === 'result' }
+}
+
+/** Cuts a read off at the last known head of a departed node, which gets the later blocks when it returns. */
+function upToHeadOf(client: ClientStatus | undefined, read: Read): Read {
+  const { range } = read
+  if (range === undefined || client === undefined) return read
+  return { ...read, range: { ...range, to: Math.min(range.to, client.number) } }
 }
 
 /**

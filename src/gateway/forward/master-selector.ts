@@ -8,6 +8,9 @@
  * node has that head, a node that has moved on to a higher or a competing block is `ready` too, because the
  * served head is about to follow it.
  *
+ * An unavailable node is *departed* for a limited time, even if its master has left the directory. What only such
+ * a node can serve is to be retried, rather than failed for good.
+ *
  * Reads of `pending` stick to one node while it is available, because a node that was down lacks transactions
  * in its pool and would return the same nonce twice.
  *
@@ -47,6 +50,10 @@ const SLOW_AFTER_MS_MAX = 1_000
 const PAUSE_MS_MIN = 400
 /** How long a node must keep up after a failure before it gets its callers back (10 s). */
 const RECOVERY_MS = gatewayLimits.pendingRecoveryMs.value
+/** How long an unavailable node is expected back (10 min). */
+const DEPARTED_MS = gatewayLimits.departedNodeTimeMaxMs.value
+/** The most methods that are remembered of one node, which is more than any node has. */
+const METHODS_MAX = 1_024
 
 /** A node as the planner sees it. */
 export interface NodeSource extends Source {
@@ -70,6 +77,11 @@ export interface NodeSource extends Source {
    * 0.3.0 does not report it.
    */
   readonly upSinceMs?: number | undefined
+}
+
+/** An unavailable node that is expected back. */
+export interface DepartedNode extends NodeSource {
+  readonly methods: ReadonlySet<string>
 }
 
 /** What the selector remembers of one master's node. */
@@ -99,6 +111,10 @@ interface Node {
   readonly returnedMs: number
   /** See `NodeSource.upSinceMs`. It is Infinity while the master reports that the node is down. */
   upSinceMs: number | undefined
+  /** When the node was last available, or else first listed. */
+  seenMs: number
+  /** The methods that the node has served for this process. Its status does not say which it offers. */
+  readonly methods: Set<string>
 }
 
 interface Deps {
@@ -116,6 +132,8 @@ export class MasterSelector {
   readonly #pendingMaster: SharedChoice<string>
 
   #nodes: readonly Node[] = []
+  /** The departed nodes whose masters have left the directory, as they do with gossip when they stop. */
+  #unlisted: readonly Node[] = []
   #served: BlockRef | undefined
   #finalized = 0
   /** The last served heads, oldest first. */
@@ -152,17 +170,29 @@ export class MasterSelector {
     this.#refreshedMs = nowMs
 
     const anyHasHead = connected.some((link) => this.#availability(link) === 'ready' && this.hasHead(link))
-    this.#nodes = links.members('master').map((address): Node => {
+    const addresses = links.members('master')
+    this.#nodes = addresses.map((address): Node => {
       const link = connected.find((one) => one.address === address)
       const last = before.find((one) => one.address === address)
-      const client = clientOf(link) ?? last?.client
       const { state, had } = this.#stateOf(link, last, anyHasHead)
       const upSinceMs = link && upSinceOf({ link, state }, last, nowMs)
 
+      const known = last ?? this.#unlisted.find((one) => one.address === address)
+      const client = lastKnown(clientOf(link), known?.client, state)
+      const seenMs = isAvailable({ state }) ? nowMs : (known?.seenMs ?? nowMs)
+
       // Keep the same object if the state has not changed, because a new object notifies the listeners below.
-      if (last?.state === state && last.link === link) return Object.assign(last, { client, had, upSinceMs })
-      return afterChange({ address, link, state, client, had, upSinceMs }, last, nowMs)
+      const latest = { client, had, upSinceMs, seenMs }
+      if (last?.state === state && last.link === link) return Object.assign(last, latest)
+      return afterChange(
+        { address, link, state, methods: known?.methods ?? new Set(), ...latest },
+        last,
+        nowMs,
+      )
     })
+    this.#unlisted = [...this.#unlisted, ...before].filter(
+      ({ address, seenMs }) => !addresses.includes(address) && nowMs < seenMs + DEPARTED_MS,
+    )
 
     noteFailures(this.#nodes, nowMs)
     if (this.#nodes.some((node, i) => node !== before[i])) this.#changes.notify()
@@ -215,6 +245,36 @@ export class MasterSelector {
   /** Returns the masters that sent a status recently, whatever the state of their nodes. */
   alive(): readonly Link[] {
     return this.#deps.links.all('master').filter((link) => isResponsive(link, this.#deps.clock))
+  }
+
+  /** Returns the unavailable nodes that are expected back. */
+  departed(): DepartedNode[] {
+    const unavailable = this.refresh().filter((node) => !isAvailable(node))
+    const unlisted = this.#unlisted.map(
+      (node): Node => ({ ...node, link: undefined, state: 'down', sinceMs: node.seenMs }),
+    )
+    return [...unavailable, ...unlisted]
+      .filter(({ seenMs }) => this.#deps.clock.nowMs() < seenMs + DEPARTED_MS)
+      .map((node) => ({ ...toPendingSource(node), methods: node.methods }))
+  }
+
+  /** Returns the last status of each node that is available or expected back. */
+  expectedClients(): ClientStatus[] {
+    const departed = this.departed()
+    return [...this.#nodes.filter(isAvailable), ...departed].flatMap(({ client }) => client ?? [])
+  }
+
+  /** Records whether a master's node offers a method, as its response has shown. */
+  noteMethod(link: Link, method: string, support: 'offered' | 'unsupported'): void {
+    const methods = this.#nodes.find(({ address }) => address === link.address)?.methods
+    if (support === 'unsupported') methods?.delete(method)
+    else if (methods !== undefined && methods.size < METHODS_MAX) methods.add(method)
+  }
+
+  /** Returns true if a departed node has served a method, and no available one has. */
+  isMethodDeparted(method: string): boolean {
+    const hasServed = ({ methods }: Pick<DepartedNode, 'methods'>): boolean => methods.has(method)
+    return this.departed().some(hasServed) && !this.#nodes.filter(isAvailable).some(hasServed)
   }
 
   /** Returns the masters that are still connected, but whose status or whose node is overdue. */
@@ -393,6 +453,19 @@ export class MasterSelector {
   }
 }
 
+/**
+ * Returns the status to remember of a node. That is the latest, unless it comes from a master that has restarted
+ * while the node is down, and so knows nothing about its data.
+ */
+function lastKnown(
+  latest: ClientStatus | undefined,
+  earlier: ClientStatus | undefined,
+  state: Node['state'],
+): ClientStatus | undefined {
+  const isUninformed = state === 'down' && latest?.profile === undefined && earlier?.profile !== undefined
+  return isUninformed ? earlier : (latest ?? earlier)
+}
+
 /** Builds the record of a node whose state or link has changed, and carries over the times that still apply. */
 function afterChange(
   current: Omit<Node, 'sinceMs' | 'unreadySinceMs' | 'failedMs' | 'returnedMs'>,
@@ -463,7 +536,7 @@ function toPendingSource({ address: id, link, client, state, sinceMs, unreadySin
   return { id, tier: 'node', link, client, state, sinceMs: state === 'behind' ? unreadySinceMs : sinceMs }
 }
 
-function isAvailable({ state }: Node): boolean {
+function isAvailable({ state }: Pick<Node, 'state'>): boolean {
   return state === 'ready' || state === 'behind'
 }
 

@@ -64,9 +64,9 @@ export interface Source {
    */
   readonly isExclusive?: boolean | undefined
   /**
-   * Set if it keeps older data than the nodes that have reported, so that it must be asked before their
-   * reports count. The value says whether that data includes what the request reads: `surely` for a range of
-   * blocks, and `perhaps` for a hash.
+   * Set if it has more than the nodes that have reported, such as older data, so that it must be asked before
+   * their reports count. The value says whether that includes what the request needs: `surely` for a range of
+   * blocks or a method, and `perhaps` for a hash.
    */
   readonly hasMore?: 'surely' | 'perhaps' | undefined
 }

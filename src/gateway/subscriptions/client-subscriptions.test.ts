@@ -220,3 +220,14 @@ test('one caller can neither take all subscriptions nor send parameters that wou
   greedy.socket.disconnect()
   assert.ok((await cluster.connect().call('eth_subscribe', 'newVotes')).result)
 })
+
+test('a refused subscription is to be retried only while a node that has offered it is away', async () => {
+  await using cluster = await rig(createNode('refuses'), createNode('accepts', { greets: false }))
+  const first = cluster.connect()
+  await first.call('eth_unsubscribe', (await first.call('eth_subscribe', 'newVotes')).result)
+  await cluster.masters[1]?.port.close()
+  await cluster.clock.advance(1_000)
+
+  const codeOf = async (name: string) => (await cluster.connect().call('eth_subscribe', name)).error?.code
+  assert.deepEqual([await codeOf('newVotes'), await codeOf('newFlashblocks')], [-32005, REFUSAL.code])
+})

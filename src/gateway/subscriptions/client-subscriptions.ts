@@ -28,7 +28,10 @@ const OUTAGE_MS_MAX = gatewayLimits.outageWaitMaxMs.value
 const CHECK_INTERVAL_MS = 500
 
 interface Deps {
-  readonly masters: Pick<MasterSelector, 'atHead' | 'count' | 'current' | 'ordered'>
+  readonly masters: Pick<
+    MasterSelector,
+    'atHead' | 'count' | 'current' | 'ordered' | 'noteMethod' | 'isMethodDeparted'
+  >
   readonly forward: Pick<Forwarder, 'toAllNodes'>
   readonly coverage: Pick<Coverage, 'masterError'>
   readonly forwardLists: ForwardLists
@@ -135,6 +138,7 @@ function subscribeAtMaster(
   reader: SubscriptionReader,
   { masters, forward, coverage, clock }: Deps,
 ): () => void {
+  const method = `eth_subscribe ${JSON.parse(params)[0]}`
   const closed = new AbortController()
   let unsubscribe: (() => void) | undefined
   let timer: Timer | undefined
@@ -152,9 +156,15 @@ function subscribeAtMaster(
     return current.length > 0 ? current : masters.ordered()
   }
 
-  /** Subscribes at the first of these masters. If all refuse, it reports `refusal`, the error of the first. */
+  /**
+   * Subscribes at the first of these masters. If all refuse, it reports `refusal`, the error of the first, unless
+   * only a node that is expected back offers this kind of subscription.
+   */
   const attempt = ([link, ...others]: readonly Link[], refusal?: RpcError): void => {
-    if (link === undefined) return reader.onEnded(refusal ?? coverage.masterError())
+    if (link === undefined) {
+      const isFinal = refusal !== undefined && !masters.isMethodDeparted(method)
+      return reader.onEnded(isFinal ? refusal : coverage.masterError())
+    }
 
     let isStarted = false
     const onEnded = (error: RpcError): void => {
@@ -174,6 +184,7 @@ function subscribeAtMaster(
 
     const onStarted = (): void => {
       isStarted = true
+      masters.noteMethod(link, method, 'offered')
       reader.onStarted()
     }
     unsubscribe = link.subscribe(params, { onStarted, onEnded, onNotification: reader.onNotification })
