@@ -503,6 +503,22 @@ test("a node gets trace_* only if it has the cluster's format", async () => {
     }
 })
 
+test("a node gets a trace_filter by block hash only in geth's format, which defines that field", async () => {
+  for (const traceFormat of TRACE_FORMATS) {
+    await using stage = await open({ traceFormat })
+    for (const replica of stage.replicas) replica.settings = `traceFormat=${traceFormat}`
+    await stage.clock.advance(200)
+
+    await stage.post(rpc('trace_filter', [{ blockHash: CHAIN.hash }]))
+
+    const filters = stage.received.filter(({ method }) => method === 'trace_filter')
+    assert.deepEqual(
+      filters.map(({ params }) => params),
+      traceFormat === 'geth' ? [[{ blockHash: CHAIN.hash }]] : [],
+    )
+  }
+})
+
 test('an upstream gets the same limits', async () => {
   const received: ReceivedCall[] = []
   await using stage = await openHarness({

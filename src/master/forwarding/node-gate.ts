@@ -126,7 +126,7 @@ export class NodeGate {
     const blockNumber =
       typeof caller.blockNumber === 'number' ? caller.blockNumber : this.#deps.polledHead?.()?.number
     const byForm = boundOf(
-      { method, params, blockNumber },
+      { method, params, blockNumber, nodeTraceFormat: traceFormat },
       this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax,
     )
     const isBoundedByRun = byForm.kind === 'unbounded' && byForm.needsRun && caller.hasRun === true

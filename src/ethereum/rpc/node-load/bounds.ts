@@ -85,15 +85,20 @@ const CHECKS = {
   },
   // A trace of the chain's own transactions.
   replay(call) {
-    const { isPending, range } = needOf(call)
+    const { isPending, range, named } = needOf(call)
     // Treat the pending block like a caller's own code, because anybody can put a transaction into it, and
     // replace that transaction before it costs anything.
     if (TRACER_OPTIONS.has(call.method)) return traceBound(call, isPending ? 'pending' : 'mined')
     if (isPending) return unbounded('the output of a trace of pending transactions')
     if (/vmTrace/i.test(JSON.stringify(call.params))) return unbounded('the output of vmTrace')
+    if (call.method !== 'trace_filter') return BOUNDED
+
+    // Count a filter with `blockHash` as one block only in geth's format. Another node may ignore that field,
+    // and trace the whole chain.
+    if (named !== undefined && call.nodeTraceFormat === 'geth') return BOUNDED
 
     const max = nodeLimits.nodeTraceBlocksMax.value
-    const isLong = call.method === 'trace_filter' && (range === undefined || range.to - range.from > max)
+    const isLong = range === undefined || range.to - range.from > max
     return isLong ? unbounded(`the output of a trace of more than ${max} blocks`) : BOUNDED
   },
   // A trace of the caller's call. It runs with its own gas or the node's cap, whichever is lower.
@@ -116,14 +121,14 @@ const CHECKS = {
  * @param call with parameters from `toClientParams`, so that each field has one spelling
  * @param gasCap the node's, or 0 if it has none
  */
-export function boundOf(call: NodeCall & Pick<ListedCall, 'blockNumber'>, gasCap: number): Bound {
-  const { method, params, blockNumber } = call
+export function boundOf(call: NodeCall & Omit<ListedCall, 'params'>, gasCap: number): Bound {
+  const { method, params, blockNumber, nodeTraceFormat } = call
   const list = params ?? []
   if (!Array.isArray(list)) return unbounded('a call with named parameters')
   // Let a call without parameters pass, because it executes nothing, and the node has its own error for it.
   if (list.length === 0) return BOUNDED
 
-  const listed = { method, params: list, blockNumber }
+  const listed = { method, params: list, blockNumber, nodeTraceFormat }
   const what = unknownFormOf(listed)
   return what === undefined ? CHECKS[workloadOf(call)](listed, gasCap) : unbounded(what)
 }

@@ -6,6 +6,7 @@
  * overrides, has a limit here. An `eth_simulateV1` passes only if all fields outside its calls are listed
  * below, under the names that `toClientParams` gives them.
  */
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { payloadFrom, payloadTo } from '#ethereum/chain/codec/rlp-scan.ts'
 import { SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
 import { createdAddress } from '#ethereum/chain/transaction/sender.ts'
@@ -25,6 +26,8 @@ export interface ListedCall {
   readonly params: readonly unknown[]
   /** The number of the block on which the call runs, or of a later one. */
   readonly blockNumber?: number | undefined
+  /** The format of `trace_*` at the node that gets the call, if it is known. */
+  readonly nodeTraceFormat?: TraceFormat | undefined
 }
 
 // The known fields of each kind of object in an `eth_simulateV1` request.
