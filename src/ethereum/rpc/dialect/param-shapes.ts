@@ -209,8 +209,16 @@ function oneOrMany(rewrite: Rewrite): Rewrite {
 }
 
 function mapOf(key: Rewrite, rewrite: Rewrite): Rewrite {
-  return (value) =>
-    isPlainObject(value)
-      ? Object.fromEntries(Object.entries(value).map(([name, each]) => [key(name), rewrite(each)]))
-      : value
+  return (value) => {
+    if (!isPlainObject(value)) return value
+
+    // Give a repeated key its last position, because the last of all spellings of an address or slot wins.
+    const entries = new Map<unknown, unknown>()
+    for (const [given, each] of Object.entries(value)) {
+      const name = key(given)
+      entries.delete(name)
+      entries.set(name, rewrite(each))
+    }
+    return Object.fromEntries(entries)
+  }
 }
