@@ -101,6 +101,24 @@ test('requests that need a portable call work without rules', {
     assert.match(String(error?.message), /--forward-methods unboundedCalls/)
   })
 
+  await t.test('a block override that only the node may know makes no call or trace portable', async () => {
+    const call = balanceOf(TOKEN)
+    const block = { unknownField: '0x1' }
+    for (const method of ['eth_call', 'eth_estimateGas']) {
+      assert.equal((await send(method, [call, 'latest', {}, block])).isLocal, false, method)
+    }
+
+    const traces: [string, unknown[]][] = [
+      ['debug_traceCall', [call, 'latest', { tracer: 'callTracer', BlockOverrides: block }]],
+      ['trace_call', [call, ['trace'], 'latest', {}, block]],
+      ['trace_callMany', [[[call, ['trace']]], 'latest', {}, block]],
+    ]
+    for (const [method, params] of traces) {
+      const { error } = await send(method, params)
+      assert.match(String(error?.message), /--forward-methods unboundedCalls/, method)
+    }
+  })
+
   await t.test("a filled transaction and an estimate equal the node's, and stay off it", async () => {
     const fees = { maxFeePerGas: '0xb2d05e00', maxPriorityFeePerGas: '0x1' }
     const requests = [

@@ -48,7 +48,7 @@ export function callMethods(runner: CallRunner) {
       if (rules === undefined)
         return yield* portableCall(
           requestOf(params, call, state),
-          { view, header, overrides: block },
+          { view, header, overrides: (params as readonly unknown[])[3] },
           context,
         )
 
@@ -71,7 +71,7 @@ export function callMethods(runner: CallRunner) {
       const { view, header } = stateForCall(context, viewAndHeaderAt(context, where), params)
       const rules = rulesIfTrusted(context, header)
       if (rules === undefined) {
-        const at = { view, header, overrides: block }
+        const at = { view, header, overrides: (params as readonly unknown[])[3] }
         return yield* portableEstimate(requestOf(params, call, state), at, context)
       }
 

@@ -179,7 +179,7 @@ export function parityMethods() {
       const [pairs, where, state, block] = decoders(context).trace_callMany(params)
       const [, , stateOverrides, blockOverrides] = params as readonly unknown[]
       const calls = pairs.map((pair) => ({ ...pair, raw: { ...pair.raw, stateOverrides, blockOverrides } }))
-      forwardIfPortable({ method: 'trace_callMany', params }, { calls, state, block }, context)
+      forwardIfPortable({ method: 'trace_callMany', params }, { calls, state }, context)
 
       return withSourceAt(context, where, (source) =>
         writeTrace(

@@ -12,7 +12,6 @@
  * *samples*. A sample that differs *refutes* the account that caused the difference, and calls that use it
  * are then forwarded.
  */
-import type { BlockOverrides } from '#ethereum/chain/call-input.ts'
 import type { Confirmation } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -67,7 +66,8 @@ const NEEDS_OWN_PROFILE: ReadonlySet<ForwardReason> = new Set(['call_opcode', 'c
 export interface PortableBlock {
   readonly view: StateView
   readonly header: Header
-  readonly overrides?: BlockOverrides | undefined
+  /** As JSON, because the node may know fields that the decoder ignores. */
+  readonly overrides?: unknown
 }
 
 /**
@@ -201,10 +201,11 @@ function* estimate(request: PortableRequest, setting: Setting): Steps<bigint | R
  *
  * @throws ForwardRequired if it has no profile, or if portable calls are off
  */
-export function settingFor({ view, header, overrides = {} }: PortableBlock, context: RpcContext): Setting {
+export function settingFor({ view, header, overrides }: PortableBlock, context: RpcContext): Setting {
   const { evidence, settings, storeView, isSliceOver } = context
   if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
-  if (Object.keys(overrides).length > 0) throw withReason('call_request', header)
+  if (overrides && Object.values(overrides).some((value) => value !== null))
+    throw withReason('call_request', header)
 
   const block = evidence.blockAt(header, (number) => storeView.header(number))
   if (block === undefined) throw awaitProfile(header, evidence)

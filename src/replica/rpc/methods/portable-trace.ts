@@ -3,7 +3,7 @@
  * trace, but it cannot limit the output of most tracers. A replica therefore runs the calls first, and
  * forwards them to the node only if their trace is small (P11 in docs/internals/promises.md).
  */
-import type { BlockOverrides, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
+import type { CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { boundOf } from '#ethereum/rpc/node-load/bounds.ts'
@@ -17,7 +17,6 @@ import { forwardTrace } from './portable-call.ts'
 interface TracedCalls {
   readonly calls: readonly { readonly call: CallInput; readonly raw: RawCall }[]
   readonly state: StateOverrides | undefined
-  readonly block: BlockOverrides | undefined
 }
 
 /**
@@ -46,7 +45,7 @@ export function forwardIfPortable(
   if (bound.kind !== 'unbounded' || !bound.needsRun) return
 
   // Run the calls on a view for which missing state can be fetched, or else on the stored state alone.
-  const { calls, state = new Map(), block: overrides } = traced
+  const { calls, state = new Map() } = traced
   const stored = viewAt(context, { kind: 'number', number: header.number })
   const rawCalls = calls.map(({ raw }) => raw)
   const view = stateOfCalls(context, header.number, rawCalls) ?? stored
@@ -57,5 +56,12 @@ export function forwardIfPortable(
     overridesJson: raw.stateOverrides,
     state,
   }))
-  forwardTrace(requests, { view, header, overrides }, context)
+  forwardTrace(requests, { view, header, overrides: blockOverridesOf(sent) }, context)
+}
+
+/** Returns the JSON of the block overrides in a call whose parameters are from `toClientParams`. */
+function blockOverridesOf({ method, params }: NodeCall): unknown {
+  const list = params as readonly unknown[]
+  if (method === 'debug_traceCall') return (list[2] as RawCall | null | undefined)?.blockOverrides
+  return list[method === 'trace_call' ? 4 : 3]
 }

@@ -106,11 +106,7 @@ export function traceMethods() {
       // Without trusted rules for the block, the node must trace the call. `forwardIfPortable` then checks
       // that the trace is small, and throws to have it forwarded.
       if (txIndex === undefined)
-        forwardIfPortable(
-          { method: 'debug_traceCall', params },
-          { calls: [{ call, raw }], state, block },
-          context,
-        )
+        forwardIfPortable({ method: 'debug_traceCall', params }, { calls: [{ call, raw }], state }, context)
 
       const { logsBefore, ...blockState } =
         txIndex === undefined
