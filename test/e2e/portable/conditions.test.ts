@@ -254,3 +254,50 @@ test('each call of a traced list runs on the state that the earlier ones leave',
   assert.equal(await send([{ to: COUNTER }, { to: PREDEPLOY }], { method: 'trace' }), 'call_trace')
   assert.equal(await send([{ to: COUNTER }, { to: COUNTER }], { method: 'trace' }), 'call_no_code')
 })
+
+test('without a gas cap, a trace that depends on its gas needs a limit, because a node may trace with less gas', async (t) => {
+  const reading = addressOf('gas')
+  const halting = addressOf('halting')
+  const accounts = {
+    ...ACCOUNTS,
+    [reading]: { source: returning('GAS') },
+    [halting]: { source: calling(THROWER, { gas: '9000' }) },
+  }
+  const { send } = await startChain(t, accounts, { gasCap: 2n ** 64n - 1n })
+  const trace = (call: Call) => send(call, { method: 'trace' })
+
+  assert.equal(await trace({ to: TOKEN }), 'call_trace')
+  for (const to of [reading, halting])
+    assert.deepEqual([await trace({ to }), await trace({ to, gas: '0x30000' })], ['call_gas', 'call_trace'])
+})
+
+/** Its subcall reads the balance of the address in its input, and has the gas for that only if the account is warm. */
+const WARM_ONLY = addressOf('warm only')
+const WARMTH: Accounts = {
+  [WARM_ONLY]: {
+    source: `CALLER ADDRESS EQ @inner JUMPI 0 CALLDATALOAD 0 MSTORE ${returning(calling('ADDRESS', { gas: '900', bytes: 32 }))}
+      :inner 0 CALLDATALOAD BALANCE`,
+  },
+}
+
+test('no call is served that has enough gas only because of a precompile which the node lacks', async (t) => {
+  for (const number of [0x0a, 0x0b, 0x11, 0x100]) {
+    const precompiles = [{ number, version: 'absent' }] as const
+    const { send, truth } = await startChain(t, WARMTH, { own: { chain: { ...POLYGON, precompiles } } })
+
+    const call = { to: WARM_ONLY, data: word(number) }
+    assert.deepEqual([truth(call), await send(call)], [word(0), 'call_gas'])
+  }
+})
+
+test("a block that borrows a profile does not take its header's coinbase to be warm", async (t) => {
+  const { serve, truth, chain, addBlock } = await startChain(t, WARMTH, {
+    own: { beneficiary: fromHex(addressOf('signer')) },
+  })
+  // Clique and Bor leave the coinbase in the header at zero.
+  Object.assign(addBlock(), { beneficiary: new Uint8Array(20) })
+  chain.change = () => new Promise(() => {})
+
+  const call = { from: WALLET, to: WARM_ONLY, data: word(0) }
+  assert.deepEqual([truth(call), serve(call)], [word(0), 'call_no_profile'])
+})

@@ -33,6 +33,7 @@ export type Accounts = Record<
 
 export interface NodeOptions {
   readonly fork?: Fork
+  readonly gasCap?: bigint
   /** What the node's EVM sees in place of the header's values and the fork's prices. */
   readonly own?: Partial<EvmEnvironment>
 }
@@ -52,7 +53,7 @@ export const refusal = (message: string): RpcOutcome => ({ error: { code: -32000
 export async function startChain(
   t: TestContext,
   accounts: Accounts,
-  { fork = 'osaka', own = {} }: NodeOptions = {},
+  { fork = 'osaka', gasCap = 50_000_000n, own = {} }: NodeOptions = {},
 ) {
   const world = createWorld({}, fork)
   for (const [address, { source, nonce = 1, balance = 5n }] of Object.entries(accounts)) {
@@ -69,7 +70,7 @@ export async function startChain(
     const state = overrideState(world.view, stateOverrides({ ...overrides, ...chain.native }, 2), environment)
     assert.ok(!('kind' in state))
 
-    const context = { ...world, ...state, header, environment, gasMax: 50_000_000n, pace: unpaced }
+    const context = { ...world, ...state, header, environment, gasMax: gasCap, pace: unpaced }
     if (method === 'eth_call') return outcomeOf(runner.call(callObject(json, 0), context))
 
     const estimate = complete(estimateGas(runner, callObject(json, 0), context))

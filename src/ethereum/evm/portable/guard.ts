@@ -224,8 +224,8 @@ export function judge(
   if (!block.profile.hasGasFloor && mayBeBelowFloor(gas, inputBytes)) return REFUSALS.gas
 
   // Refuse a run that could notice whether a system account is warm, because chains differ in which ones
-  // start warm.
-  if (observesGas && usage.inspectsSystem) return REFUSALS.gas
+  // start warm. If it may be cold only at the node, any frame with little gas could halt there.
+  if (usage.inspectsSystem && (observesGas || mayHaveColdAccounts(block))) return REFUSALS.gas
 
   return { kind: 'ran', block, prepared, outcome, usage, gas, needs: needsOf(attempt, usage, needsExactGas) }
 }
@@ -241,6 +241,14 @@ export function refusalOf(reason: string): Refusal {
 /** Returns a callee's address, with which its key begins. */
 export function addressOf({ key }: Callee): Hex {
   return key.slice(0, 42) as Hex
+}
+
+/**
+ * Returns true if a system account that starts warm here may be cold at the node. That is a precompile that
+ * the node lacks, or the coinbase that a borrowed profile takes from the header, which is zero on some chains.
+ */
+function mayHaveColdAccounts({ profile, isBorrowed }: GuardedBlock): boolean {
+  return isBorrowed || profile.unconfirmed.some((name) => name.startsWith('0x'))
 }
 
 function mayBeBelowFloor(gas: bigint, inputBytes: number): boolean {

@@ -27,6 +27,8 @@ const ENTRY_BYTES = 512
 const ACCESS_BYTES = 160
 /** The JSON that `erc7562Tracer` writes for each opcode that a frame has used. */
 const OPCODE_BYTES = 20
+/** The gas that geth gives a traced call if it has no gas cap. An `eth_call` gets twice as much. */
+const UNCAPPED_TRACE_GAS = 2n ** 63n - 1n
 
 class TooLarge extends Error {
   override name = 'TooLarge'
@@ -73,9 +75,13 @@ function runInSequence(...[requests, block, context]: Parameters<typeof runWithi
     const run = complete(runPrepared({ ...own, overridden: shared }, block, { ...context, watcher }))
     if (run.kind !== 'ran') return run
 
+    // Refuse a call that depends on its gas if the node may trace it with less than it had here.
+    const observesGas = run.usage.readsGas || run.usage.halts
+    if (observesGas && run.gas > UNCAPPED_TRACE_GAS) return REFUSALS.gas
+
     // With several calls, refuse any that depends on its gas or has fees. The node may share one gas cap
     // among the calls, and a call may notice the fees that an earlier one paid.
-    if (requests.length > 1 && (run.usage.readsGas || run.usage.halts)) return REFUSALS.gas
+    if (requests.length > 1 && observesGas) return REFUSALS.gas
     if (requests.length > 1 && own.feeCap > 0n) return REFUSALS.value
     gasSpent += run.outcome.gasSpent
     if (gasSpent > SERVED_MAX.gas) return REFUSALS.size
