@@ -136,11 +136,13 @@ export interface Confirmation extends Comparison {
    */
   readonly sender?: string | undefined
   /**
-   * Set if the outcomes could also differ for a reason that the caller controls, such as its state overrides.
-   * A difference is then recorded under this key instead of the facts' keys, so that one caller cannot
-   * prevent the facts from being confirmed for others.
+   * Set if the program has a caller's input. A failure that the caller could have caused is recorded under
+   * this key instead of the facts' keys, so that one caller cannot prevent the facts from being confirmed for
+   * others. That is any error of the node, and with `hasOtherCause` any difference.
    */
   readonly failureKey?: string | undefined
+  /** True if the outcomes could also differ for a reason that the caller controls, such as its state overrides. */
+  readonly hasOtherCause?: boolean | undefined
 }
 
 export type CallCheck = Sample | Confirmation

@@ -5,7 +5,7 @@ import { FACT_MS, RENEWAL_MS } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { assemble, hexOf } from '#ethereum/evm/portable/assemble.ts'
-import { isSpare } from '#ethereum/evm/portable/probe.ts'
+import { EXAMPLE, isSpare } from '#ethereum/evm/portable/probe.ts'
 import { alwaysWarm, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -47,6 +47,7 @@ const ENTRY_POINT = patterned(98)
 const CALLBACKS = {
   'reads an account that is warm at the node': '0x64 BALANCE',
   'calls native code only within the check': `ORIGIN ${OWNER} EQ @end JUMPI 0 0 0 0 0 ${SYSTEM['with nonce 0']} GAS CALL :end`,
+  'is itself native': '1 POP',
 }
 
 /** A token returns the word after its selector. */
@@ -213,6 +214,7 @@ for (const name of Object.keys(CALLBACKS))
     chain.native = {
       [SYSTEM['with nonce 0']]: NATIVE,
       [addressOf('reads an account that is warm at the node')]: { code: '0x00' },
+      [addressOf('is itself native')]: { code: '0x00' },
     }
     const callBack = (to: Hex): Call => ({
       from: OWNER,
@@ -229,6 +231,71 @@ for (const name of Object.keys(CALLBACKS))
 
     assert.equal(await sendToOther(callBack(token(0)), { method: 'trace' }), 'call_trace')
   })
+
+test("ether at the address of a check's own account spoils no fact", async (t) => {
+  const { send } = await startChain(t, {
+    ...ACCOUNTS,
+    [PREDEPLOY]: { source: returning('4 CALLDATALOAD BALANCE') },
+    [EXAMPLE.sender]: { nonce: 0, balance: 3n },
+  })
+  const call = { to: PREDEPLOY, data: `0x4d2301cc${hexOf(BigInt(EXAMPLE.sender))}` }
+  assert.equal(await send(call, { method: 'trace' }), 'call_trace')
+})
+
+const BLOCKED = 0xb10c4ed
+/** Each reports whether a node refuses a call that has that holder in its input. */
+const REFUSING: Record<string, (outcome: RpcOutcome) => boolean> = {
+  'exceeds a limit of the node': () => true,
+  // The master's control call returns only zeros.
+  'the node refuses': (outcome) => 'result' in outcome && BigInt(String(outcome.result)) !== 0n,
+}
+
+for (const [name, isRefused] of Object.entries(REFUSING))
+  test(`an input that ${name} spoils no fact for others, and its check is not repeated`, async (t) => {
+    for (const callOf of [
+      (i: number) => balanceOf(i, PREDEPLOY),
+      (i: number) => multicall([PREDEPLOY], [i]),
+    ]) {
+      const { send, sendToOther, chain, clock, confirmations } = await start(t)
+      chain.change = ({ call }, outcome) =>
+        String(call['data']).includes(hexOf(BLOCKED)) && isRefused(outcome) ? refusal('nope') : outcome
+
+      for (let i = 0; i < 5; i++, await clock.advance(1_000))
+        assert.equal(await send(callOf(BLOCKED), { callerKey: 666 }), 'call_unconfirmable')
+      assert.ok(confirmations() <= 3, `${confirmations()} requests`)
+
+      assert.equal(await sendToOther(callOf(1)), word(1))
+    }
+  })
+
+test('a check in which a system callee is overridden does not confirm it for calls without overrides', async (t) => {
+  const { send, sendToOther, chain, clock } = await start(t)
+  const overrides = { [PREDEPLOY]: { balance: '0x1' } }
+
+  // As in geth, any override of an account turns its native code off.
+  const { call } = chain
+  chain.call = (request) => {
+    const [, [, , given = {}]] = request
+    chain.native = PREDEPLOY in (given as object) ? {} : { [PREDEPLOY]: NATIVE }
+    return call(request)
+  }
+
+  // The second callee halts when it is called by itself, so both are checked within the whole call.
+  await send(multicall([PREDEPLOY, patterned(10)]), { overrides, callerKey: 666 })
+  await clock.advance(2_000)
+  assert.equal(await sendToOther(multicall([PREDEPLOY])), 'call_unconfirmable')
+})
+
+test('a call with overrides does not confirm its recipient for calls without them', async (t) => {
+  const { send, sendToOther, chain, clock } = await start(t)
+  // The node intercepts one function, and only in a call that goes straight to it.
+  chain.change = ({ call }, outcome) =>
+    call['to'] === PREDEPLOY && call['data'] !== '0xc0ffee00' ? { result: word(77) } : outcome
+
+  await send(balanceOf(1, PREDEPLOY), { overrides: { [PREDEPLOY]: NATIVE }, callerKey: 666 })
+  await clock.advance(2_000)
+  assert.equal(await sendToOther(balanceOf(1, PREDEPLOY)), 'call_unconfirmable')
+})
 
 test('a whole call that differs for one of its system callees spoils no fact of the others', async (t) => {
   const { send, sendToOther, chain, clock } = await start(t)
@@ -574,6 +641,24 @@ test('differences under overrides never suspend portable calls', async (t) => {
   assert.equal(await bed.send(balanceOf(1)), word(1))
 })
 
+test('one cause in many contracts does not suspend portable calls, even if the search for it runs out of gas', async (t) => {
+  const wrappers = Array.from({ length: 8 }, (_, i) => addressOf(`wrapper ${i}`))
+  const wasteful = addressOf('wasteful')
+  const source = `600 :loop 0 0 0 0 0 ${wasteful} GAS CALL POP 1 SWAP1 SUB DUP1 @loop JUMPI
+    ${FROZEN} 4 MSTORE 32 0 36 0 0 ${token(0)} GAS CALL 32 0 RETURN`
+  const bed = await startChain(t, {
+    ...ACCOUNTS,
+    ...Object.fromEntries(wrappers.map((address) => [address, { source }])),
+    // It uses up its gas unless a wrapper calls it.
+    [wasteful]: { source: `CALLER BALANCE @ok JUMPI INVALID :ok` },
+  })
+  bed.chain.native = { [token(0)]: FREEZING }
+
+  for (const to of wrappers) await sample(bed, { to })
+  assert.equal(await bed.send({ to: wrappers[0] }), 'call_refuted')
+  assert.equal(await bed.send(balanceOf(1, token(1))), word(1))
+})
+
 test('refuted senders and recipients push out no contract', () => {
   const refutations = new Refutations()
   refutations.refute({ kind: 'contract', key: token(0) })
@@ -629,6 +714,24 @@ for (const [name, change] of Object.entries(HARMLESS))
     await clock.advance(60_000)
     assert.deepEqual([conditions.size, await sendToOther(call(1))], [0, '0x00'])
   })
+
+test('a limit on the size of requests refutes nothing, whichever part of a call exceeds it', async (t) => {
+  const keys = Array.from({ length: 600 }, (_, i) => word(i))
+  const stateDiff = Object.fromEntries(keys.map((key) => [key, word(1)]))
+
+  for (const [fields, overrides] of [
+    [{ accessList: [{ address: token(1), storageKeys: keys }] }, undefined],
+    [{}, { [token(1)]: { stateDiff } }],
+  ] as const) {
+    const bed = await start(t)
+    const { call } = bed.chain
+    bed.chain.call = async (request) =>
+      JSON.stringify(request).length > 40_000 ? refusal('nope') : call(request)
+
+    for (let i = 0; i < 3; i++) await sample(bed, { ...balanceOf(1), ...fields }, { overrides })
+    assert.equal(bed.conditions.size, 0)
+  }
+})
 
 test('a node that leaves out the data of a revert refutes nothing', async (t) => {
   const { serve, chain, clock, conditions } = await start(t)

@@ -57,7 +57,7 @@ interface Checking {
 
 /** Builds the key of each kind of fact. A system callee's fact uses the callee's own key. */
 const FACTS = {
-  recipient: ({ key }: Callee) => `to ${key}`,
+  recipient: ({ key }: Callee, run: GuardedRun) => scopeKey(`to ${key}`, run),
   sender: (address: Hex) => `from ${address}`,
   replacedCode: (address: Hex) => `code ${address}`,
   form: ({ fields, gas, needsExactGas, isCreation, senderCreates }: CallForm) =>
@@ -65,9 +65,10 @@ const FACTS = {
 }
 
 /** Lists the keys of the facts that a run depends on. */
-export function factsOf({ needs, prepared }: GuardedRun): string[] {
+export function factsOf(run: GuardedRun): string[] {
+  const { needs, prepared } = run
   const facts: string[] = needs.callees.map(({ key }) => key)
-  if (needs.recipient !== undefined) facts.push(FACTS.recipient(needs.recipient))
+  if (needs.recipient !== undefined) facts.push(FACTS.recipient(needs.recipient, run))
   if (needs.sender !== undefined) facts.push(FACTS.sender(needs.sender))
   if (needs.form !== undefined) facts.push(FACTS.form(needs.form))
   for (const address of prepared.overridden.replaced) facts.push(FACTS.replacedCode(address))
@@ -142,7 +143,7 @@ export function* confirmationsFor(
     if (unknown.has(fact)) checks.push(yield* confirmationOf(program, [fact], site))
 
   const unknownCallees = needs.callees.filter(({ key }) => unknown.has(key))
-  const recipientFact = needs.recipient && FACTS.recipient(needs.recipient)
+  const recipientFact = needs.recipient && FACTS.recipient(needs.recipient, run)
   const isRecipientUnknown = recipientFact !== undefined && unknown.has(recipientFact)
 
   // The recipient is confirmed by repeating the call itself at the node. The run that we already have can be
@@ -274,10 +275,10 @@ function* confirmCallees(
   const unmeasured = callees.filter(({ key }) => !wholeRun.shown.has(key))
   if (measuredKeys.length === 0) return [undefined]
 
-  // Set `failureKey` if a failure would not identify the culprit: the whole call has a single result for all
-  // of its callees, and the caller's overrides may also cause a difference.
+  // A difference may not identify the culprit: the whole call has a single result for all of its callees, and
+  // the caller's overrides may also cause one.
   const check = { ...confirmByDriver(wholeRun, measuredKeys, checking), sender: senderKey(run) }
-  if (measuredKeys.length > 1 || run.prepared.request.state.size > 0) check.failureKey = checking.failureKey
+  if (measuredKeys.length > 1 || run.prepared.request.state.size > 0) check.hasOtherCause = true
   if (unmeasured.length === 0) return [check]
 
   // The remaining callees have halted within the whole call, for example because it gives them too little gas.
@@ -317,7 +318,7 @@ interface DriverRun {
   readonly usage: Usage | undefined
   /**
    * The keys of the system callees whose gas is part of the output. A callee is not among them if it or a
-   * call that encloses it has halted.
+   * call that encloses it has halted, or if it is overridden, which may turn off native code at the node.
    */
   readonly shown: ReadonlySet<string>
 }
@@ -326,7 +327,8 @@ interface DriverRun {
 function* runDriver(program: Program, site: CheckSite): Steps<DriverRun> {
   const outcome = yield* runAt(program, site, site.block.guarded)
   const usage = outcome.kind === 'returned' ? outcome.usage : undefined
-  const shown = usage?.systemCallees.filter(({ isHidden }) => !isHidden).map(({ key }) => key)
+  const isShown = (callee: Callee) => !callee.isHidden && program.overrides?.[addressOf(callee)] === undefined
+  const shown = usage?.systemCallees.filter(isShown).map(({ key }) => key)
   return { program, outcome, usage, shown: new Set(shown) }
 }
 
@@ -337,14 +339,13 @@ function confirmByDriver(driver: DriverRun, facts: string[], checking: Checking)
 
   // Find out whether a failure could have a cause other than these facts. One is an access to a system
   // account without a call (`inspectsSystem`), because the measured gas depends on whether that account is
-  // warm. Another is a call to an unconfirmed account, because a callee may take a different path under the
-  // driver.
-  const { inspectsSystem, systemCallees } = driver.usage as Usage
-  const callees = systemCallees.filter((callee) => addressOf(callee) !== driver.program.call.to)
-  const hasOtherCause = inspectsSystem || callees.some(({ key }) => !confirmed.has(key))
+  // warm. Another is a call to an ordinary or unconfirmed account, which the caller may have chosen.
+  const usage = driver.usage as Usage
+  const callees = calleesOf({ usage }).filter((callee) => addressOf(callee) !== driver.program.call.to)
+  const hasOtherCause = usage.inspectsSystem || callees.some(({ key }) => !confirmed.has(key))
 
   const comparison = comparisonOf(driver.program, driver.outcome) as Comparison
-  return { kind: 'confirmation', ...comparison, facts, isDriver: true, ...(hasOtherCause && { failureKey }) }
+  return { kind: 'confirmation', ...comparison, facts, isDriver: true, failureKey, hasOtherCause }
 }
 
 /** Builds the check that confirms `facts` by a program. Returns undefined unless the program returns or reverts. */
@@ -359,8 +360,8 @@ function* confirmationOf(
 
 /** Builds the check that confirms `facts` by repeating the call itself. */
 function confirmByCall(run: GuardedRun, facts: string[], { confirmed, failureKey }: Checking): Confirmation {
-  const { callees, recipient } = run.needs
-  const hasOtherCallee = callees.some((callee) => callee !== recipient && !confirmed.has(callee.key))
+  const { recipient } = run.needs
+  const hasOtherCallee = calleesOf(run).some((callee) => callee !== recipient && !confirmed.has(callee.key))
   const hasOtherCause = hasOtherCallee || run.prepared.request.state.size > 0
 
   return {
@@ -369,7 +370,8 @@ function confirmByCall(run: GuardedRun, facts: string[], { confirmed, failureKey
     facts,
     isDriver: false,
     sender: senderKey(run),
-    ...(hasOtherCause && { failureKey }),
+    failureKey,
+    hasOtherCause,
   }
 }
 
@@ -408,7 +410,7 @@ function programOfRun({ prepared, block, gas }: GuardedRun): Program {
   return programOfCall({ ...call, ...sender, ...(gas < block.gasCap && { gas }) }, prepared.request.state)
 }
 
-function calleesOf({ usage }: GuardedRun): Callee[] {
+function calleesOf({ usage }: Pick<GuardedRun, 'usage'>): Callee[] {
   return [...usage.systemCallees, ...decodeCallees(usage.encodedCallees)]
 }
 
@@ -440,8 +442,8 @@ function recipientKey({ prepared }: GuardedRun): string {
 }
 
 /**
- * Marks a key if the call has state overrides. A caller can make any account differ with an override, so such
- * a difference must refute only calls with overrides.
+ * Marks a key if the call has state overrides. A caller can make any account differ or agree with an
+ * override, so the outcome must count only for calls with overrides.
  */
 function scopeKey(key: string, { prepared }: GuardedRun): string {
   return prepared.request.state.size > 0 ? `${key} overridden` : key

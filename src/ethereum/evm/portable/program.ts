@@ -31,7 +31,8 @@ export interface ProgramContext {
  */
 export function* runProgram({ call, overrides = {} }: Program, context: ProgramContext): Steps<CallOutcome> {
   const { environment, gas: cap, origin } = context
-  const overridden = overrideState(withoutSpareAccounts(context.view), stateOf(overrides), undefined)
+  const view = withoutSpareAccounts(context.view, overrides)
+  const overridden = overrideState(view, stateOf(overrides), undefined)
   if ('kind' in overridden) return overridden
 
   const gas = call.gas !== undefined && BigInt(call.gas) < cap ? BigInt(call.gas) : cap
@@ -115,14 +116,17 @@ function stateOf(overrides: NonNullable<Program['overrides']>): StateOverrides {
 }
 
 /**
- * Wraps a view so that it reports the *spare* accounts as absent. They exist only as overrides in programs,
- * so a replica with partial state need not fetch them.
+ * Wraps a view so that it reports a program's own *spare* accounts as absent, which a replica with partial
+ * state then need not fetch. Only those with an overridden balance qualify, because anyone can send them ether.
  */
-function withoutSpareAccounts(view: StateView): StateView {
+function withoutSpareAccounts(view: StateView, overrides: NonNullable<Program['overrides']>): StateView {
+  const isOwn = (address: Uint8Array): boolean =>
+    isSpare(address) && overrides[toHex(address)]?.balance !== undefined
+
   return {
-    account: (address, out) => (isSpare(address) ? Lookup.absent : view.account(address, out)),
+    account: (address, out) => (isOwn(address) ? Lookup.absent : view.account(address, out)),
     slot(address, slot, out) {
-      if (!isSpare(address)) return view.slot(address, slot, out)
+      if (!isOwn(address)) return view.slot(address, slot, out)
       out.fill(0, 0, 32)
       return Lookup.absent
     },

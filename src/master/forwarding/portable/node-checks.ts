@@ -95,7 +95,7 @@ export async function probeBlock(
  *
  * An error other than a revert may be due to the node's limits, and not to the way it executes the program.
  * So it counts as the node's response only under two conditions. First, the node must serve a control call
- * that has the same input and returns as many bytes, which rules out a size limit, whatever its error
+ * that is as large and returns as many bytes, which rules out a size limit, whatever its error
  * message. Second, the error must recur when the check is repeated.
  */
 export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Promise<NodeResponse> {
@@ -119,9 +119,12 @@ export async function responseTo(check: Comparison, ask: Ask, clock: Clock): Pro
   // Any other error proves nothing if it may be the expected revert in unknown words, or a timeout.
   if (check.isRevert || clock.nowMs() > startMs + SLOW_MS) return UNCLEAR
 
-  // Send the control call, which only returns as many bytes as the check should.
+  // Send the control call, which only returns as many bytes as the check should. Pad its input with zeros in
+  // place of the check's other fields and its overrides.
+  const { data: input = '0x', ...fields } = check.call
+  const padding = '00'.repeat(JSON.stringify([fields, check.overrides]).length / 2)
   const control = programOf(assemble(`${check.output.length / 2 - 1} 0 RETURN`), {
-    data: check.call.data ?? '0x',
+    data: `${input}${padding}`,
   })
   if ('error' in (await ask(control))) return UNCLEAR
 

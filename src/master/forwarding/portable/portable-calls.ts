@@ -376,7 +376,7 @@ export class PortableCalls {
 
   /** Makes a confirmation, or waits for the one with the same facts that is in flight. */
   #confirmOnce(check: Confirmation, request: CheckRequest): Promise<void> {
-    const name = `${request.fingerprint} ${check.failureKey} ${check.facts.join()}`
+    const name = `${request.fingerprint} ${check.hasOtherCause && check.failureKey} ${check.facts.join()}`
     const running = this.#confirming.get(name)
     if (running !== undefined) return running
 
@@ -387,18 +387,22 @@ export class PortableCalls {
   }
 
   /**
-   * Runs a confirmation at the node, and records its facts as confirmed or failed. If the check has a
-   * `failureKey`, a failure is recorded under that key instead, so that one caller's input cannot fail the
-   * facts for all callers.
+   * Runs a confirmation at the node, and records its facts as confirmed or failed. A failure that the caller
+   * could have caused is recorded under the check's `failureKey` instead, so that one caller's input cannot
+   * fail the facts for all callers.
    */
   async #confirm(check: Confirmation, { fingerprint }: CheckRequest, ask: Ask): Promise<void> {
     const { clock, metrics } = this.#deps
-    const { facts, sender, failureKey } = check
-    const fail = (keys: readonly string[], ttlMs: number): void =>
-      this.#setFacts(failureKey === undefined ? keys : [failureKey], { isConfirmed: false, ttlMs })
+    const { facts, sender, failureKey, hasOtherCause } = check
 
     const theirs = await responseTo(check, ask, clock)
     if (theirs.kind === 'transient' || !this.#isCurrent(fingerprint)) return
+
+    // An error may be the node's limit or policy for one input, so it does not count against the facts.
+    const hasRun = theirs.kind === 'result' || theirs.kind === 'revert'
+    const blamesCaller = failureKey !== undefined && (hasOtherCause || !hasRun)
+    const fail = (keys: readonly string[], ttlMs: number): void =>
+      this.#setFacts(blamesCaller ? [failureKey] : keys, { isConfirmed: false, ttlMs })
     if (theirs.kind === 'unclear') return fail(facts, UNCLEAR_MS)
 
     const failed = failedFacts(check, theirs)

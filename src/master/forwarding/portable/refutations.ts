@@ -80,8 +80,9 @@ export class Refutations {
     if (theirs.kind === 'error' || culprit.kind === 'sender' || sample.overrides !== undefined) return
 
     // Count calls that share an account only once, because a caller could wrap a single cause in any number
-    // of contracts.
-    const keys = [sample.recipient, ...(sample.parts?.callees ?? [])]
+    // of contracts. Without `parts`, the accounts are unknown, and a caller can make that program halt.
+    if (sample.parts === undefined) return
+    const keys = [sample.recipient, ...sample.parts.callees]
     const accounts = new Set(keys.map((key) => /0x[\da-f]{40}/.exec(key)?.[0] ?? key))
     this.#unrelated = this.#unrelated.filter((earlier) => earlier.atMs > atMs - HOUR_MS)
     const isRelated = this.#unrelated.some((earlier) =>
