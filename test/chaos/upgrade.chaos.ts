@@ -5,29 +5,37 @@
  * A request may fail only at a gateway that is restarting. No process may discard what the other build wrote, and an
  * API key and a filter must outlast every step. In each direction, a new replica also starts from a snapshot of the
  * other build, and another one copies its state from it.
+ *
+ * In the row `portable`, the masters have no rules for the chain, so the replicas serve portable calls. Its callers go
+ * through HAProxy, the gateways drain, and no request may fail at all.
  */
 import assert from 'node:assert/strict'
-import { globSync, mkdtempDisposableSync, mkdtempSync, statSync } from 'node:fs'
+import { globSync, mkdtempDisposableSync, mkdtempSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { messageOf } from '#base/lib/fault.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { writeChainWithoutRules } from '#test/bench/long-tail/bed.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { untilLogged } from '#test/e2e/snapshot/commands.ts'
+import { startHaproxy } from '#test/support/haproxy.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { ROOT } from '#tools/release/bundle.ts'
-import { type Context, type FaultTable, onEachStack, type Stack, type Violations } from './chaos.ts'
+import { type Context, type FaultTable, procedures, type Stack, type Violations } from './chaos.ts'
 import { BASELINE, buildCommit, whyMissing } from './upgrade/baseline.ts'
+import { CallTraffic, loadContracts } from './upgrade/call-traffic.ts'
 import { type Access, GATEWAYS, type Member, MixedCluster, startFrom } from './upgrade/cluster.ts'
 
 /** Each role runs against both builds of every other one. The rollback has the same order, and so the opposite pairs. */
 const ORDER = ['r1', 'm1', 'g1', 'c1', 'feed', 'c2', 'm2', 'r2', 'g2', 'c3']
+/** The first has the full state, and the second is on-demand. */
+const REPLICAS = ['r1', 'r2']
 const WAIT_MS = 60_000
 /** Log lines of a process that could not read a file or a message. */
 const UNREADABLE = /^.*(damaged|malformed|corrupt|cannot decode|ignoring|skipping invalid|older one).*$/gm
@@ -35,43 +43,76 @@ const UNREADABLE = /^.*(damaged|malformed|corrupt|cannot decode|ignoring|skippin
 export const upgrade: readonly FaultTable[] = [
   {
     name: 'rolling',
-    minutes: 8,
-    missing: () => whyMissing(BASELINE) ?? needs('geth', 'kafka', 'etcd').skip,
-    ...onEachStack(runTrial),
+    minutes: 13,
+    missing: () => whyMissing(BASELINE) ?? needs('geth', 'kafka', 'etcd', 'haproxy').skip,
+    ...procedures({
+      'built-in': (context) => runTrial({ stack: 'built-in', isPortable: false }, context),
+      kafka: (context) => runTrial({ stack: 'kafka', isPortable: false }, context),
+      portable: (context) => runTrial({ stack: 'built-in', isPortable: true }, context),
+    }),
   },
 ]
 
-async function runTrial(stack: Stack, { ends, log }: Context): Promise<Violations> {
+async function runTrial(
+  { stack, isPortable }: { readonly stack: Stack; readonly isPortable: boolean },
+  { ends, log, seed, dir: logDir }: Context,
+): Promise<Violations> {
   const dir = ends.use(mkdtempDisposableSync(join(tmpdir(), 'drover-upgrade-'))).path
   log(`building ${BASELINE}`)
   const baseline = buildCommit(BASELINE, join(dir, 'baseline'))
-  const world = { accounts: 200, slots: 500, seed: 'upgrade' }
-  const rig = await startAttachedRig({ ...world, history: 4, finalityLag: 3, blockTimeMs: 2_000 })
+
+  const contracts = isPortable ? await loadContracts() : undefined
+  const world = { accounts: 200, slots: 500, seed: 'upgrade', alloc: contracts?.alloc ?? {} }
+  const rig = await startAttachedRig({ ...world, history: 4, finalityLag: 3, blockTimeMs: scaled(2_000) })
   ends.defer(rig.stop)
   rig.network.begin()
+
   const cluster = new MixedCluster(join(dir, stack), ends)
-  const access = await cluster.start(stack, baseline, rig.socket)
-  const trial = new Trial(cluster, access, { rig, log })
+  ends.defer(() => {
+    for (const { id, process } of cluster.members) writeFileSync(join(logDir, `${id}.log`), process.log)
+  })
+  const chainFlags = isPortable ? [`--chain=${writeChainWithoutRules(dir)}`] : []
+  const access = await cluster.start(stack, baseline, { client: rig.socket, chainFlags })
+  const trial = new Trial(cluster, access, { rig, log, isBalanced: isPortable })
   await trial.untilSettled()
   await untilLogged(cluster.member('r1').process, 'state trie complete')
   log('the baseline is serving')
+
+  // Open no WebSockets through the load balancer, because a draining gateway closes them.
+  const balancer = isPortable
+    ? ends.use(await startHaproxy(access.urls, logDir, { readyPath: '/ready' }))
+    : undefined
+  const targets = balancer ? ['HAProxy'] : GATEWAYS
   const callers = new Clients({
-    urls: access.urls,
+    ...(balancer ? { urls: [balancer.url], webSocketUrls: [] } : { urls: access.urls }),
     isSticky: true,
     reference: rig.twin,
     account: new Wallet('payer').address, // it sends the traffic of every block
-    clients: 8,
-    pauseMs: 20,
-    record: (entry) => entry.kind === 'failed' && trial.onFailed(entry.client, entry.reason),
+    clients: balancer ? 4 : 8,
+    pauseMs: scaled(balancer ? 100 : 20),
+    record: (entry) =>
+      entry.kind === 'failed' &&
+      trial.onFailed(targets[entry.client % targets.length] as string, entry.reason),
   })
+  const onFailed = (reason: string) => trial.onFailed('HAProxy', reason)
+  const calls =
+    balancer &&
+    contracts &&
+    new CallTraffic(balancer.url, { rig, bytecode: contracts.bytecode, seed, onFailed })
+
   try {
     await trial.installFilter()
+    await calls?.untilServedBy(...REPLICAS)
     await trial.roll('upgraded', { from: baseline, to: ROOT })
+    await calls?.untilServedBy(...REPLICAS)
     await trial.roll('rolled back', { from: ROOT, to: baseline })
+    await calls?.untilServedBy(...REPLICAS)
   } catch (error) {
     const logs = cluster.members.map(({ id, process }) => `--- ${id}\n${process.log.slice(-1_500)}`)
     trial.violations.push(`${messageOf(error)}\n${logs.join('\n')}`)
   }
+
+  if (calls) log(`responses that equal the node's: ${JSON.stringify(await calls.stop())}`)
   const { counts, violations } = await callers.stop()
   const unreadable = cluster.members.flatMap(({ process }) => process.log.match(UNREADABLE) ?? [])
   if (counts.answers === 0) trial.violations.push('no request succeeded')
@@ -84,6 +125,8 @@ class Trial {
   readonly #cluster: MixedCluster
   readonly #rig: AttachedRig
   readonly #log: Context['log']
+  /** True if callers go through a load balancer, which follows the gateways' readiness. */
+  readonly #isBalanced: boolean
   /** The member whose restart is the latest step, and whether it is not serving yet. */
   #step = { id: 'none', isDown: false }
   #filter: { readonly id: unknown; last?: unknown } | undefined
@@ -91,19 +134,20 @@ class Trial {
   constructor(
     cluster: MixedCluster,
     access: Access,
-    { rig, log }: { rig: AttachedRig; log: Context['log'] },
+    { rig, log, isBalanced }: { rig: AttachedRig; log: Context['log']; isBalanced: boolean },
   ) {
     this.#cluster = cluster
     this.#rig = rig
     this.#log = log
+    this.#isBalanced = isBalanced
     this.#access = access
   }
 
-  onFailed(client: number, reason: string | undefined): void {
-    const gateway = GATEWAYS[client % GATEWAYS.length]
+  /** Records a failed request, unless it was sent directly to the gateway that is restarting. */
+  onFailed(target: string, reason: string | undefined): void {
     const { id, isDown } = this.#step
-    if (gateway !== id || !isDown)
-      this.violations.push(`a request to ${gateway} failed at the restart of ${id}: ${reason}`)
+    if (target !== id || !isDown)
+      this.violations.push(`a request to ${target} failed at the restart of ${id}: ${reason}`)
   }
 
   async untilSettled(): Promise<void> {
@@ -162,7 +206,9 @@ class Trial {
       })
     const before = stores()
     this.#step = { id: member.id, isDown: true }
-    await member.process.stop()
+    // Only SIGTERM makes a gateway wait for its load balancer.
+    const drains = this.#isBalanced && GATEWAYS.includes(member.id)
+    await (drains ? member.process.kill('SIGTERM') : member.process.stop())
     await startFrom(build, member)
     await this.untilSettled()
     this.#step.isDown = false

@@ -116,7 +116,8 @@ export async function attach(
   return { node, cluster }
 }
 
-function writeChainWithoutRules(dir: string): string {
+/** Writes the file for `--chain` that hides the devnet's rules from a master, and returns its path. */
+export function writeChainWithoutRules(dir: string): string {
   const path = join(dir, 'no-rules.json')
   writeFileSync(path, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test bed withholds them' }))
   return path

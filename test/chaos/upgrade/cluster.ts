@@ -46,9 +46,14 @@ export class MixedCluster {
    * Starts two masters, two replicas and a group of two gateways, which find each other by gossip. Between them they
    * have each kind of store: synced state, a trie, state fetched on demand, and a master's local store.
    *
-   * @param client the IPC socket of the node
+   * @param node.client the IPC socket of the node
+   * @param node.chainFlags further options of both masters
    */
-  async start(stack: Stack, build: string, client: string): Promise<Access> {
+  async start(
+    stack: Stack,
+    build: string,
+    node: { readonly client: string; readonly chainFlags: readonly string[] },
+  ): Promise<Access> {
     await (stack === 'kafka' ? this.#startKafkaAndEtcd() : this.#startEmbedded(build))
     await this.run(build, 'key', 'add', 'anonymous', ...this.#controlFor('operator'))
     const key = /^[\w-]{16,}$/m.exec(
@@ -61,7 +66,8 @@ export class MixedCluster {
         ...this.#own(id),
         seeds,
         `--feed=${this.#feed}`,
-        `--client=ipc:${client}`,
+        `--client=ipc:${node.client}`,
+        ...node.chainFlags,
         ...more,
       ])
     const gateway = async (id: string) => {

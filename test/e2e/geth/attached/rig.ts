@@ -3,7 +3,7 @@
  * "twin") on the same chain. The archive builds the blocks, so it has them first, and it keeps every state. A
  * cluster attached to the default node must respond like the archive at the same block.
  */
-import type { BuiltBlock, GenesisOptions, Hex } from '#test/e2e/geth/devnet.ts'
+import type { Alloc, BuiltBlock, GenesisOptions, Hex } from '#test/e2e/geth/devnet.ts'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import type { NodeSettings } from '#test/e2e/geth/node.ts'
@@ -30,6 +30,8 @@ export interface AttachedRigOptions {
   /** The node that clusters attach to, with its own extra options. Default: a geth on default flags. */
   readonly client?: Pick<NodeSettings, 'kind' | 'args'>
   readonly payments?: number
+  /** Further accounts of the genesis. */
+  readonly alloc?: Alloc
   readonly genesis?: GenesisOptions
   readonly log?: (line: string) => void
 }
@@ -74,6 +76,7 @@ export async function startAttachedRig(options: AttachedRigOptions): Promise<Att
     ...(options.client && { clientArgs: options.client.args }),
     blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS,
     scenario,
+    alloc: options.alloc ?? {},
     genesis: options.genesis,
     args: options.args ?? [],
   })
