@@ -78,6 +78,16 @@ test('judge accepts each detail of a node by its name, and no other difference b
   }
 })
 
+test('judge accepts the accounts of eth_getDiffAccounts in any order, but no other list', () => {
+  const kindOf = (method: string, result: string[]) =>
+    judge({ method, params: ['0x1'] }, { result: ['0xa', '0xb'] }, { result }).kind
+
+  assert.equal(kindOf('eth_getDiffAccounts', ['0xb', '0xa']), 'known')
+  assert.equal(kindOf('eth_getDiffAccounts', ['0xb', '0xc']), 'different')
+  assert.equal(kindOf('eth_getDiffAccounts', ['0xb', '0xa', '0xa']), 'different')
+  assert.equal(kindOf('parlia_getValidators', ['0xb', '0xa']), 'different')
+})
+
 test("judge accepts a node's error that lacks geth's details, but not one with other details", () => {
   const funds = 'insufficient funds for gas * price + value'
   const ofGeth = `err: ${funds}: address 0x${'11'.repeat(20)} have 0 want 5 (supplied gas 9)`

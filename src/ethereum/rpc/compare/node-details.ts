@@ -30,16 +30,11 @@ const SURCHARGE_VAULTS = [
 const ADDRESS = /^0x[\da-f]{40}$/
 
 export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
-  /** reth lists the entries of a hash map, in another order each time. */
+  /** reth and BNB Smart Chain's node list the entries of a hash map, in another order each time. */
   'list-order': {
-    applies: ({ method }) => /^(eth_createAccessList|trace_(block|transaction)OpcodeGas)$/.test(method),
-    without: (result) =>
-      mapObjects(result, (fields) => ({
-        ...fields,
-        ...Object.fromEntries(
-          ['accessList', 'storageKeys', 'opcodeGas'].map((name) => [name, sorted(fields[name])]),
-        ),
-      })),
+    applies: ({ method }) =>
+      /^(eth_createAccessList|eth_getDiffAccounts|trace_(block|transaction)OpcodeGas)$/.test(method),
+    without: (result) => (Array.isArray(result) ? sorted(result) : mapObjects(result, withSortedLists)),
   },
   /** A replica that stores only state does not know the size of a block. */
   'header-size': {
@@ -103,6 +98,11 @@ export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
     without: (result) =>
       mapObjects(result, (step) => (isCreation(step) ? { ...step, gasCost: undefined } : step)),
   },
+}
+
+function withSortedLists(fields: Fields): Fields {
+  const lists = ['accessList', 'storageKeys', 'opcodeGas'].map((name) => [name, sorted(fields[name])])
+  return { ...fields, ...Object.fromEntries(lists) }
 }
 
 /** Returns whether a creation in the struct logs seems to cost nearly all the gas that is left (EIP-150). */
