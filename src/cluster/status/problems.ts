@@ -345,6 +345,12 @@ export function describeRejectedRequests(hasPartialState: boolean): string {
     : 'Transactions are rejected.'
 }
 
+/** Like `describeRejectedRequests`, while every reachable node is behind the cluster's head. */
+export function describeLaggingNode(hasPartialState: boolean): string {
+  const transactions = 'Transactions reach only a node that is behind'
+  return hasPartialState ? `${transactions}, and reads that need the node are rejected.` : `${transactions}.`
+}
+
 /**
  * Describes when reads of state that no replica has start to fail. Returns an empty string if replicas have
  * the full state.

@@ -84,7 +84,7 @@ const CASES: Readonly<Record<string, readonly [CutCluster, RegExp]>> = {
   'one node that has rewound': [{ conditions: { m1: BEHIND } }, /^warning: m1: the node is behind/],
   'all nodes having rewound, once replicas take the chain for stalled': [
     { conditions: { m1: BEHIND, m2: BEHIND, r1: STALE, r2: STALE, r3: STALE } },
-    /^critical: m1 and m2: the node is behind.*Transactions are rejected/,
+    /^critical: m1 and m2: the node is behind.*Transactions reach only a node that is behind/,
   ],
   'all nodes having left the finalized block': [
     { conditions: { m1: FORKED, m2: FORKED, r1: STALE, r2: STALE, r3: STALE } },
@@ -92,7 +92,11 @@ const CASES: Readonly<Record<string, readonly [CutCluster, RegExp]>> = {
   ],
   'all nodes having rewound': [
     { conditions: { m1: BEHIND, m2: BEHIND } },
-    /^critical: m1 and m2: .*Transactions are rejected/,
+    /^critical: m1 and m2: (?!.*rejected).*Transactions reach only a node that is behind/,
+  ],
+  'one node that has rewound, while the other master is down': [
+    { conditions: { m1: BEHIND }, stopped: ['m2'], refuses: true },
+    /^critical: (?!.*rejected).*Transactions reach only a node that is behind/,
   ],
 }
 

@@ -27,6 +27,7 @@ import { type Impact, worstCondition } from './impact.ts'
 import type { MemberReport } from './reports/member-report.ts'
 import {
   describeMissingState,
+  describeLaggingNode,
   describeRejectedRequests,
   listNames,
   type Problem,
@@ -559,7 +560,7 @@ function levelOf(problem: Problem, facts: Facts): Level {
 }
 
 /** Describes how the gateways that are ready fail their callers. */
-function describeHarm({ gateways, chain: { hasPartialState } }: Facts): string[] {
+function describeHarm({ gateways, masters, chain: { hasPartialState } }: Facts): string[] {
   const harm: string[] = []
 
   const stale = gateways.find(({ failures }) => failures.includes('stale reads'))
@@ -568,8 +569,12 @@ function describeHarm({ gateways, chain: { hasPartialState } }: Facts): string[]
       `Reads are served at block ${count(stale.head ?? 0)}, which is falling behind, and receipts do not arrive.`,
       describeMissingState(hasPartialState),
     )
+
+  // Do not call transactions rejected while a node is only behind, because gateways still send them to it.
+  const isNodeBehind = masters.some((one) => !isDown(one) && one.conditions.includes('master/client-behind'))
+  const describeFailures = isNodeBehind ? describeLaggingNode : describeRejectedRequests
   if (gateways.some(({ failures }) => failures.includes('transactions')))
-    harm.push(describeRejectedRequests(hasPartialState))
+    harm.push(describeFailures(hasPartialState))
 
   const ready = gateways.filter(({ isReady }) => isReady)
   const methods = [...new Set(ready.flatMap(({ failingMethods }) => failingMethods))]
