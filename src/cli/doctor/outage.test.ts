@@ -11,6 +11,10 @@ const CASES = [
   { blockTimeMs: 2_000, proofs: 20, witness: 'refused', expected: /^limited: .* 40 s/ },
   { blockTimeMs: 2_000, expected: /^ok: of any length/ },
   { blockTimeMs: 2_000, hasRules: false, expected: /^ok: .* 256 s/ },
+  { blockTimeMs: 450, state: 127, hasRules: false, expected: /^limited: .* 57 s.*; or make the node keep/ },
+  { blockTimeMs: 450, hasRules: false, expected: /^limited: .* 58 s.*second machine$/ },
+  { blockTimeMs: 450, proofs: 128, expected: /^limited: .* 58 s.*second machine$/ },
+  { blockTimeMs: 450, state: 10_000, proofs: 128, expected: /^limited: .* 58 s.*second machine$/ },
   { blockTimeMs: 0, state: 127, expected: /^unknown: .* 127 blocks/ },
 ]
 
@@ -29,9 +33,13 @@ test("checkOutage converts the node's shortest relevant window into seconds", as
       stateproofs: kept(proofs),
       witness: { kind: witness },
     }
-    const { status, text } = await checkOutage({ request } as ExecutionClient, profile as ClientProfile, {
-      hasRules,
-    })
-    assert.match(`${status}: ${text}`, expected)
+    const { status, text, remedy } = await checkOutage(
+      { request } as ExecutionClient,
+      profile as ClientProfile,
+      {
+        hasRules,
+      },
+    )
+    assert.match(`${status}: ${text}. ${remedy}`, expected)
   }
 })

@@ -49,7 +49,10 @@ export async function checkOutage(
   const text = `all masters can safely be down for ${seconds} s (${blocks} blocks of ${Math.round(blockTimeMs) / 1_000} s); a longer outage leaves a gap to bridge`
   if (seconds >= OUTAGE_SECONDS_MIN) return { topic, status: 'ok', text }
 
-  const remedy = `run a master on a second machine; or ${remedyFor('state', profile)}`
+  // Suggest that the node keep more state only if it keeps too little. An archive node is limited by its tries.
+  const lacksState = windowOf(state) * blockTimeMs < 1_000 * OUTAGE_SECONDS_MIN
+  const alternative = lacksState ? `; or ${remedyFor('state', profile)}` : ''
+  const remedy = `run a master on a second machine${alternative}`
   return { topic, status: 'limited', text, remedy }
 }
 
