@@ -315,3 +315,52 @@ test('ChainWalker reports a gap once the node has kept saying that it pruned the
       assert.equal(await advance(), isGap ? 'gap' : first)
     }
 })
+
+/**
+ * Rejects block 2, and retries it once its state is pruned and the node is at `head`. Returns the second outcome.
+ *
+ * @param provableDepth the number of newest blocks that a change source proves
+ */
+async function retryPrunedBlock(head: number, provableDepth: number): Promise<string> {
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: head }, () => chain.next().block.header)
+  const headerAt = (number: number) => headers[number - 1] ?? assert.fail()
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const first = refOf(headerAt(1))
+  const client = {
+    call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+    request: async (_: string, [number]: unknown[]) => ({ result: headerJson(headerAt(Number(number))) }),
+  }
+  const request = async (what: string, { number }: BlockRef) => {
+    if (what === 'undoTo') return first
+    return number === 1 ? first.hash : undefined
+  }
+
+  const clock = createVirtualClock()
+  let outcome: 'rejected' | 'gap' = 'rejected'
+  const walk = new ChainWalker(first, {
+    clock,
+    client: client as unknown as ExecutionClient,
+    executor: { request } as unknown as ExecutorClient,
+    fetch: async (hash) => ({ header: headerOf(hash) }),
+    execute: async () => outcome,
+    hasSource: async (hash) => headerOf(hash).number > head - provableDepth,
+    onFrame: () => assert.fail('no block is proven'),
+    onHead: () => assert.fail('no block is proven'),
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  const { signal } = new AbortController()
+  assert.equal(await walk.advance(refOf(headerAt(2)), signal), 'rejected')
+
+  outcome = 'gap'
+  await clock.advance(3_600_000)
+  return walk.advance(refOf(headerAt(head)), signal)
+}
+
+test('ChainWalker reports a rejected block as a gap once it is pruned, however far the node has moved on', async () => {
+  for (const head of [20, 140, 300, 1_000]) {
+    assert.equal(await retryPrunedBlock(head, 10), 'gap', `the head ${head} can be proven`)
+    assert.equal(await retryPrunedBlock(head, 0), 'rejected', `the head ${head} cannot be proven`)
+  }
+})

@@ -239,7 +239,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       if (typeof branch === 'string') return branch
 
       if (branch.hashes.length === 1) this.#deps.onProving?.(target)
-      const outcome = await this.#executeOrApply(branch, tryFeed, signal)
+      const outcome = await this.#executeOrApply({ ...branch, target }, tryFeed, signal)
       if (outcome === 'appliedFromFeed') continue
       if (outcome !== 'reached') return outcome
 
@@ -267,7 +267,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
    * @param tryFeed applies the feed's blocks, and returns whether there were any
    */
   async #executeOrApply(
-    branch: Branch,
+    branch: TargetedBranch,
     tryFeed: () => Promise<boolean>,
     signal: AbortSignal,
   ): Promise<AdvanceResult | 'appliedFromFeed'> {
@@ -293,7 +293,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
    * replicas apply them. The exception is `left`: the node has abandoned that branch, so replicas need not
    * apply it.
    */
-  async #executeValidPrefix(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+  async #executeValidPrefix(branch: TargetedBranch, signal: AbortSignal): Promise<AdvanceResult> {
     const publishLocalHead = async (): Promise<void> => {
       if (this.#sinceHead.blocks === 0) return
       this.#sinceHead = { blocks: 0, rows: 0 }
@@ -315,7 +315,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
   }
 
   /** Executes a branch, unless it has a rejected block whose retry is not due yet. */
-  async #executeUnlessRejected(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
+  async #executeUnlessRejected(branch: TargetedBranch, signal: AbortSignal): Promise<AdvanceResult> {
     const rejectedHash = branch.hashes.find((hash) => this.#rejected.has(hash))
     if (rejectedHash === undefined) return this.#execute(branch, signal)
     if (this.#deps.clock.nowMs() < (this.#rejected.get(rejectedHash)?.dueMs ?? 0)) return 'rejected'
@@ -326,10 +326,10 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     if (!hasBecomeGap) return outcome
 
     // The node has meanwhile pruned the state that the rejected block needs. Report a gap only if a change
-    // source proves the branch's newest block. Otherwise the feed would skip ahead again and again, and hide
-    // that no block can be proven.
-    const canProveNewest = await this.#deps.hasSource?.(branch.hashes.at(-1) as BlockHash)
-    if (!canProveNewest) return this.#reject(rejectedHash)
+    // source proves the node's head. Otherwise the feed would skip ahead again and again, and hide that no
+    // block can be proven.
+    const canProveHead = await this.#deps.hasSource?.(branch.target.hash)
+    if (!canProveHead) return this.#reject(rejectedHash)
 
     this.#rejected.delete(rejectedHash)
     return 'gap'
@@ -432,6 +432,11 @@ type BranchSearchResult = Branch | 'left' | 'tooDeep'
 interface Branch {
   readonly ancestor: BlockRef
   readonly hashes: readonly BlockHash[]
+}
+
+/** A branch with the node's head. Far behind the node, a branch ends before that head, at a block that may be pruned. */
+interface TargetedBranch extends Branch {
+  readonly target: BlockRef
 }
 
 /** Finds the branch that connects the local chain to a block of the node. */
