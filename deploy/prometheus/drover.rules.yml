@@ -264,7 +264,7 @@ groups:
             {{- if eq $labels.code "master/client-syncing" }}Wait; if the master's log shows no progress, check the node's peers and any consensus client or rollup node.{{ end }}
             {{- if eq $labels.code "master/client-unreachable" }}See the log for the reason; check the node, the network, DNS and the --client address.{{ end }}
             {{- if eq $labels.code "master/client-behind" }}Check its peers and any consensus client or rollup node; --peer-clients or --engine may help.{{ end }}
-            {{- if eq $labels.code "master/reorg-too-deep" }}If the node is on a stale branch, check its peers and any consensus client or rollup node; if the chain has reorged below the feed's start block or finalized block, start a new feed.{{ end }}
+            {{- if eq $labels.code "master/reorg-too-deep" }}If the node is on a stale branch, check its peers and any consensus client or rollup node; if the chain has reorged below the feed's start, finalized block or reorg limit, start a new feed.{{ end }}
           runbook: docs/reference/runbooks.md#drovernodeunhealthy
       - alert: DroverPeerUnreachable
         expr: label_replace(sum without (role) (drover_peers_unreachable) > 0, "code", "peer/unreachable", "", "")

@@ -35,6 +35,8 @@ const FAR_BEHIND_BLOCKS = 256
 const WINDOW_BLOCKS = 128
 /** The longest branch that is followed by parent hashes. It exceeds the depth that can be undone. */
 const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
+/** How many parent hashes are remembered. That is enough for the longest branch and one that replaces it. */
+const PARENTS_MAX = 2 * WALK_BLOCKS_MAX
 /** How many full blocks are prefetched while one executes. */
 const PREFETCH_BLOCKS_MAX = 8
 /**
@@ -445,6 +447,11 @@ class BranchFinder {
   readonly #deps: Pick<ChainWalkerDeps, 'client' | 'executor'>
   readonly #missingBlock: ProblemLog
   readonly #deepFork: ProblemLog
+  /**
+   * The parents of the blocks that `byParents` has fetched since the node's head was last reached. While a
+   * branch cannot be followed, each new head on it then costs the node only the new headers.
+   */
+  readonly #parents = new Map<BlockHash, BlockRef>()
 
   /** @param head returns the local head */
   constructor(head: () => BlockRef, deps: Pick<ChainWalkerDeps, 'client' | 'executor' | 'log'>) {
@@ -504,8 +511,8 @@ class BranchFinder {
       }
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, this.#head())
 
-      const header = await fetchHeader(this.#deps.client, cursor.hash)
-      if (header === undefined) {
+      const parent = await this.#parentOf(cursor.hash)
+      if (parent === undefined) {
         this.#missingBlock.report({
           head: describeBlock(target),
           missing: describeBlock(cursor),
@@ -515,11 +522,25 @@ class BranchFinder {
       }
 
       hashes.push(cursor.hash)
-      cursor = { number: header.number - 1, hash: header.parentHash }
+      cursor = parent
     }
 
     this.#missingBlock.resolved()
     return { ancestor: cursor, hashes: hashes.reverse() }
+  }
+
+  /** Returns a block's parent, or undefined if the node does not have the block. */
+  async #parentOf(hash: BlockHash): Promise<BlockRef | undefined> {
+    const known = this.#parents.get(hash)
+    if (known !== undefined) return known
+
+    const header = await fetchHeader(this.#deps.client, hash)
+    if (header === undefined) return undefined
+
+    const parent = { number: header.number - 1, hash: header.parentHash }
+    if (this.#parents.size >= PARENTS_MAX) this.#parents.clear()
+    this.#parents.set(hash, parent)
+    return parent
   }
 
   /** Finds the common ancestor by number, and returns it with the next window of hashes above it. */
@@ -555,9 +576,11 @@ class BranchFinder {
   }
 
   /**
-   * Logs that the node has left a branch that forked below the retained chain, if such a branch was reported.
+   * Forgets the branches that were searched, and logs that the node has left one that forked below the
+   * retained chain, if such a branch was reported.
    */
   onHeadReached(): void {
+    this.#parents.clear()
     this.#deepFork.resolved()
   }
 }

@@ -23,7 +23,7 @@ function follow(client: object, clock: Clock, advance: FollowHeadsParts['walker'
   const conditions = new Map<string, boolean>()
   const parts = {
     deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
-    walker: { advance, head: () => LOCAL_HEAD },
+    walker: { advance, head: () => LOCAL_HEAD, hasFeedCrossed: () => false, isForkTooDeep: () => false },
     nodeHead: new NodeHead(),
     reported: createReportedState(conditions),
     conditions,

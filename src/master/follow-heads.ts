@@ -12,12 +12,13 @@ import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { createProblemLog, type ProblemLog } from '#base/io/logger.ts'
 import type { BlockTime } from './block-time.ts'
-import type { AdvanceResult, Walker } from './chain-walker.ts'
+import type { AdvanceResult } from './chain-walker.ts'
 import type { ExecutionClient } from './client/client.ts'
 import { type ClientHead, fetchHead } from './client/fetch.ts'
 import { retryingClient } from './client/retrying-client.ts'
 import { isRefusal, isTransientClientError } from './client/transient-errors.ts'
 import type { FollowerDeps } from './deps.ts'
+import type { GapWalker } from './gaps/cross-gap.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { MasterConditions } from './metrics.ts'
 import type { SettingsTracker } from './profile/settings-tracker.ts'
@@ -34,7 +35,7 @@ const RETRY = { minMs: 100, maxMs: 5_000 }
 
 export interface FollowHeadsParts {
   readonly deps: Pick<FollowerDeps, 'client' | 'clock' | 'log' | 'metrics'>
-  readonly walker: Pick<Walker, 'advance' | 'head'>
+  readonly walker: Omit<GapWalker, 'isHealing'>
   readonly profile: Pick<ProfileTracker, 'isSufficient'>
   readonly settings: SettingsTracker | undefined
   readonly nodeHead: NodeHead
@@ -51,7 +52,8 @@ export interface FollowHeadsParts {
  * aborted.
  *
  * Attempts that make no progress back off. If the node has rejected a call, the next attempt waits whatever
- * the head is. If the walker has only failed to reach one head, a different head is attempted at once.
+ * the head is. If the walker is stuck at a block, higher heads wait too, because they usually descend from
+ * that block. If the node has only left a branch, a different head is attempted at once.
  */
 export function followHeads(parts: FollowHeadsParts, signal: AbortSignal): Promise<void> {
   return new HeadLoop(parts).run(signal)
@@ -142,11 +144,11 @@ class HeadLoop {
    * - `tooDeep`: the branch forks below the oldest block that can be undone.
    */
   #onOutcome(head: BlockRef, outcome: AdvanceResult, failingSinceMs: number | undefined): void {
-    const { nodeHead, reported, conditions } = this.#parts
+    const { walker, nodeHead, reported, conditions } = this.#parts
 
-    conditions.set('master/reorg-too-deep', outcome === 'tooDeep')
-    if (outcome === 'left' || outcome === 'gap' || outcome === 'rejected') this.#retries.failed(head)
-    else this.#retries.succeeded()
+    conditions.set('master/reorg-too-deep', outcome === 'tooDeep' || walker.isForkTooDeep())
+    if (outcome === 'reached') this.#retries.succeeded()
+    else this.#retries.failed(head, outcome === 'left' ? 'same head' : 'higher heads')
 
     if (outcome === 'left') {
       // The node no longer has that branch. Count a failure although the cause is usually a reorg, because a
@@ -181,12 +183,13 @@ class HeadLoop {
     conditions.set('master/block-rejected', true)
 
     if (this.#target !== undefined) nodeHead.markProcessed(this.#target)
+    this.#retries.failed(this.#target, 'higher heads')
     reported.setPhase('syncing')
   }
 
   #onNodeError(error: unknown, failingSinceMs: number | undefined): void {
     this.#problem.report({ reason: messageOf(error) })
-    if (isRefusal(error)) this.#retries.failed('any head')
+    if (isRefusal(error)) this.#retries.failed(this.#target, 'any head')
     this.#onFailure(failingSinceMs)
   }
 
@@ -218,17 +221,25 @@ class HeadLoop {
   }
 }
 
+/** The heads that wait after a failed attempt. The head of that attempt always does. */
+type Delayed = 'same head' | 'higher heads' | 'any head'
+
+interface Failure {
+  /** The local head's number at the time. */
+  readonly localNumber: number
+  readonly target: BlockRef | undefined
+  readonly delayed: Delayed
+  readonly dueMs: number
+}
+
 /** Decides when the next attempt to advance is due. The backoff starts over whenever the local chain has grown. */
 class RetrySchedule {
-  readonly #walker: Pick<Walker, 'head'>
+  readonly #walker: FollowHeadsParts['walker']
   readonly #clock: Clock
   readonly #backoff = new Backoff(RETRY)
-  /** The last failure: the local head's number at the time, and which heads must wait until `dueMs`. */
-  #last:
-    | { readonly localNumber: number; readonly target: BlockRef | 'any head'; readonly dueMs: number }
-    | undefined
+  #last: Failure | undefined
 
-  constructor(walker: Pick<Walker, 'head'>, clock: Clock) {
+  constructor(walker: FollowHeadsParts['walker'], clock: Clock) {
     this.#walker = walker
     this.#clock = clock
   }
@@ -236,17 +247,21 @@ class RetrySchedule {
   isDue(head: BlockRef): boolean {
     const last = this.#last
     if (last === undefined || this.#clock.nowMs() >= last.dueMs) return true
-    return last.target !== 'any head' && !sameBlock(last.target, head)
+    if (last.delayed === 'any head' || last.target === undefined) return false
+    if (sameBlock(last.target, head)) return false
+
+    // Follow the feed across a gap at once, because the node may soon prune the state at which it continues.
+    return last.delayed === 'same head' || head.number <= last.target.number || this.#walker.hasFeedCrossed()
   }
 
-  /** Records a failed attempt, which delays the next one for the same head, or for any head. */
-  failed(target: BlockRef | 'any head'): void {
+  /** Records a failed attempt, which delays the next one. */
+  failed(target: BlockRef | undefined, delayed: Delayed): void {
     const localNumber = this.#walker.head().number
     const isFirst = this.#last === undefined || localNumber > this.#last.localNumber
     if (isFirst) this.#backoff.reset()
 
     const delayMs = isFirst ? 0 : this.#backoff.nextMs()
-    this.#last = { localNumber, target, dueMs: this.#clock.nowMs() + delayMs }
+    this.#last = { localNumber, target, delayed, dueMs: this.#clock.nowMs() + delayMs }
   }
 
   succeeded(): void {

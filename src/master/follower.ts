@@ -136,7 +136,7 @@ function withGapCrossing({ options, deps, node, feed }: FollowerParts, walker: W
 
   const createHealer = () =>
     new Healer({ ...deps, client, chain, readBack, publisher, onSkip }, options.healLeavesMax)
-  return crossGaps(walker, { ...deps, chain, readBack, publisher, onSkip, createHealer }, options)
+  return crossGaps(walker, { ...deps, client, chain, readBack, publisher, onSkip, createHealer }, options)
 }
 
 /**

@@ -418,7 +418,7 @@ export const CONDITIONS = {
       "the node's branch forks below the oldest block that can be undone: this master publishes no blocks",
     resolved: 'the node is on a branch that this master can follow',
     remedy:
-      "if the node is on a stale branch, check its peers and any consensus client or rollup node; if the chain has reorged below the feed's start block or finalized block, start a new feed",
+      "if the node is on a stale branch, check its peers and any consensus client or rollup node; if the chain has reorged below the feed's start, finalized block or reorg limit, start a new feed",
     ready: 'ready',
     level: 'warn',
   },

@@ -358,6 +358,11 @@ export class ReadBack {
     return this.#machine.canonical()
   }
 
+  /** Returns whether a block is on the retained canonical chain, or on a side branch that may replace it. */
+  hasBlock(block: BlockRef): boolean {
+    return this.#machine.hasCompleteFrame(block)
+  }
+
   /** Returns the number of the start block, or undefined if the feed starts at genesis. */
   startBlockNumber(): number | undefined {
     return this.#machine.startBlockNumber()

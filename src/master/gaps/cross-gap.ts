@@ -14,7 +14,10 @@ import { assert } from '#base/lib/assert.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type Logger, type ProblemLog, createProblemLog } from '#base/io/logger.ts'
 import { orAborted } from '#base/lib/abort.ts'
-import type { Walker } from '#master/chain-walker.ts'
+import { RETAINED_BLOCKS } from '#cluster/feed/fork-choice/tree.ts'
+import type { AdvanceResult, Walker } from '#master/chain-walker.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchRef } from '#master/client/fetch.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { ChainSource } from '#master/chain/chain-source.ts'
@@ -25,7 +28,18 @@ import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { isOutage, WAITS_FOR_STATE } from '#master/prove/decide.ts'
 import type { Healer } from './healer.ts'
 
+/** A chain walker that also gets past gaps. */
+export interface GapWalker extends Pick<Walker, 'advance' | 'head'> {
+  /** Returns whether this master is trying to heal a gap. */
+  readonly isHealing: () => boolean
+  /** Returns whether the feed has got a rebase or healing frames that `advance` has not followed yet. */
+  readonly hasFeedCrossed: () => boolean
+  /** Returns whether the last walk found the node on a branch that forks below the feed's reorg limit. */
+  readonly isForkTooDeep: () => boolean
+}
+
 export interface CrossGapDeps {
+  readonly client: ExecutionClient
   readonly readBack: ReadBack
   readonly chain: Pick<ChainSource, 'newFeed' | 'open' | 'retention' | 'wasCreatedTooEarly'>
   readonly createHealer: () => Pick<Healer, 'step'>
@@ -69,7 +83,7 @@ export function crossGaps(
   walk: Walker,
   deps: CrossGapDeps,
   { peerFillWaitMs = masterLimits.gapFillTimeoutMs.value, stateWaitMs }: Timeouts,
-): Pick<Walker, 'advance' | 'head'> & { readonly isHealing: () => boolean } {
+): GapWalker {
   const { chain, executor, publisher, readBack, clock, log } = deps
   const healing = new Healing({ peerFillWaitMs, stateWaitMs }, deps)
 
@@ -79,6 +93,10 @@ export function crossGaps(
   let openedHealingTo = -1
   /** The feed's head at the time when this master last ran into a gap below that head. */
   let gapBelow: BlockHash | undefined
+  let isForkTooDeep = false
+
+  const hasFeedCrossed = (): boolean =>
+    readBack.base().base.hash !== openedAt || readBack.healingTo() !== openedHealingTo
 
   const waiting = createProblemLog(log, {
     message: 'node lacks the state for the next blocks; waiting for frames from another master',
@@ -120,12 +138,17 @@ export function crossGaps(
 
   /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
   const writeRebase = async (after: BlockRef, target: BlockRef, signal: AbortSignal): Promise<void> => {
+    const postpone = (startNumber: number): void => {
+      tooEarlyAt = { client: target.hash, feed: after.hash }
+      tooEarly.report({ feedEnd: describeBlock(after), blocksNeeded: after.number + 1 - startNumber })
+    }
+
+    // Do not search for a start block while even the node's head is too low, because that takes hundreds of calls.
+    if (target.number <= after.number) return postpone(target.number)
+
     const { base, baseHeader, startBlock } = await chain.newFeed({ executor, occasion: 'gap' })
     assert(startBlock !== undefined, 'only an attached feed has gaps')
-    if (base.number <= after.number) {
-      tooEarlyAt = { client: target.hash, feed: after.hash }
-      return tooEarly.report({ feedEnd: describeBlock(after), blocksNeeded: after.number + 1 - base.number })
-    }
+    if (base.number <= after.number) return postpone(base.number)
 
     log.warn('no master has the state to execute the next blocks; skipping the feed ahead to a newer block', {
       feedEnd: describeBlock(after),
@@ -144,8 +167,7 @@ export function crossGaps(
     const { base, after = base } = readBack.base()
     const healingTo = readBack.healingTo()
     const isRebased = base.hash !== openedAt
-    const hasNewHealingFrames = healingTo !== openedHealingTo
-    const mustReopen = isRebased || hasNewHealingFrames || walk.head().number <= healingTo
+    const mustReopen = hasFeedCrossed() || walk.head().number <= healingTo
     if (!mustReopen) return
 
     deps.onSkip(isRebased ? after.number : walk.head().number)
@@ -184,6 +206,8 @@ export function crossGaps(
   return {
     head: () => walk.head(),
     isHealing: () => healing.isActive(),
+    hasFeedCrossed,
+    isForkTooDeep: () => isForkTooDeep,
 
     async advance(target, signal) {
       await followFeed()
@@ -204,6 +228,7 @@ export function crossGaps(
 
       const feedHead = readBack.heads()?.head
       assert(feedHead !== undefined, 'a joined feed has a head')
+      isForkTooDeep = await forksBelowReorgLimit({ target, feedHead, outcome }, deps)
 
       // Without a gap there is nothing to cross. Once the target is reached, forget the last gap.
       if (outcome !== 'gap') {
@@ -231,6 +256,29 @@ export function crossGaps(
       return cross(target, signal)
     },
   }
+}
+
+/**
+ * Returns whether the node has another block than the feed at a height at which fork choice ignores frames.
+ * The walker cannot tell, because it can undo more blocks than fork choice does. Only a rebase lets the feed
+ * continue on such a branch.
+ */
+async function forksBelowReorgLimit(
+  { target, feedHead, outcome }: { target: BlockRef; feedHead: BlockRef; outcome: AdvanceResult },
+  { readBack, executor, client }: CrossGapDeps,
+): Promise<boolean> {
+  const number = Math.min(target.number, feedHead.number - RETAINED_BLOCKS)
+  if (number < readBack.base().base.number || outcome === 'left') return false
+
+  // Spare the node a call if the local chain is known to be the node's.
+  const hash =
+    outcome === 'reached'
+      ? await executor.request('hashAt', { number })
+      : (await fetchRef(client, number))?.hash
+  if (hash === undefined || readBack.hasBlock({ number, hash })) return false
+
+  // The feed may only have forgotten that height. Check this last, because it copies the whole chain.
+  return readBack.canonical().some((block) => block.number === number)
 }
 
 /** Returns whether the feed's head is in a gap that a master has begun to heal. */
