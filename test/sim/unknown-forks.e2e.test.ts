@@ -16,7 +16,7 @@ test('gaps are healed although masters race or die half-way', async () => {
 })
 
 test('blocks that the feed has lost and the node has pruned are republished from a trie', async () => {
-  const output = await simulate('--seed', '67', '--scenario', 'gaps')
+  const output = await simulate('--seed', '3', '--scenario', 'gaps')
   assert.match(output, /republished blocks that the feed has lost[^]*all checks passed/)
   assert.doesNotMatch(output, /resetting the store/)
 })
