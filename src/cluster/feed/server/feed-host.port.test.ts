@@ -131,10 +131,10 @@ test('a lost connection fails an append with feed/append-unknown and a read with
   const slow = { ...bind(log), append: () => never }
   const hosting = await host('127.0.0.1:0', slow)
   const remote = await openRemoteRecordLog(hosting.address, operator, deps)
-  const append = remote.append([utf8('x')])
+  const rejection = assert.rejects(remote.append([utf8('x')]), { code: 'feed/append-unknown' })
   await remote.bounds()
   await hosting.close()
-  await assert.rejects(append, { code: 'feed/append-unknown' })
+  await rejection
   await assert.rejects(remote.bounds(), { code: 'feed/lost' })
   await log.close()
   rmSync(dir, { recursive: true })
