@@ -34,7 +34,11 @@ const withCode = { stateOverrides: { [ALICE]: { code: '0x00' } } }
 /** For each rule in docs/reference/forwarding.md: a call that is unbounded, and a similar one that is not. */
 const RULES: Readonly<Record<string, readonly [unbounded: Request, bounded: Request]>> = {
   'a call tracer': [traceCall({ tracer: 'callTracer' }), traceCall({})],
-  'a tracer inside muxTracer': [traceCall(mux({ callTracer: {} })), traceCall(mux({ '4byteTracer': {} }))],
+  'a tracer inside muxTracer': [traceCall(mux({ callTracer: {} })), traceCall(mux({ noopTracer: {} }))],
+  'the gas of 4byteTracer': [
+    traceCall({ tracer: '4byteTracer' }),
+    traceCall({ tracer: '4byteTracer' }, '0x7000000'),
+  ],
   'the gas of a prestate': [
     traceCall({ tracer: 'prestateTracer' }, '0x100000'),
     traceCall({ tracer: 'prestateTracer' }, '0x7a120'),

@@ -28,6 +28,8 @@ export interface ResponsePair {
   readonly sides: readonly string[]
   /** The number of the latest block, if that is known. */
   readonly head?: number | undefined
+  /** The node's gas cap, if it is not geth's default. */
+  readonly gasCap?: number | undefined
   /** Whether a node produced the response, if that is known. */
   readonly isForwarded?: boolean
   /** Whether the chain had moved past the served head by the time of the comparison, if that is known. */
@@ -55,7 +57,8 @@ const INVALID_ACCOUNT =
 export const DEVIATIONS = {
   ...KNOWN_DIFFERENCES,
   /** No replica can serve the call, and the node cannot limit its work. */
-  'unbounded-call': ({ request, ours, head }) => isRefusal(ours) && isUnboundedCall(request, head),
+  'unbounded-call': ({ request, ours, head, gasCap }) =>
+    isRefusal(ours) && isUnboundedCall(request, head, gasCap),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
     by === 'replica' &&
@@ -168,15 +171,15 @@ export function deviationOf(responses: ResponsePair, more: Deviations = {}): Dev
 
 /** While all replicas are down, an unbounded call is to be retried (docs/concepts/architecture.md#the-life-of-a-request). */
 export const WITHOUT_REPLICAS: Deviations = {
-  'unbounded-call': ({ request, ours, head }) =>
+  'unbounded-call': ({ request, ours, head, gasCap }) =>
     (isRefusal(ours) || ours.error?.message === retryError('no_replica').message) &&
-    isUnboundedCall(request, head),
+    isUnboundedCall(request, head, gasCap),
 }
 
 /** Beside a node that does not limit struct logs in bytes, they are unbounded too. */
 export const WITHOUT_STRUCT_LOG_LIMIT: Deviations = {
-  'unbounded-call': ({ request, ours, head }) =>
-    isRefusal(ours) && (isUnboundedCall(request, head) || asksForStructLogs(request)),
+  'unbounded-call': ({ request, ours, head, gasCap }) =>
+    isRefusal(ours) && (isUnboundedCall(request, head, gasCap) || asksForStructLogs(request)),
 }
 
 /** On chains other than Ethereum, the rule set leaves some methods to a node, which a standalone replica does not have. */

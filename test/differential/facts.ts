@@ -6,6 +6,8 @@ export interface Facts {
   readonly isOpGeth?: boolean
   /** Which of the methods and tracers that only geth has are passed through. Default: none. */
   readonly forwards?: 'default' | 'all'
+  /** The node's gas cap, if it is not geth's default. */
+  readonly gasCap?: number | undefined
   /** Block hashes, by number. */
   readonly blocks: readonly Hex[]
   /** RLP of the same blocks. */

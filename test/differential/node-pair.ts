@@ -37,6 +37,8 @@ export interface PairOptions {
   readonly deviations?: Deviations
   /** The number of the latest block. */
   readonly head?: number
+  /** The node's gas cap, if it is not geth's default. */
+  readonly gasCap?: number | undefined
   /**
    * Set for a cluster that is attached to geth, on a chain that stands still. No request is repeated, because
    * neither a refusal nor a response that is only right the second time is acceptable. Where geth has pruned what
@@ -48,7 +50,7 @@ export interface PairOptions {
 export function createNodePair(
   urls: Urls,
   sides: readonly string[],
-  { deviations: more, attached, head }: PairOptions = {},
+  { deviations: more, attached, head, gasCap }: PairOptions = {},
 ): NodePair {
   const endpoints = {
     geth: httpEndpoint(urls.geth),
@@ -63,7 +65,7 @@ export function createNodePair(
     const what = firstDifference(theirs, own, { words: 'count' })
     if (what === undefined) return { kind: 'same' }
     const deviation = deviationOf(
-      { request, geth: theirs as RpcReply, ours: own as RpcReply, by, sides, head },
+      { request, geth: theirs as RpcReply, ours: own as RpcReply, by, sides, head, gasCap },
       more,
     )
     return deviation === undefined

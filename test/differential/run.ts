@@ -63,6 +63,7 @@ export async function runDifferential(
     deviations: { ...deviationsOf(facts), ...deviations },
     attached,
     head: facts.blocks.length - 1,
+    gasCap: facts.gasCap,
   })
   const allowed = new Map<Deviation, number>()
   const shown = new Map<string, number>()

@@ -15,7 +15,10 @@ const OPTIONS_AT: Readonly<Record<string, number>> = {
   debug_traceBlockByNumber: 1,
   debug_traceBlockByHash: 1,
   debug_traceBadBlock: 1,
+  debug_intermediateRoots: 1,
 }
+/** geth's default for `--rpc.gascap`. */
+const DEFAULT_GAS_CAP = 200_000_000
 const CALL_TRACER = /^(call|flatCall|parity|erc7562|keccak256Preimage)Tracer$/
 
 const SIMULATION_FIELD = /^(blockStateCalls|traceTransfers|validation|returnFullTransactions)$/i
@@ -30,8 +33,9 @@ const RESERVED = /^0x(0000|000f3df6d732807ef1319fb7b8bb8522d0beac02|420{34}|f{38
  * Returns true if a node cannot limit the work of a request. It covers the methods that the differential test sends.
  *
  * @param head the number of the latest block. Without it, a tag may stand for any block.
+ * @param gasCap the node's, with which a call without gas runs
  */
-export function isUnboundedCall(request: Request, head = Infinity): boolean {
+export function isUnboundedCall(request: Request, head = Infinity, gasCap = DEFAULT_GAS_CAP): boolean {
   const { method } = request
   const params = paramsOf(request)
   if (params.length === 0) return false
@@ -40,12 +44,13 @@ export function isUnboundedCall(request: Request, head = Infinity): boolean {
   if (method === 'eth_simulateV1') return !isAllowedSimulation(params[0])
   if (method === 'trace_filter') return isLongOrPending(params[0], head)
   if (method.startsWith('trace_')) return isPending(params[0]) || listOf(params[1]).includes('vmTrace')
-  return exceedsCallLimits(method, params, head) || isUnboundedTrace(request)
+  return exceedsCallLimits(method, params, head) || isUnboundedTrace(request, gasCap)
 }
 
 /** Returns true if a request is for struct logs, which only some nodes can limit. */
 export function asksForStructLogs(request: Request): boolean {
-  return request.method in OPTIONS_AT && tracersOf(request).length === 0
+  const isTrace = request.method.startsWith('debug_trace') && request.method in OPTIONS_AT
+  return isTrace && tracersOf(request).length === 0
 }
 
 /** A tracer that a request selects, by its name or its source. */
@@ -76,7 +81,7 @@ export function field(object: unknown, name: string): unknown {
   return entriesOf(object).findLast(([key]) => key.toLowerCase() === name.toLowerCase())?.[1] ?? undefined
 }
 
-function isUnboundedTrace(request: Request): boolean {
+function isUnboundedTrace(request: Request, gasCap: number): boolean {
   if (!(request.method in OPTIONS_AT)) return false
 
   const tracers = tracersOf(request)
@@ -87,15 +92,21 @@ function isUnboundedTrace(request: Request): boolean {
 
   const [first] = paramsOf(request)
   const isCall = request.method === 'debug_traceCall'
-  if (isCall) return !tracers.every((tracer) => isBoundedForCall(tracer, first))
+  if (isCall) return exceedsTraceGas(tracers, first, gasCap)
   return isPending(first) && (names.length === 0 || names.some((name) => CALL_TRACER.test(String(name))))
 }
 
-function isBoundedForCall({ name, config }: Tracer, call: unknown): boolean {
-  if (name !== 'prestateTracer') return /^(4byte|noop|mux)Tracer$/.test(String(name))
+/** Returns true if a call has more gas than its tracers allow. Those of a `muxTracer` share the allowance. */
+function exceedsTraceGas(tracers: readonly Tracer[], call: unknown, gasCap: number): boolean {
+  const gas = Math.min(Number(field(call, 'gas')) || gasCap, gasCap)
+  return tracers.reduce((used, tracer) => used + gas / gasMaxOf(tracer), 0) > 1
+}
 
-  const gas = Number(field(call, 'gas'))
-  return field(config, 'disableCode') === true || (gas > 0 && gas <= 500_000)
+function gasMaxOf({ name, config }: Tracer): number {
+  if (name === 'noopTracer' || name === 'muxTracer') return Infinity
+  if (name === '4byteTracer') return 134_000_000
+  if (name === 'prestateTracer') return field(config, 'disableCode') === true ? 335_000_000 : 524_000
+  return 0
 }
 
 function exceedsCallLimits(method: string, [call, at, ...rest]: unknown[], head: number): boolean {

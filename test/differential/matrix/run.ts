@@ -100,7 +100,8 @@ async function runCell(
       addresses: await accountsAtHead(bed.twin),
       sides: bed.sides,
     })
-    const facts = { ...read, forwards: setup.forwardsAll ? 'all' : 'default' } as const
+    const forwards = setup.forwardsAll ? 'all' : 'default'
+    const facts = { ...read, forwards, gasCap: bed.profile.gasCap } as const
     const random = await runDifferential({ ...cell, urls, facts, attached, deviations }, (line) =>
       log(`${line}\n`),
     )

@@ -14,9 +14,12 @@ export interface NodeProfile {
   readonly unlearned: readonly string[]
   /** The lowest tip that the pool accepts, in wei. */
   readonly minTip: bigint
+  /** The gas cap in `limits`, if any. */
+  readonly gasCap?: number
 }
 
 const PROVIDER_MIN_TIP = 25_000_000_000n
+const PROVIDER_GAS_CAP = 600_000_000
 
 export const NODES = {
   /** geth as it comes. It keeps the state of 128 blocks. */
@@ -31,7 +34,7 @@ export const NODES = {
   provider: {
     kind: 'archive',
     limits: [
-      ...['--rpc.gascap', '600000000', '--rpc.txfeecap', '10'],
+      ...['--rpc.gascap', String(PROVIDER_GAS_CAP), '--rpc.txfeecap', '10'],
       ...['--rpc.batch-request-limit', '5000', '--rpc.logquerylimit', '5000'],
       ...['miner.gasprice', 'txpool.pricelimit', 'gpo.ignoreprice'].flatMap((flag) => [
         `--${flag}`,
@@ -41,6 +44,7 @@ export const NODES = {
     pruning: ['--history.transactions', '40', '--history.logs', '40'],
     unlearned: ['--batch-request-limit', '5000'],
     minTip: PROVIDER_MIN_TIP,
+    gasCap: PROVIDER_GAS_CAP,
   },
 } as const satisfies Record<string, NodeProfile>
 export type NodeName = keyof typeof NODES
