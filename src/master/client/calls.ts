@@ -8,6 +8,7 @@ import { afterGrace } from '#base/io/pauses.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX } from '#master/client-limits.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { ResponsePacer } from './response-pacer.ts'
 
 export interface RpcError {
@@ -122,7 +123,7 @@ export function createCallTracker(
       else pacer(text.length, () => settle(text, id), failed.signal)
     },
 
-    accept: (response, id) => settle('', id, response as Message),
+    accept: (response, id) => settle('', id, asMessage(response)),
 
     failAll(fault) {
       failed.abort()
@@ -190,11 +191,25 @@ interface Message {
 export function parseMessage(text: string): Message | undefined {
   try {
     const parsed: unknown = JSON.parse(text)
-    const value: unknown = Array.isArray(parsed) ? parsed[0] : parsed // a padded batch has one response
-    return typeof value === 'object' && value !== null ? value : undefined
+    return asMessage(Array.isArray(parsed) ? parsed[0] : parsed) // a padded batch has one response
   } catch {
     return undefined // not JSON: the caller reports it if it belongs to a call
   }
+}
+
+/**
+ * Returns a parsed value as a message, or undefined if it is no object. An error without a text as its message,
+ * such as a proxy's bare string, is given one, so that no reader has to check for it.
+ */
+function asMessage(value: unknown): Message | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+
+  const { error } = value as Message
+  if (!error || typeof error.message === 'string') return value
+
+  const code = Number.isInteger(error.code) ? error.code : CODE.internal
+  const message = typeof error === 'string' ? error : 'the node has sent an error without a message'
+  return { ...value, error: { code, message, ...(error.data === undefined ? {} : { data: error.data }) } }
 }
 
 /**
@@ -213,5 +228,9 @@ function exactResult(text: string): { readonly exact: unknown } | undefined {
   const { rawJSON } = JSON as unknown as { rawJSON(text: string): unknown }
   const revive = (_: string, value: unknown, { source }: { readonly source: string }): unknown =>
     typeof value === 'number' && !Number.isSafeInteger(value) ? rawJSON(source) : value
-  return { exact: (JSON.parse(text, revive as never) as Message).result }
+  try {
+    return { exact: (JSON.parse(text, revive as never) as Message).result }
+  } catch {
+    return undefined // nested too deeply for a reviver, which recurses, so it is no chain config
+  }
 }
