@@ -141,19 +141,23 @@ for (const [name, given] of Object.entries(CASES)) {
 }
 
 for (const [how, depart] of Object.entries(DEPARTURES))
-  test(`a node that ${how} counts only for a limited time`, async () => {
-    const names = [
-      'a refused trace on a side chain',
-      'pruned history',
-      'a namespace that only one node offers',
-    ]
-    for (const given of names.map((name) => CASES[name] as Case)) {
+  test(`a node that ${how} counts for a limited time, but its history for as long as it is listed`, async () => {
+    const isListed = how !== 'has a master that has left the directory'
+    const codesAfterLimit = {
+      'a refused trace on a side chain': FINAL,
+      'a trace of a removed block': FINAL,
+      'a namespace that only one node offers': FINAL,
+      'pruned history': isListed ? -32005 : FINAL,
+      'old state': isListed ? -32005 : FINAL,
+    }
+    for (const [name, code] of Object.entries(codesAfterLimit)) {
+      const given = CASES[name] as Case
       await using stage = await open(given, { isBetter: true })
       await depart(stage.masters[1] as StubMaster, stage)
       await stage.clock.advance(DEPARTED_MS - 5_000)
-      assert.equal((await stage.post(given.call)).json.error?.code, -32005)
+      assert.equal((await stage.post(given.call)).json.error?.code, -32005, name)
       await stage.clock.advance(10_000)
-      assert.equal((await stage.post(given.call)).json.error?.code, FINAL)
+      assert.equal((await stage.post(given.call)).json.error?.code, code, name)
     }
   })
 

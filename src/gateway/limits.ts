@@ -30,7 +30,7 @@ export const gatewayLimits = {
     value: 600_000, // enough to restart or upgrade a node
     unit: 'ms',
     what: 'time for which an unavailable node is expected back',
-    over: 'calls that only it can serve get the error of the remaining nodes instead of -32005',
+    over: 'calls that only it can serve get the error of the remaining nodes instead of -32005, except reads of its history while its master is listed',
   },
   leaseWaitMaxMs: {
     value: 10_000, // enough for an election in the control store and a takeover, on a busy machine

@@ -376,18 +376,16 @@ export class Forwarder {
     })
 
     return nodes.flatMap((node) => {
-      const { id, state, client } = node
+      const { id, client } = node
       const keepsLessThanPruned = lacking.some(
         ({ reporter, read, hasPruned }) => hasPruned && keepsMore(reporter, client, read),
       )
       if (keepsLessThanPruned) return []
 
-      // A node that is no longer expected back does not hold up an error. It still holds up a result, such as
-      // null for a transaction, because the caller could not tell that it is wrong.
+      // A longer history counts for as long as the node's master is listed, because an indexer may skip blocks
+      // that it is told are pruned. Side chains count only while the node is expected back, because otherwise
+      // every unknown hash would have to be retried forever.
       const isDeparted = departed.some((one) => one.id === id)
-      const isGone = (state === 'down' || state === 'silent') && !isDeparted
-      if (isGone && !reports.some(({ isResult }) => isResult)) return node
-
       const mayKeepSideChains = isDeparted && (client?.profile?.sideChains ?? 'dropped') !== 'dropped'
       const keepsMoreThanAll = lacking.every(
         ({ reporter, read, mayHaveDropped }) =>
@@ -590,18 +588,16 @@ interface Report {
   readonly errorKind: ForwardResponse['errorKind']
   /** True if the node has reported that the data does not exist, rather than that it has pruned it. */
   readonly isDenial: boolean
-  /** True for a result, such as null, and false for an error. */
-  readonly isResult: boolean
 }
 
 /** Returns the report of an attempt at a node, or undefined if the attempt has had another outcome. */
 function reportOf({ source: { id, tier }, outcome: { kind, value } }: Sent<unknown>): Report | undefined {
-  const { errorKind, kind: responseKind } = (value ?? {}) as Partial<ForwardResponse>
+  const { errorKind } = (value ?? {}) as Partial<ForwardResponse>
   const isReport = tier === 'node' && (kind === 'tentative' || kind === 'lacks' || kind === 'partial')
   if (!isReport || errorKind === 'unbounded') return undefined
 
   const isDenial = kind === 'tentative' || errorKind === 'unknownBlock'
-  return { id, errorKind, isDenial, isResult: responseKind === 'result' }
+  return { id, errorKind, isDenial }
 }
 
 /** Cuts a read off at the last known head of a departed node, which gets the later blocks when it returns. */
