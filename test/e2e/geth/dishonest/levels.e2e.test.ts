@@ -83,10 +83,18 @@ test(
 
     // Without rules, the raw block and the raw receipts are all that there is to prove.
     const opaque: Setup = { ...raw, source: 'walk', hasRules: false }
-    for (const [name, lie] of Object.entries({ ...RAW_BLOCK_LIES, ...RAW_RECEIPT_LIES })) {
+    for (const [name, lie] of Object.entries(RAW_BLOCK_LIES)) {
       const { frame, falsified, stop } = await follow(net, opaque, lie)
       assert.ok(falsified, name)
       assert.ok(stop === 'rejected' || isSame(frame, truth), name)
+    }
+
+    // A master requests the raw receipts only if their JSON does not prove, so their lies need a false JSON too.
+    const inJson = LIES['changes a receipt']
+    assert.ok(isSame((await follow(net, opaque, inJson)).frame, truth))
+    for (const [name, lie] of Object.entries(RAW_RECEIPT_LIES)) {
+      const { stop } = await follow(net, opaque, (json, call) => inJson(lie(json, call), call))
+      assert.equal(stop, 'rejected', name)
     }
   },
 )
