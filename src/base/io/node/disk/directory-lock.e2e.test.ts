@@ -14,6 +14,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
+import { Worker } from 'node:worker_threads'
 import { scaled } from '#test/support/wait.ts'
 import { lockDirectory } from './directory-lock.ts'
 
@@ -163,3 +164,29 @@ test('lockDirectory lets one of several racing processes take over from a dead h
       assert.deepEqual(readdirSync(folder), [])
     }
 })
+
+const THREAD_ENDINGS: Readonly<Record<string, (worker: Worker) => unknown>> = {
+  'an uncaught exception': (worker) => worker.postMessage('throw new Error("uncaught")'),
+  'an unhandled rejection': (worker) => worker.postMessage('Promise.reject(new Error("unhandled"))'),
+  'its termination': (worker) => worker.terminate(),
+}
+
+for (const [ending, end] of Object.entries(THREAD_ENDINGS))
+  test(`a thread's lock holds until ${ending}`, { skip: process.platform !== 'linux' }, async () => {
+    const folder = folderOf(ending)
+    const module = new URL('./directory-lock.ts', import.meta.url).href
+    const script = `
+      const { parentPort } = await import('node:worker_threads')
+      const { lockDirectory } = await import(${JSON.stringify(module)})
+      lockDirectory(${JSON.stringify(folder)}, ${JSON.stringify(FEED)})
+      parentPort.on('message', eval).postMessage('locked')`
+    const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(script)}`))
+    await once(worker, 'message')
+    assert.throws(() => lockDirectory(folder, FEED), { code: 'feed/locked' })
+
+    const exited = new Promise((resolve) => worker.on('error', () => {}).on('exit', resolve))
+    end(worker)
+    await exited
+    lockDirectory(folder, FEED)()
+    assert.deepEqual(readdirSync(folder), [])
+  })

@@ -5,16 +5,19 @@
  * The lock file names the process that holds it. A lock is stale, and is taken over, if its PID no longer
  * exists or belongs to a process that started later, or if the machine has rebooted. A PID from another
  * container is meaningless here, so each holder also listens on a Unix socket next to the lock, and the
- * kernel accepts connections for as long as the holder lives.
+ * kernel accepts connections for as long as the holder lives. Within its own process, a lock is also stale once
+ * the thread that took it has ended, because a thread that crashes releases nothing.
  */
-import { linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { Fault } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { isSocketAlive, openLivenessSocket } from './liveness-socket.ts'
 
 const ATTEMPTS_MAX = 5
-const ownPidNamespace = readPidNamespace()
+const ownPidNamespace = readProcLink('/proc/self/ns/pid')
+/** Such as `1200/task/1207`. */
+const ownThread = readProcLink('/proc/thread-self')
 const ownBoot = readLock('/proc/sys/kernel/random/boot_id')?.trim()
 
 /** The content of a lock file, which identifies the process that holds the lock. */
@@ -28,6 +31,8 @@ interface Holder {
   readonly pids?: string | undefined
   /** The name of the holder's liveness socket. Undefined if the volume does not support sockets. */
   readonly socket?: string | undefined
+  /** The folder in /proc of the thread that took the lock. Undefined on systems other than Linux. */
+  readonly thread?: string | undefined
 }
 
 /** Describes the error to throw if the directory is already locked. */
@@ -110,6 +115,7 @@ export function lockFile(path: string): () => void {
     boot: ownBoot,
     pids: ownPidNamespace,
     socket: closeSocket && socket,
+    thread: ownThread,
   }
   try {
     writeFileSync(own, JSON.stringify(holder))
@@ -192,9 +198,9 @@ function readLock(path: string): string | undefined {
 /** Parses a lock file. Returns undefined if it is corrupt: a power loss may leave it empty. */
 function parseHolder(text: string): Holder | undefined {
   try {
-    const { pid, started, boot, pids, socket } = (JSON.parse(text) ?? {}) as Partial<Holder>
+    const { pid, started, boot, pids, socket, thread } = (JSON.parse(text) ?? {}) as Partial<Holder>
     const isValid = typeof pid === 'number' && pid > 0 && typeof started === 'string'
-    return isValid ? { pid, started, boot, pids, socket } : undefined
+    return isValid ? { pid, started, boot, pids, socket, thread } : undefined
   } catch (cause) {
     if (cause instanceof SyntaxError) return undefined
     throw cause
@@ -221,6 +227,9 @@ function isInOwnPidNamespace({ pids }: Holder): boolean {
 function isRunning(holder: Holder): boolean {
   if (holder.boot && ownBoot && holder.boot !== ownBoot) return false
 
+  const isOfThisProcess = holder.pid === process.pid && holder.thread !== undefined
+  if (isOfThisProcess && !existsSync(`/proc/${holder.thread}`)) return false
+
   // Signal 0 only checks that the PID exists. EPERM means that it belongs to another user.
   try {
     process.kill(holder.pid, 0)
@@ -232,9 +241,9 @@ function isRunning(holder: Holder): boolean {
   return holder.started === '' || holder.started === (startTimeOf(holder.pid) ?? holder.started)
 }
 
-function readPidNamespace(): string | undefined {
+function readProcLink(path: string): string | undefined {
   try {
-    return readlinkSync('/proc/self/ns/pid')
+    return readlinkSync(path)
   } catch {
     return undefined // not Linux
   }
