@@ -458,7 +458,7 @@ export class BatchExecution {
     if (call.method === 'eth_syncing')
       return success(call, { kind: 'result', json: JSON.stringify(encodeSyncing(this.#deps.syncStatus())) })
 
-    // The chain id is known only once a member has connected. Until then, wait for the first head.
+    // The chain id is known only once a member has connected, which the wait for the first head includes.
     if (this.#deps.links.identity() === undefined) await this.#headOfBody()
     const identity = this.#deps.links.identity()
     if (identity === undefined) return this.#unavailable(call)

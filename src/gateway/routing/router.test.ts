@@ -143,6 +143,21 @@ function servedAt(routed: RouteResult): number {
   return routed.kind === 'response' ? routed.head.head.number : -1
 }
 
+test('a head from the group is withheld until a first member has connected', async (t) => {
+  const { router, links, clock, scope } = await rig([5])
+  const identity = t.mock.method(links, 'identity', () => undefined)
+  const resolved = mock.fn()
+  void router.head(0, { signal: forEver }, clock.nowMs() + 30_000).then(resolved)
+
+  await clock.advance(2_000)
+  assert.equal(resolved.mock.callCount(), 0)
+
+  identity.mock.restore()
+  await clock.advance(300)
+  assert.equal(resolved.mock.calls[0]?.arguments[0].head.number, 105)
+  await scope.close()
+})
+
 test('the router spreads requests over the holders of the served head', async () => {
   const { request, replicas, scope } = await rig([5, 5])
   for (let i = 0; i < 10; i++) assert.equal(servedAt(await request()), 105)

@@ -20,7 +20,7 @@ import type { ResponseItem, RetryItem } from '#ethereum/rpc/server/response.ts'
 import { type Attempt, type AttemptDeps, Attempts } from './attempts.ts'
 import { Balancer } from './balancer.ts'
 import { ColdCallTable, kindOf } from './cold-call-table.ts'
-import { feedOf } from './links.ts'
+import { feedOf, type Links } from './links.ts'
 import { fetchesState, highestKnown, isWithin } from './members.ts'
 import { isPoison, type Source, type View } from './plan.ts'
 import { type ReplicaDeps, type ReplicaResponse, ReplicaSources, type Silence } from './replica-sources.ts'
@@ -75,7 +75,8 @@ export interface RouteOptions extends CallLimits {
   readonly avoided?: readonly Link[] | undefined
 }
 
-interface Deps extends AttemptDeps, Pick<ReplicaDeps, 'links' | 'silentLoad'> {
+interface Deps extends AttemptDeps, Pick<ReplicaDeps, 'silentLoad'> {
+  readonly links: ReplicaDeps['links'] & Pick<Links, 'identity'>
   readonly head: HeadView
   readonly loop: RouteLoop
   readonly coverage: Pick<Coverage, 'isSuspect'>
@@ -185,16 +186,23 @@ export class Router {
   /**
    * Resolves to the served head once it is at least `minBlock`, or to undefined if none is expected by `untilMs`.
    * It waits briefly even if that time has passed.
+   *
+   * It also waits until a first member has connected, because the caller may need the chain's identity or settings,
+   * which only members report. A gateway that has just started can get its head from its group before that.
    */
   async head(minBlock: number, caller: Caller, untilMs: number): Promise<HeadContext | undefined> {
-    const { head, loop, clock } = this.#deps
+    const { head, links, loop, clock } = this.#deps
     const arrivedMs = clock.nowMs()
-    let bound = head.bind(arrivedMs, minBlock, caller.burst)
+    const hasMetMember = () => links.identity() !== undefined
+    const bind = () => (hasMetMember() ? head.bind(arrivedMs, minBlock, caller.burst) : undefined)
+    let bound = bind()
 
     // Run the loop without sources, so that it only waits, and ends as soon as the request can be bound.
-    const view = () => {
-      bound = head.bind(arrivedMs, minBlock, caller.burst)
-      return bound === undefined ? this.#withoutHead(minBlock, arrivedMs) : { sources: [] }
+    const view = (): Pick<View<never>, 'sources' | 'awaited'> => {
+      bound = bind()
+      if (bound !== undefined) return { sources: [] }
+      if (hasMetMember()) return this.#withoutHead(minBlock, arrivedMs)
+      return { sources: [], awaited: { what: 'firstHead', sinceMs: this.#startedMs } }
     }
     const limits = { caller, untilMs: Math.max(untilMs, arrivedMs + WAIT_MS) }
     if (bound === undefined) await loop.run({ limits, head, view })
