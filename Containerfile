@@ -1,6 +1,6 @@
 # Build with docker, podman or buildah: docker build -f Containerfile -t drover .
-# The base image must provide Node 24, npm, a shell and glibc.
-ARG BASE=node:24-slim
+# The base image must provide Node 26, npm, a shell and glibc.
+ARG BASE=node:26-slim
 
 FROM ${BASE} AS build
 WORKDIR /build

@@ -111,6 +111,7 @@ export default defineConfig({
   ],
   rules: {
     'no-nested-ternary': 'error',
+    'drover/await-property': 'error',
     'drover/no-tuple-declaration': 'error',
     'import/no-cycle': ['error', { ignoreTypes: false }],
     'import/no-default-export': 'error',
@@ -119,6 +120,8 @@ export default defineConfig({
     'typescript/no-explicit-any': 'error',
     // Objects of functions in this project hold closures, which do not depend on `this`.
     'typescript/unbound-method': 'off',
+    // `void` also discards the value of `count++` or of an `await`, where a callback must return nothing.
+    'typescript/no-meaningless-void-operator': 'off',
     'typescript/restrict-template-expressions': 'off',
     'typescript/no-base-to-string': 'off',
     'no-unused-vars': ['error', { argsIgnorePattern: '^_', varsIgnorePattern: '^_' }],

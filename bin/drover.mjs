@@ -1,8 +1,8 @@
 #!/usr/bin/env node
 /**
- * The `drover` executable. On Node 24 or newer it runs Drover in this process.
+ * The `drover` executable. On Node 26 or newer it runs Drover in this process.
  *
- * A checkout also works on an older Node, because `npm install` adds Node 24 to it (tools/binaries). This process
+ * A checkout also works on an older Node, because `npm install` adds Node 26 to it (tools/binaries). This process
  * then stays as the parent and forwards signals. If it is killed, the IPC channel closes and the child stops.
  *
  * The version error must be reachable from Node 12, so this file avoids `??`, `?.` and top-level `await`.
@@ -12,7 +12,7 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
-const NODE_MAJOR = 24
+const NODE_MAJOR = 26
 const root = join(dirname(fileURLToPath(import.meta.url)), '..')
 const source = join(root, 'src', 'cli', 'main.ts')
 // A checkout runs its sources, but bundles them to start a whole cluster. The released package has only the bundle.

@@ -52,7 +52,7 @@ function fail(reason: unknown): never {
 // Read the past in pages.
 const filter = { address: [contract, ...wallets] }
 let cursor: string | undefined
-for (let more = true; more; ) {
+for (let more = true; more;) {
   const page = await client.getStateChanges({ ...filter, fromBlock: BigInt(deployedAt), cursor }).catch(fail)
   for (const change of page.changes) await apply(change)
   ;({ cursor, more } = page)

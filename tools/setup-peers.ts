@@ -176,7 +176,7 @@ if (values['op-revm'])
     'cargo',
     ['install', '--path', 'test/e2e/chains/op-revm', '--locked', '--debug', '--root', peers],
     { CARGO_TARGET_DIR: process.env['CARGO_TARGET_DIR'] ?? join(peers, 'op-revm') },
-    'op-revm was not built: `cargo` is not on the PATH. Install Rust 1.94 or newer',
+    'op-revm was not built: `cargo` is not on the PATH. Install Rust 1.100 or newer',
   )
 if (values.s3) setUpGoProgram('versitygw', VERSITYGW)
 if (values.kubernetes) setUpGoProgram('metrics-server', METRICS_SERVER)
@@ -221,7 +221,7 @@ function setUpGeth(bin: string, version: string): void {
     'go',
     ['install', ...NO_DEBUG_INFO, `${GETH_PACKAGE}@v${version}`],
     { GOBIN: bin },
-    'geth was not built: `go` is not on the PATH. Install Go 1.24 or newer',
+    'geth was not built: `go` is not on the PATH. Install Go 1.27 or newer',
   )
 }
 
@@ -251,9 +251,9 @@ function setUpEtcd(dir: string, program: string): void {
   if (existsSync(program)) return console.log('etcd is already installed')
   mkdirSync(dir, { recursive: true })
   console.log(`building etcd ${ETCD.version} (about two minutes)`)
-  const lines = ['module peers', 'go 1.24', `require ${ETCD.module} ${ETCD.version}`, `tool ${ETCD.module}`]
+  const lines = ['module peers', 'go 1.27', `require ${ETCD.module} ${ETCD.version}`, `tool ${ETCD.module}`]
   writeFileSync(join(dir, 'go.mod'), `${lines.join('\n')}\n`)
-  const missing = 'etcd was not built: `go` is not on the PATH. Install Go 1.24 or newer'
+  const missing = 'etcd was not built: `go` is not on the PATH. Install Go 1.27 or newer'
   run('go', ['build', '-C', dir, ...NO_DEBUG_INFO, '-mod=mod', '-o', program, ETCD.module], {}, missing)
 }
 
@@ -314,9 +314,9 @@ function setUpClient(name: keyof typeof CLIENTS, dir: string): boolean {
   if (isInstalled) return true
   const [main, ...lines] = CLIENTS[name]
   mkdirSync(dir, { recursive: true })
-  writeFileSync(join(dir, 'go.mod'), `${['module peers', 'go 1.26', ...lines].join('\n')}\n`)
+  writeFileSync(join(dir, 'go.mod'), `${['module peers', 'go 1.27', ...lines].join('\n')}\n`)
   const go = ['build', '-C', dir, ...NO_DEBUG_INFO, '-mod=mod', '-buildvcs=false', '-o', name, main]
-  return run('go', go, {}, `${name} was not built: \`go\` is not on the PATH. Install Go 1.26 or newer`)
+  return run('go', go, {}, `${name} was not built: \`go\` is not on the PATH. Install Go 1.27 or newer`)
 }
 
 function setUpOpStack(dir: string): void {
@@ -366,7 +366,7 @@ function setUpKafka(dir: string): void {
   const pom = join(dir, 'pom.xml')
   writeFileSync(pom, pomOf(KAFKA_ARTIFACTS))
   const args = ['-q', '-B', '-ntp', '-f', pom, COPY, `-DoutputDirectory=${dir}`, '-DincludeScope=runtime']
-  const missing = 'Kafka was not fetched: `mvn` is not on the PATH. Install Maven and Java 17 or newer'
+  const missing = 'Kafka was not fetched: `mvn` is not on the PATH. Install Maven and Java 25 or newer'
   if (run('mvn', args, {}, missing)) writeFileSync(join(dir, '.done'), `${KAFKA}\n`)
 }
 

@@ -19,7 +19,7 @@ jobs:
     # Debian and root, because `setup:peers --system` installs Chromium and Prometheus with apt-get.
     # Go builds geth and etcd.
     container:
-      image: golang:1-trixie
+      image: golang:1.27-trixie
       options: --init
     env:
       DROVER_TEST_TIMEOUT_SCALE: "2"
@@ -27,7 +27,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
-          node-version: 24
+          node-version: 26
       - name: Install Java and Maven for Kafka
         run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven procps
       - uses: actions/cache@v4

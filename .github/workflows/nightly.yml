@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 300
     # As in CI, and privileged, because fault tests make network namespaces and loop devices.
     container:
-      image: golang:1-trixie
+      image: golang:1.27-trixie
       options: --init --privileged
     env:
       DROVER_TEST_TIMEOUT_SCALE: "2"
@@ -27,7 +27,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 24
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the tools that build the peers
         run: |

@@ -72,7 +72,7 @@ export class EtcdModel implements EtcdGateway {
 
   async *#watch(request: Body['create_request'], signal: AbortSignal): AsyncGenerator<object> {
     yield { result: { header: this.#header(), created: true } }
-    for (let from = Number(request.start_revision); !this.#random.chance(this.faultChance); ) {
+    for (let from = Number(request.start_revision); !this.#random.chance(this.faultChance);) {
       await this.#wait(WATCH_POLL_MS, signal)
       this.#expire()
       const events = this.#events.filter(({ kv }) => Number(kv.mod_revision) >= from && isIn(kv, request))

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { checkHistory, type Operation } from './linearizability.ts'
 
 function isLinearizableByBruteForce(rest: readonly Operation[], value: string): boolean {
@@ -13,7 +13,7 @@ function isLinearizableByBruteForce(rest: readonly Operation[], value: string): 
   )
 }
 
-test('checkHistory agrees with a brute-force search over all orders', () => {
+test('checkHistory agrees with a brute-force search over all orders', async () => {
   const value = fc.constantFrom(undefined, undefined, '', 'a', 'b')
   const operation = fc.tuple(fc.nat(12), fc.option(fc.nat(5)), value, value).map(
     ([calledAt, takes, needed, made]): Operation => ({
@@ -25,7 +25,7 @@ test('checkHistory agrees with a brute-force search over all orders', () => {
     }),
   )
   const seen = new Set<string>()
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(operation, { maxLength: 7 }), (history) => {
       const { kind } = checkHistory(history)
       seen.add(kind)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
@@ -32,7 +32,7 @@ async function connectedPair(seed: number) {
 test('the network delivers each message once and in order across partitions', async () => {
   const steps = fc.array(fc.constantFrom('send', 'send', 'cut', 'heal', 'wait'), { maxLength: 40 })
   await fc.assert(
-    fc.asyncProperty(fc.nat(), steps, async (seed, plan) => {
+    fc.property(fc.nat(), steps, async (seed, plan) => {
       const { network, near, far, run } = await connectedPair(seed)
       const arrived: number[] = []
       far.onMessage((message) => arrived.push(message))

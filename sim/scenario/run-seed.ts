@@ -334,7 +334,7 @@ export function createRunner(world: World, drive: Driver) {
     maxMs: number,
     stepMs = STEP_MS,
   ): Promise<void> {
-    for (let atMs = fromMs; shouldContinue() && world.violation() === undefined && atMs < fromMs + maxMs; ) {
+    for (let atMs = fromMs; shouldContinue() && world.violation() === undefined && atMs < fromMs + maxMs;) {
       atMs += stepMs
       await runUntil(atMs)
     }

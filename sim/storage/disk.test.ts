@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createPrng } from '#base/lib/prng.ts'
 import { pump } from '#sim/testing/pump.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
@@ -10,7 +10,7 @@ import { createSimDisk } from './disk.ts'
 
 test('SimDisk.crash keeps all fsynced bytes and a prefix of the rest, sometimes with a zeroed range', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.nat(), fc.nat({ max: 50 }), fc.nat({ max: 50 }), async (seed, synced, unsynced) => {
+    fc.property(fc.nat(), fc.nat({ max: 50 }), fc.nat({ max: 50 }), async (seed, synced, unsynced) => {
       const world = createWorld(seed, 'short')
       const running = pump(world)
       const process = new SimProcess('feed', world, () => new Promise(() => {}))

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Fault } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import type { Disk } from '#base/io/storage/disk.ts'
@@ -24,7 +24,7 @@ const STEPS_MAX = 24
 
 test('after a power loss during a trim, the log has no gap and starts no later than requested', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.nat(),
       fc.integer({ min: 1, max: RECORDS }),
       fc.nat({ max: STEPS_MAX }),
@@ -55,7 +55,7 @@ test('after a power loss during a trim, the log has no gap and starts no later t
           first <= before && first <= wasFirst,
           `begins at ${first}; requested ${before}, reported ${wasFirst}`,
         )
-        for (let at = first; at < next; ) {
+        for (let at = first; at < next;) {
           const records = await found.read(at, { maxBytes: 1_000 })
           for (const { position, bytes } of records) assert.deepEqual([position, bytes[0]], [at++, position])
         }

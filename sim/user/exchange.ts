@@ -29,8 +29,7 @@ export type Query =
   | { readonly kind: 'send'; readonly raw: string; readonly transaction: string }
 
 export type ResponseItem =
-  | { readonly result: unknown }
-  | { readonly error: { readonly code: number; readonly message: string } }
+  { readonly result: unknown } | { readonly error: { readonly code: number; readonly message: string } }
 
 export interface Exchange {
   readonly user: string

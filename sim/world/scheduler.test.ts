@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type Owner, Scheduler, type SchedulerEvent } from './scheduler.ts'
 
-test('Scheduler runs events in time order, and simultaneous events in creation order', () => {
-  fc.assert(
+test('Scheduler runs events in time order, and simultaneous events in creation order', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat({ max: 20 }), { maxLength: 60 }), (delays) => {
       const scheduler = new Scheduler()
       const ran: number[] = []

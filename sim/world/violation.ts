@@ -4,19 +4,7 @@
  * run.
  */
 export type Invariant =
-  | 'P1'
-  | 'P2'
-  | 'P3'
-  | 'P4'
-  | 'P5'
-  | 'P6'
-  | 'P7'
-  | 'P8'
-  | 'P10'
-  | 'control'
-  | 'status'
-  | 'live'
-  | 'bug'
+  'P1' | 'P2' | 'P3' | 'P4' | 'P5' | 'P6' | 'P7' | 'P8' | 'P10' | 'control' | 'status' | 'live' | 'bug'
 
 export class Violation extends Error {
   override name = 'Violation'

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { restartDelayMs } from './pipeline-failure.ts'
 
-test('masters exit at least 30 s apart and within one round, whenever each has failed', () => {
+test('masters exit at least 30 s apart and within one round, whenever each has failed', async () => {
   const failure = fc.record({
     wallMs: fc.integer({ min: 1e9, max: 1e9 + 400_000 }),
     minMs: fc.constantFrom(0, 300_000),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(failure, { minLength: 2, maxLength: 5 }), (failures) => {
       const ids = failures.map((_, i) => `m${i}`)
       const exits = failures.map((one, i) => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { AccountChange, SlotChange } from '#ethereum/chain/delta/delta.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -62,8 +62,8 @@ function blockOf({ balances, values, cleared, logs }: Plan, extra: string): Next
   }
 }
 
-test('branchView returns the same data as a store in which the branch is canonical', () => {
-  fc.assert(
+test('branchView returns the same data as a store in which the branch is canonical', async () => {
+  await fc.assert(
     fc.property(plans, plans, plans, (common, branch, chain) => {
       const builder = createChainBuilder()
       const [store, reference] = [0, 1].map((): Store => {

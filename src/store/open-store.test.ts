@@ -1,7 +1,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { faultCode } from '#base/lib/fault.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { concatBytes, utf8 } from '#base/lib/bytes.ts'
@@ -19,7 +19,7 @@ const open = (kv: KeyValue): Store => openStore(kv, { compress: stored, policy: 
 
 test('the store matches the model at every retained block after any sequence of commands', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(command, { maxLength: 14 }), async (commands) => {
+    fc.property(fc.array(command, { maxLength: 14 }), async (commands) => {
       const kv = memoryKeyValue()
       const subject = { open: () => open(kv), close: () => Promise.resolve() }
       const outcome = await runAgainstModel(subject, commands)

@@ -1,7 +1,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { AccountChange, SlotChange } from '#ethereum/chain/delta/delta.ts'
 import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -28,13 +28,13 @@ interface State {
 const FIRST: State = { balances: [5n, 0n, 7n, 8n], values: [1n, 2n, 0n, 3n] }
 const KEY = bigintTo(1n, 32)
 
-test('a partial-state store has exactly the keys that blocks changed since its start block', () => {
+test('a partial-state store has exactly the keys that blocks changed since its start block', async () => {
   const change = fc.record({ holder: fc.nat(2), balance: fc.bigInt(0n, 2n), value: fc.bigInt(0n, 2n) })
   const step = fc.oneof(
     { weight: 3, arbitrary: fc.array(change, { maxLength: 3 }) },
     { weight: 1, arbitrary: fc.constant('undo' as const) },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 12 }), (steps) => {
       const { store, chain } = begin()
       const states: State[] = [FIRST]

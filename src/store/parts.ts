@@ -93,7 +93,7 @@ export function getRange(
   { from, to }: { readonly from: number; readonly to: number },
 ): Uint8Array {
   const out = shortLived(to - from)
-  for (let at = from; at < to; ) {
+  for (let at = from; at < to;) {
     const offset = at % PART_BYTES
     const piece = tx
       .get(table, partKey(prefix, (at - offset) / PART_BYTES))

@@ -86,7 +86,7 @@ function warmUp(blocks: readonly Workload[], durationMs: number): void {
   const passes = 3
   for (let pass = 0; pass < passes; pass++)
     for (const { recorded, state } of blocks)
-      for (const endMs = performance.now() + durationMs / passes / blocks.length; performance.now() < endMs; )
+      for (const endMs = performance.now() + durationMs / passes / blocks.length; performance.now() < endMs;)
         execute(recorded, state)
 }
 

@@ -125,7 +125,7 @@ function bodyAt(bytes: Buffer, from: number, head: string): { parts: Buffer[]; e
     return { parts: [bytes.subarray(from, end)], end }
   }
   const parts: Buffer[] = []
-  for (let end = from; ; ) {
+  for (let end = from; ;) {
     const start = bytes.indexOf('\n', end) + 1
     if (start === 0) return { parts, end: Math.max(end, bytes.length) + 1 }
     const length = Number.parseInt(bytes.toString('latin1', end, start), 16)

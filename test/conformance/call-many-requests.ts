@@ -1,5 +1,5 @@
 /** The contracts and requests of call-many.test.ts. No result depends on a block's hash, which changes with geth's version. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type Alloc, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { decodeRlpAt } from '#ethereum/chain/codec/rlp.ts'
 import { fromHex } from '#base/lib/bytes.ts'
 import { Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
@@ -55,7 +55,7 @@ test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'),
       if ('result' in expected) executed++
       assert.deepEqual(await ours('eth_callMany', params), expected)
     }
-    await fc.assert(fc.asyncProperty(drawnParams, agrees), { numRuns: DRAWN })
+    await fc.assert(fc.property(drawnParams, agrees), { numRuns: DRAWN })
     part.diagnostic(`${executed} have a result`)
     assert.ok(executed > DRAWN / 3)
   })

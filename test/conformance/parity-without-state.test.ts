@@ -130,7 +130,7 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
   return async (method, params) => {
     const call = { idText: '1', method, params, requestText: '', notification: false }
     const supply = createSupplier({ callerKey: undefined, fetches: 0 })
-    for (let supplied: SuppliedState | undefined = { kind: 'nothing' }; ; ) {
+    for (let supplied: SuppliedState | undefined = { kind: 'nothing' }; ;) {
       const attempt = runCall(call, { ...context, supplied }, methods, silent)
       assert.ok('item' in attempt)
       const { item, need } = attempt

@@ -15,7 +15,7 @@ export function suiteRpcHandler(): RpcHandler {
 export function suiteChain(): ExecutedChain {
   const chain = createExecutedChain(readFileSync(join(SUITE, 'genesis.json'), 'utf8'))
   const file = readFileSync(join(SUITE, 'chain.rlp'))
-  for (let at = 0; at < file.length; ) {
+  for (let at = 0; at < file.length;) {
     const { item, end } = decodeRlpAt(file, at)
     at = end
     chain.add(item, true)

@@ -119,7 +119,7 @@ export async function runCycles(rig: AttachedGeth, options: CycleOptions): Promi
     }
   })
   const mining = (async () => {
-    for (const prng = createPrng('feed'); !run.isOver; ) {
+    for (const prng = createPrng('feed'); !run.isOver;) {
       rig.cluster.feed.signal('SIGSTOP')
       try {
         const block = (run.newest = await rig.mine())
@@ -184,7 +184,7 @@ async function runCycle(
   const isDuplicate = (error: string): boolean => attempts > 1 && /^(already known|nonce too low)/.test(error)
   if (first?.of === 'send' && first.error !== null && !isDuplicate(first.error))
     throw new Error(`a transaction was rejected: ${first.error}`)
-  for (let isIncluded = false; !isIncluded && !run.isOver; ) {
+  for (let isIncluded = false; !isIncluded && !run.isOver;) {
     await sleep(prng.between(...PAUSE_MS))
     const again = send(prng.pick([own, rival]))
     const reads = prng.pick([[receipt], [latest, receipt], [latest, pending, receipt]])

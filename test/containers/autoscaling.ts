@@ -87,7 +87,7 @@ export async function cheapReads({ callers }: { readonly callers: Callers }): Pr
     head = Math.max(head, number)
   }
   const readForOneSecond = async (): Promise<void> => {
-    for (const untilMs = Date.now() + 1_000; Date.now() < untilMs; ) await readHead('keep-alive')
+    for (const untilMs = Date.now() + 1_000; Date.now() < untilMs;) await readHead('keep-alive')
   }
   const serves = () =>
     until(metricsOf('drover-gateway-2'), /^drover_gateway_requests_total\{outcome="served"\} \d{2}/m)

@@ -121,7 +121,7 @@ const PAGE = 256
 export async function accountsAtHead(node: GethNode): Promise<Hex[]> {
   type Page = { accounts: Record<string, unknown>; next?: string }
   const out: string[] = []
-  for (let next: string | undefined = `0x${'00'.repeat(32)}`; next !== undefined; ) {
+  for (let next: string | undefined = `0x${'00'.repeat(32)}`; next !== undefined;) {
     const page = (await node.rpc('debug_accountRange', 'latest', next, PAGE, true, true, false)) as Page
     out.push(...Object.keys(page.accounts))
     next = nextKey(page)

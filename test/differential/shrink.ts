@@ -10,7 +10,7 @@ export async function shrinkRequest(
 ): Promise<Request> {
   let smallest = request
   let requested = 0
-  for (let again = true; again; ) {
+  for (let again = true; again;) {
     again = false
     for (const params of smaller(smallest.params)) {
       if (requested++ >= ATTEMPTS_MAX) return smallest

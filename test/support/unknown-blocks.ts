@@ -2,7 +2,7 @@
  * Draws blocks of chains and forks that Drover does not know, with the responses of their node. The bytes and the
  * JSON are written here, without Drover's encoders for blocks, transactions and receipts.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
 import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'

@@ -12,6 +12,8 @@ import { BINARIES, type Binary } from '#tools/release/binaries.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 const LOCAL_PATH = /\/(home|root|Users|tmp)\/|\/registry\/src\//
+/** The newest symbol versions of the oldest supported system, RHEL 9 (docs/introduction/supported.md). */
+const SYMBOL_VERSIONS_MAX = { GLIBC: '2.34', GLIBCXX: '3.4.29', CXXABI: '1.3.13', GCC: '7.0.0' }
 /** An upgrade of the package therefore fails the check until its module has been rebuilt. */
 const LMDB_SOURCES = [
   'vendor/lmdb/*.{sh,patch,h,c}',
@@ -44,9 +46,24 @@ export function checkCrateHashes(): readonly string[] {
       )
     if (recorded.moduleSha256 !== actual.moduleSha256)
       problems.push(`${folder}/${file} does not match its manifest: run npm run build -- ${name}`)
-    if (LOCAL_PATH.test(read(`${folder}/${file}`).toString('latin1')))
+
+    const contents = read(`${folder}/${file}`).toString('latin1')
+    if (LOCAL_PATH.test(contents))
       problems.push(`${folder}/${file} contains a path of the build machine: remap it in its build.sh`)
+    for (const version of unsupportedSymbolVersions(contents))
+      problems.push(`${folder}/${file} needs ${version}, which a supported system lacks: link it statically`)
     return problems
+  })
+}
+
+/**
+ * Lists the symbol versions in an ELF file that are too new for a supported system. No test would notice them,
+ * because a machine with a new compiler also has its libraries.
+ */
+export function unsupportedSymbolVersions(contents: string): string[] {
+  return Object.entries(SYMBOL_VERSIONS_MAX).flatMap(([library, max]) => {
+    const needed = contents.match(new RegExp(`(?<=\\0)${library}_[\\d.]+(?=\\0)`, 'g')) ?? []
+    return needed.filter((name) => name.localeCompare(`${library}_${max}`, 'en', { numeric: true }) > 0)
   })
 }
 

@@ -4,8 +4,12 @@
 interface Node {
   readonly type: string
   readonly elements?: readonly (Node | null)[]
-  /** The operand of `as` or `satisfies`. */
+  /** The operand of `as` or `satisfies`, or the content of a statement. */
   readonly expression?: Node
+  readonly callee?: Node
+  readonly object?: Node
+  readonly property?: Node
+  readonly name?: string
 }
 
 interface Declarator extends Node {
@@ -33,4 +37,19 @@ const noTupleDeclaration = {
   }),
 }
 
-export default { meta: { name: 'drover' }, rules: { 'no-tuple-declaration': noTupleDeclaration } }
+/** Rejects `fc.assert(…)` as a statement. The test would end before its property ran, and tests may have floating promises. */
+const awaitProperty = {
+  create: (context: Context) => ({
+    ExpressionStatement(node: Node): void {
+      const callee = node.expression?.callee
+      if (callee?.object?.name !== 'fc' || callee.property?.name !== 'assert') return
+
+      context.report({ node, message: 'Await fc.assert, or return it.' })
+    },
+  }),
+}
+
+export default {
+  meta: { name: 'drover' },
+  rules: { 'await-property': awaitProperty, 'no-tuple-declaration': noTupleDeclaration },
+}

@@ -1,7 +1,7 @@
 /** Checks the accuracy of latency quantiles, from the declared histograms through a report to the dashboard. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { addSample, countersOf, loadOf, quantileMs } from '#cluster/status/model/traffic.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
@@ -75,8 +75,8 @@ test('the latency tests cover every declared histogram', () => {
 })
 
 for (const [name, declare] of Object.entries(HISTOGRAMS))
-  test(`quantileMs estimates p50 and p99 of ${name} within 25 %`, () => {
-    fc.assert(
+  test(`quantileMs estimates p50 and p99 of ${name} within 25 %`, async () => {
+    await fc.assert(
       fc.property(latencies, (samples) => {
         const meter = createMeterRegistry()
         samples.forEach(declare(meter))
@@ -91,7 +91,7 @@ for (const [name, declare] of Object.entries(HISTOGRAMS))
 
 test('loadOf shows gateway and per-method latency within 25 %', async () => {
   await fc.assert(
-    fc.asyncProperty(latencies, async (samples) => {
+    fc.property(latencies, async (samples) => {
       const gateway = createMeterRegistry()
       samples.forEach(observer(createGatewayMetrics(gateway).requestDuration))
       samples.forEach(observeGatewayCalls(gateway))

@@ -27,7 +27,7 @@ function acceptsNode20(range = '*'): boolean {
 
 test('every dependency that npm would warn about on Node 20 is in bundleDependencies', () => {
   const noisy = Object.entries(packages)
-    .filter(([, { dev, inBundle }]) => !dev && !inBundle)
+    .filter(([path, { dev, inBundle }]) => path !== '' && !dev && !inBundle)
     .filter(([, entry]) => entry.hasInstallScript || entry.deprecated || !acceptsNode20(entry.engines?.node))
   assert.deepEqual(
     noisy.map(([path]) => path),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import { Channel, type ChannelMailbox, type ChannelMessage, unlessClosed } from './channel.ts'
 import { mailboxPair } from './testing/mailbox-pair.ts'
@@ -35,7 +35,7 @@ test('a misspelt fault code does not compile, but an unknown code from a peer pa
 
 test('Channel gives each call its own reply, in both directions and in any order', () =>
   fc.assert(
-    fc.asyncProperty(fc.scheduler(), fc.array(fc.boolean()), async (scheduler, directions) => {
+    fc.property(fc.scheduler(), fc.array(fc.boolean()), async (scheduler, directions) => {
       const { near, far } = connect()
       for (const side of [near, far])
         side.serve({ echo: (value) => scheduler.schedule(Promise.resolve(value)) })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createVirtualClock } from './testing/virtual-clock.ts'
 import { onTick, waitForTick } from './ticks.ts'
 
@@ -26,7 +26,7 @@ test('onTick waits for between half of the interval and all of it, however the w
     fc.boolean(),
   )
   await fc.assert(
-    fc.asyncProperty(fc.array(step), async (steps) => {
+    fc.property(fc.array(step), async (steps) => {
       const virtual = createVirtualClock()
       let offsetMs = 0
       let runs = 0

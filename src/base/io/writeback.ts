@@ -24,7 +24,7 @@ export async function flushUnderPressure(
   { memory, clock }: { readonly memory: Pick<Memory, 'read'>; readonly clock: Clock },
   signal: AbortSignal,
 ): Promise<void> {
-  for (let intervalMs = INTERVAL_MS_MIN; ; ) {
+  for (let intervalMs = INTERVAL_MS_MIN; ;) {
     await waitForTick(clock, intervalMs, signal)
 
     // Check only the cgroup limits, because no other limit counts the pages of files.

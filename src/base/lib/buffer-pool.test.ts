@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createBufferPool } from './buffer-pool.ts'
 
 const MIB = 1024 * 1024
@@ -16,9 +16,9 @@ test('BufferPool reuses a released buffer for any length of its size, and for on
   assert.ok(pool.take(8_193).buffer !== first.buffer)
 })
 
-test("BufferPool never shows a holder another one's bytes", () => {
+test("BufferPool never shows a holder another one's bytes", async () => {
   const step = fc.record({ length: fc.nat(1_100), released: fc.option(fc.nat(8)) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 200, size: 'max' }), (steps) => {
       const pool = createBufferPool(4_096)
       const held: { array: Uint8Array; mark: number }[] = []

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   bigintFrom,
   bigintTo,
@@ -19,8 +19,8 @@ import {
 
 const bytes = fc.uint8Array({ maxLength: 300 })
 
-test('toHex matches Buffer at any length and round-trips', () => {
-  fc.assert(
+test('toHex matches Buffer at any length and round-trips', async () => {
+  await fc.assert(
     fc.property(bytes, (value) => {
       assert.equal(toHex(value), `0x${Buffer.from(value).toString('hex')}`)
       assert.deepEqual(fromHex(toHex(value).toUpperCase().replace('0X', '0x')), value)
@@ -42,8 +42,8 @@ test('long hex round-trips across buffers, and is rejected for one wrong charact
   }
 })
 
-test('byte comparison, concatenation and integer conversion match Buffer and BigInt', () => {
-  fc.assert(
+test('byte comparison, concatenation and integer conversion match Buffer and BigInt', async () => {
+  await fc.assert(
     fc.property(bytes, bytes, (a, b) => {
       assert.equal(Math.sign(compareBytes(a, b)), Buffer.compare(a, b))
       assert.equal(equalBytes(a, b), Buffer.from(a).equals(b))
@@ -65,9 +65,9 @@ test('shortLived returns zeroed arrays that never overlap', () => {
   arrays.forEach((array, i) => assert.deepEqual(array, new Uint8Array(23 * i).fill(i)))
 })
 
-test('sortedBy matches toSorted for short and long lists with ties', () => {
+test('sortedBy matches toSorted for short and long lists with ties', async () => {
   const byFirst = (a: [number, number], b: [number, number]): number => a[0] - b[0]
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(3), fc.nat()), { maxLength: 12 }), (items) => {
       assert.deepEqual(sortedBy(Object.freeze(items), byFirst), items.toSorted(byFirst))
     }),
@@ -82,9 +82,9 @@ test("copyOf matches slice below and above V8's on-heap size limit", () => {
   }
 })
 
-test('shortLivedUtf8 equals TextEncoder, wherever a character outside ASCII is', () => {
+test('shortLivedUtf8 equals TextEncoder, wherever a character outside ASCII is', async () => {
   const ascii = fc.string({ maxLength: 80, size: 'max' })
-  fc.assert(
+  await fc.assert(
     fc.property(ascii, fc.constantFrom('', 'é', '\u0141', '😀', '\ud800'), ascii, (...parts) =>
       assert.deepEqual(shortLivedUtf8(parts.join('')), new TextEncoder().encode(parts.join(''))),
     ),

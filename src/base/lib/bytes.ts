@@ -117,7 +117,7 @@ export function tryFromHex(text: string, allocate?: (length: number) => Uint8Arr
 function decodeLongHex(text: string, out: Uint8Array): boolean {
   // The bitwise OR of all bytes, which turns negative at the first invalid pair.
   let signs = 0
-  for (let at = 0; 2 + 2 * at < text.length; ) {
+  for (let at = 0; 2 + 2 * at < text.length;) {
     const digits = text.slice(2 + 2 * at, 2 + 2 * at + pairBytes.length)
     if (encoder.encodeInto(digits, pairBytes).read !== digits.length) return false
     for (let i = 0, count = digits.length / 2; i < count; i++, at++) {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createPrng } from './prng.ts'
 
-test('createPrng is deterministic, and similar seeds give different sequences', () => {
-  fc.assert(
+test('createPrng is deterministic, and similar seeds give different sequences', async () => {
+  await fc.assert(
     fc.property(fc.nat(), (seed) => {
       const draw = (from: number): number[] => {
         const prng = createPrng(from)

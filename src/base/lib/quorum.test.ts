@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { countVotes, type Vote } from './quorum.ts'
 
 const MEMBERS = ['a', 'b', 'c', 'd', 'e', 'f']
@@ -23,9 +23,9 @@ const claimsArbitrary = fc
   .array(fc.tuple(fc.constantFrom(...MEMBERS), fc.constantFrom(...CLAIMS)), { maxLength: 8 })
   .map((pairs) => new Map(pairs))
 
-test('countVotes matches a brute-force search over the missing votes', () => {
+test('countVotes matches a brute-force search over the missing votes', async () => {
   const seen = new Set<string>()
-  fc.assert(
+  await fc.assert(
     fc.property(membersArbitrary, claimsArbitrary, (members, claims) => {
       const vote = countVotes(new Set(members), claims)
       seen.add(vote.kind)
@@ -36,8 +36,8 @@ test('countVotes matches a brute-force search over the missing votes', () => {
   assert.deepEqual([...seen].toSorted(), ['decided', 'open', 'tied'])
 })
 
-test('countVotes never changes a decision when missing votes arrive', () => {
-  fc.assert(
+test('countVotes never changes a decision when missing votes arrive', async () => {
+  await fc.assert(
     fc.property(membersArbitrary, claimsArbitrary, claimsArbitrary, (members, claims, later) => {
       const vote = countVotes(new Set(members), claims)
       if (vote.kind === 'decided')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type Claim, Semaphore } from './semaphore.ts'
 
 function fill(semaphore: Semaphore, caller: number): number {
@@ -115,7 +115,7 @@ test('Semaphore bounds its queue, and keeps room in it for another caller', asyn
 test('Semaphore grants every claim, and exceeds its capacity only for a lone oversized one', async () => {
   const claims = fc.array(fc.record({ caller: fc.nat(4), weight: fc.integer({ min: 1, max: 120 }) }))
   await fc.assert(
-    fc.asyncProperty(claims, fc.boolean(), async (all, fairShare) => {
+    fc.property(claims, fc.boolean(), async (all, fairShare) => {
       const semaphore = new Semaphore(100, { fairShare })
       const run = async ({ caller, weight }: (typeof all)[number]): Promise<void> => {
         assert.equal(await semaphore.acquire({ caller, weight }), 'acquired')

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { urlOf, redactUrl } from './url-format.ts'
 
-test('redactUrl hides the user, password, path and query', () => {
+test('redactUrl hides the user, password, path and query', async () => {
   const part = fc.stringMatching(/^SECRET[A-Za-z0-9._~-]{0,12}$/)
-  fc.assert(
+  await fc.assert(
     fc.property(part, part, fc.option(part), fc.option(part), (user, password, path, query) => {
       const url = `wss://${user}:${password}@host:1/${path ?? ''}${query === null ? '' : `?key=${query}`}`
       const shown = redactUrl(url)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { fromHex, utf8 } from './bytes.ts'
 import { decodeUtf8Lossy } from './utf8-lossy.ts'
 
@@ -20,8 +20,8 @@ test('decodeUtf8Lossy replaces each invalid byte with U+FFFD', () => {
   for (const [hex, text] of cases) assert.equal(decodeUtf8Lossy(fromHex(hex)), text, hex)
 })
 
-test('decodeUtf8Lossy decodes valid UTF-8 unchanged', () => {
-  fc.assert(
+test('decodeUtf8Lossy decodes valid UTF-8 unchanged', async () => {
+  await fc.assert(
     fc.property(fc.string({ unit: 'binary' }), (text) => {
       assert.equal(decodeUtf8Lossy(utf8(text)), text.toWellFormed())
     }),

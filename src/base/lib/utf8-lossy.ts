@@ -17,7 +17,7 @@ export function decodeUtf8Lossy(bytes: Uint8Array): string {
 function repaired(bytes: Uint8Array): Uint8Array {
   const out = new Uint8Array(3 * bytes.length)
   let length = 0
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const size = characterBytes(bytes, at)
     if (size === 0) {
       out[length++] = 0xef

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { ClusterReports } from '#cluster/status/reports/member-report.ts'
 import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
 import { type CallSource, formatSources, parseSources } from '#ethereum/rpc/compare/sources.ts'
@@ -158,9 +158,9 @@ test('coresAt scales the CPU time of each role to the rate, and only if it has m
   assert.equal(coresAt({ ...replay, requests: 10 }, before, after).kind, 'unknown')
 })
 
-test('parseSources returns what formatSources has listed, and a truncated header misattributes no call', () => {
+test('parseSources returns what formatSources has listed, and a truncated header misattributes no call', async () => {
   const sources = fc.array(fc.constantFrom(REPLICA, NODE, CACHED_NODE), { maxLength: 2_000, size: 'max' })
-  fc.assert(
+  await fc.assert(
     fc.property(sources, (given) => {
       const header = formatSources(given)
       const parsed = parseSources(header, given.length)

@@ -20,12 +20,12 @@ const PLATFORMS = [
 ] as const
 
 for (const [platform, arch] of PLATFORMS)
-  test(`a checkout on ${platform}-${arch} installs Node 24 and the anvil package that findAnvil looks for`, () => {
+  test(`a checkout on ${platform}-${arch} installs Node 26 and the anvil package that findAnvil looks for`, () => {
     const providerOf = (command: string) =>
       Object.entries(packages).find(
         ([, { os, cpu, bin = {} }]) => String(os) === platform && String(cpu) === arch && command in bin,
       ) ?? assert.fail(`no package provides ${command}`)
-    assert.match(providerOf('node')[1].version, /^24\./)
+    assert.match(providerOf('node')[1].version, /^26\./)
     const [path, { version }] = providerOf('anvil')
     const find = () => findAnvil({ platform, arch, env: {} })
     if (platform === process.platform && arch === process.arch) assert.ok(find().includes(path))

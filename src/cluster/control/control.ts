@@ -86,8 +86,7 @@ export type Guard = Pick<Item, 'key' | 'revision'>
 export type Change = Pick<Put, 'value'> & Guard
 
 export type WriteResult =
-  | { readonly kind: 'done'; readonly revision: number }
-  | { readonly kind: 'conflict' | 'noLease' }
+  { readonly kind: 'done'; readonly revision: number } | { readonly kind: 'conflict' | 'noLease' }
 
 export interface Lease {
   readonly id: string

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { utf8 } from '#base/lib/bytes.ts'
 import '#test/support/wasm.ts'
 import {
@@ -54,7 +54,7 @@ function runHandshake(
   const messages: Uint8Array[] = []
   let host: ServerInfo | undefined
   let caller: Caller | undefined
-  for (let next = near.first; next !== undefined; ) {
+  for (let next = near.first; next !== undefined;) {
     const message = tamper(next, messages.length)
     messages.push(message)
     if (messages.length % 2 === 1) {
@@ -130,12 +130,12 @@ test('the handshake rejects names with terminal control characters', () => {
   assert.throws(() => runHandshake({ calling: { ...call, name } }), { code: 'handshake/protocol' })
 })
 
-test('the handshake fails if any byte of any message is altered', () => {
+test('the handshake fails if any byte of any message is altered', async () => {
   const { messages } = runHandshake()
   const positions = messages.flatMap(({ length }, index) =>
     Array.from({ length }, (_, at) => ({ index, at })),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...positions), fc.integer({ min: 1, max: 255 }), ({ index, at }, mask) => {
       const change = (message: Uint8Array, now: number): Uint8Array =>
         now === index ? message.map((byte, i) => (i === at ? byte ^ mask : byte)) : message

@@ -28,14 +28,7 @@ import { isWithin, rangeText, type Versions } from './versions.ts'
  * peer as `dial-back`. That peer then connects to the member's advertised address as `probe`.
  */
 export type Role =
-  | 'master'
-  | 'replica'
-  | 'gateway'
-  | 'operator'
-  | 'control'
-  | 'member'
-  | 'dial-back'
-  | 'probe'
+  'master' | 'replica' | 'gateway' | 'operator' | 'control' | 'member' | 'dial-back' | 'probe'
 
 /**
  * The named endpoints that a caller can request in the handshake. These strings are part of the wire

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Connection } from '#base/io/net/transport.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { isHeartbeat, startHeartbeats } from './heartbeat.ts'
@@ -38,7 +38,7 @@ function connect() {
 
 test('a connection is never quiet for the second that every release takes for silence', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.nat(2_500)), async (pausesMs) => {
+    fc.property(fc.array(fc.nat(2_500)), async (pausesMs) => {
       const { seen, sendAfter } = connect()
       await sendAfter([10_000, ...pausesMs])
       assert.ok(seen.gapMs <= 750)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { GatewayReport } from './gateway-report.ts'
 import { COLLECT_TIMEOUT_MS } from './reports/collect.ts'
 import { addressOf, AT_MS, type CutCluster, observe, statusFrom } from './testing/cut-cluster.ts'
@@ -337,7 +337,7 @@ test('under random cuts, the status lists only real ones and all that were repor
   const pattern = fc.oneof(name, fc.constantFrom('g', 'r', 'm', 'k', 'e', '1$', '2$', '3$'))
   const cuts = fc.array(fc.tuple(pattern, pattern, fc.boolean()), { maxLength: 5 })
   const stopped = fc.subarray(names.slice(1), { maxLength: 2 })
-  const check = fc.asyncProperty(
+  const check = fc.property(
     cuts,
     stopped,
     fc.boolean(),

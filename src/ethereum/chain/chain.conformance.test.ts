@@ -19,7 +19,7 @@ const dir = testData('execution-apis')
 const load = () => {
   const bytes = readFileSync(join(dir, 'chain.rlp'))
   const blocks = []
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const { item, end } = decodeRlpAt(bytes, at)
     blocks.push({ block: blockFromRlp(item), rlp: bytes.subarray(at, end) })
     at = end

@@ -43,9 +43,7 @@ export interface JsonCallLimits {
  * ran as a portable call. `declined` means that the native code cannot run the request from its text.
  */
 export type JsonOutcome =
-  | EvmOutcome
-  | { readonly kind: 'output'; readonly output: Uint8Array }
-  | { readonly kind: 'declined' }
+  EvmOutcome | { readonly kind: 'output'; readonly output: Uint8Array } | { readonly kind: 'declined' }
 
 /**
  * A request body that its scanned calls share. The calls do not hold the bytes themselves, so that the owner

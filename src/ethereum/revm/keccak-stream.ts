@@ -13,7 +13,7 @@ export class KeccakStream {
   #buffered = 0
 
   update(data: Uint8Array): this {
-    for (let at = 0; at < data.length; ) {
+    for (let at = 0; at < data.length;) {
       const piece = data.subarray(at, at + BUFFER_BYTES - this.#buffered)
       this.#memory.set(piece, INPUT_AT + this.#buffered)
       at += piece.length

@@ -1,7 +1,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { toHex, utf8 } from '#base/lib/bytes.ts'
 import { hashInstance } from './module.ts'
 import { keccak256 } from './keccak.ts'
@@ -21,7 +21,7 @@ test('keccak256 matches the published hashes of empty input, a short string and 
   assert.equal(of(new Uint8Array(32)), '0x290decd9548b62a8d60345a988386fc84ba6bc95484008f6362f93160ef3e563')
 })
 
-test('keccak256 matches the Rust implementation, including at block and page boundaries', () => {
+test('keccak256 matches the Rust implementation, including at block and page boundaries', async () => {
   const random = (length: number, seed: number): Uint8Array =>
     Uint8Array.from({ length }, (_, i) => (Math.imul(i + seed, 2_654_435_761) >>> 13) & 255)
   for (const blocks of [0, 1, 2, 399, 400, 401, 800])
@@ -30,7 +30,7 @@ test('keccak256 matches the Rust implementation, including at block and page bou
       if (length >= 0)
         assert.deepEqual(keccak256(random(length, off)), compiled(random(length, off)), `${length} bytes`)
     }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 700 }), (data) =>
       assert.deepEqual(keccak256(data), compiled(data)),
     ),

@@ -76,7 +76,7 @@ function readSystemCallees(reader: FlatReader): Callee[] {
 /** Decodes a list of calls. */
 export function decodeCallees(bytes: Uint8Array): Callee[] {
   const callees: Callee[] = []
-  for (const reader = new FlatReader(bytes); !reader.isAtEnd(); )
+  for (const reader = new FlatReader(bytes); !reader.isAtEnd();)
     callees.push({
       key: reader.sizedHex(),
       gasUsed: Number(reader.u64()),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { utf8 } from '#base/lib/bytes.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { isSettled, readCalls } from './calls.ts'
@@ -39,7 +39,7 @@ test('scanMethods falls back to parsing for non-replica, unknown or escaped meth
     assert.equal(seen(body), undefined, body.slice(0, 60))
 })
 
-test('scanMethods agrees with the parser if each method name is unescaped and appears once', () => {
+test('scanMethods agrees with the parser if each method name is unescaped and appears once', async () => {
   const method = fc.constantFrom(...Object.keys(METHODS), 'eth_nothing', 'eth_getBalance2')
   const call = fc.record(
     {
@@ -50,7 +50,7 @@ test('scanMethods agrees with the parser if each method name is unescaped and ap
     },
     { requiredKeys: ['jsonrpc', 'method'] },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(call, fc.array(call, { minLength: 1, maxLength: 6 })), (requested) => {
       const body = JSON.stringify(requested)
       const read = readCalls(utf8(body))

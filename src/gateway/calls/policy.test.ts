@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type ForwardLists, PASS_THROUGH, TRACER_OPTIONS } from '#ethereum/rpc/pass-through/table.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { checkForwardLists, deniesServedMethod, forwardingError, isForwardedSubscription } from './policy.ts'
@@ -88,13 +88,13 @@ test('native tracers are on, and JavaScript needs its name in a list', () => {
   assert.equal(tracing('stylusTracer', { forwardMethods: ['stylusTracer'] }), undefined)
 })
 
-test('a script is found in every method, at any depth and under any spelling of its keys', () => {
+test('a script is found in every method, at any depth and under any spelling of its keys', async () => {
   const tracer = fc.constantFrom('tracer', 'Tracer', 'TRACER')
   const config = fc.constantFrom('tracerConfig', 'TracerConfig', 'tracerconfig')
   const beside = fc.constantFrom({}, { tRacer: 'callTracer' }, { tRacer: null }, { tracerCONFIG: {} })
   const method = fc.constantFrom(...TRACER_OPTIONS, ['l2_traceBundle', 1] as [string, number])
   const drawn = fc.tuple(method, tracer, config, fc.nat(4), beside, beside)
-  fc.assert(
+  await fc.assert(
     fc.property(drawn, ([[name, index], tracerKey, configKey, depth, before, after]) => {
       let muxed: object = { callTracer: {}, [SCRIPT]: {} }
       for (let i = 1; i < depth; i++) muxed = { noopTracer: {}, muxTracer: muxed }

@@ -88,7 +88,7 @@ test('a backlog of a few large blocks is paged too', async () => {
   const served = numbers(100, 110).map((number) => positionAt(number))
   const poll = gatewayWith(served, gatewayLimits.filterChangesBytesMax.value / 4)
   const parts: number[][] = []
-  for (let from: ServedPosition = positionAt(100); parts.length < 4; ) {
+  for (let from: ServedPosition = positionAt(100); parts.length < 4;) {
     const { reported, end } = await poll(from)
     parts.push(reported)
     from = end

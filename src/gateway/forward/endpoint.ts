@@ -16,6 +16,7 @@ import { toGethError } from '#ethereum/rpc/dialect/client-errors.ts'
 import { mayRevealBlock, requestHead } from '#ethereum/rpc/client/revealed-head.ts'
 import { toGethResult } from '#ethereum/rpc/dialect/client-results.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
+import { outline } from '#ethereum/rpc/server/outline.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import {
   encodeCall,
@@ -31,6 +32,8 @@ import { extractResult, type SizeLimits, withinLimits } from '#ethereum/rpc/clie
 
 /** The error codes with which providers report that a quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
+/** The deepest valid response is a call trace, with two levels for each of the EVM's 1,025 frames. */
+const JSON_LIMITS = { depthMax: 2_100, elementsMax: Infinity, valuesMax: Infinity }
 
 export interface EndpointDeps {
   readonly http: HttpClient
@@ -106,7 +109,9 @@ export class Endpoint {
       })
 
       const forwarded =
-        pieces.length > 0 ? toStreamed(pieces) : reencode(parseResponse(response, { method, params }))
+        pieces.length > 0
+          ? toStreamed(pieces)
+          : toForwardResponse(parseResponse(response, { method, params }))
       this.#problem.resolved()
       if (forwarded.kind === 'error') return { ...forwarded, json: this.#withoutKeys(forwarded.json) }
       return forwarded
@@ -165,19 +170,6 @@ function toStreamed(pieces: Uint8Array[]): ForwardResponse {
 }
 
 /**
- * Re-encodes a parsed response.
- *
- * @throws Fault gateway/endpoint if it is nested too deeply
- */
-function reencode(response: ClientResponse): ForwardResponse {
-  try {
-    return toForwardResponse(response)
-  } catch (cause) {
-    throw new Fault('gateway/endpoint', 'endpoint returned JSON that is nested too deeply', {}, { cause })
-  }
-}
-
-/**
  * Parses and validates the HTTP response to a call, and translates it into geth's.
  *
  * @throws Fault gateway/endpoint if it is malformed or reports rate limiting
@@ -190,9 +182,12 @@ function parseResponse(
   // Accept HTTP 400 too, because some providers send it with a valid JSON-RPC error.
   if (status !== 200 && status !== 400) throw wrong(`with HTTP ${status}`)
 
+  const text = decodeUtf8Lossy(body)
+  if (outline(text, JSON_LIMITS).kind === 'tooDeep') throw wrong('with JSON that is nested too deeply')
+
   let parsed: ClientResponse | null
   try {
-    parsed = JSON.parse(decodeUtf8Lossy(body))
+    parsed = JSON.parse(text)
   } catch {
     throw wrong('with a body that is not JSON')
   }

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Link } from '#cluster/link/client.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { requestMaster, encodeCall, wellFormed } from './master-request.ts'
 
-test('a lone surrogate is forwarded as U+FFFD, as geth reads it, and all other text unchanged', () => {
+test('a lone surrogate is forwarded as U+FFFD, as geth reads it, and all other text unchanged', async () => {
   const text = fc.string({ unit: 'binary', maxLength: 20 })
   const half = fc.integer({ min: 0xd800, max: 0xdfff }).map((unit) => String.fromCharCode(unit))
   const escaped = fc.constantFrom('\\ud800', '\\', '\\\\udc00', '\u0000', '💣')
   const mixed = fc.array(fc.oneof(text, half, escaped), { maxLength: 6 }).map((parts) => parts.join(''))
-  fc.assert(
+  await fc.assert(
     fc.property(mixed, mixed, (key, value) => {
       const json = wellFormed(JSON.stringify({ [`k${key}`]: [value] }))
       assert.deepEqual(JSON.parse(json), { [`k${key.toWellFormed()}`]: [value.toWellFormed()] })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { Admission, type AdmissionRequest } from './admission.ts'
@@ -79,12 +79,12 @@ test('a longer body takes more places in the admission queue', () => {
   assert.deepEqual(outcomes, ['runs', 'waits', 'waits', 'rejected'])
 })
 
-test('SlotAllocator lets workers use a whole limit and no more, however the load is spread and moves', () => {
+test('SlotAllocator lets workers use a whole limit and no more, however the load is spread and moves', async () => {
   const limit = 120
   const processes = 4
   const loads = fc.array(fc.constantFrom(0, 5, 30, 500), { minLength: processes, maxLength: processes })
   const caller = fc.constantFrom(undefined, '192.0.2.1')
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(loads, { minLength: 1, maxLength: 4 }), caller, (phases, caller) => {
       const other = caller === undefined ? 'callerRequestsMax' : 'requestsInFlightMax'
       const limits = { processes, requestsInFlightMax: limit, callerRequestsMax: limit, [other]: 1 }

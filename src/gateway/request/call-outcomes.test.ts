@@ -2,7 +2,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { utf8 } from '#base/lib/bytes.ts'
 import { errorText, resultText } from '#ethereum/rpc/server/errors.ts'
 import { FORWARD_REASONS, toForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
@@ -186,12 +186,12 @@ test('createRetryCounter recognises every reason by its message, with and withou
   }
 })
 
-test('errorCodeIn agrees with JSON.parse, for text and for bytes', () => {
+test('errorCodeIn agrees with JSON.parse, for text and for bytes', async () => {
   const id = fc.oneof(
     fc.nat(),
     fc.string({ unit: fc.constantFrom(',', '"', '\\', ',"error":'), maxLength: 4 }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(id, fc.option(fc.integer(), { nil: undefined }), fc.jsonValue(), (value, code, data) => {
       const text =
         code === undefined

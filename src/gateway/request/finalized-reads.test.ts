@@ -168,7 +168,7 @@ test('a gateway that loses its lease is not ready before a read fails, and serve
   let unreadyMs = Infinity
   let failedMs = Infinity
   const finalizedReads = []
-  for (const startMs = harness.clock.nowMs(); harness.clock.nowMs() < startMs + 12_000; ) {
+  for (const startMs = harness.clock.nowMs(); harness.clock.nowMs() < startMs + 12_000;) {
     const ready = await harness.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))
     if (ready.status === 503) unreadyMs = Math.min(unreadyMs, harness.clock.nowMs())
     void harness.begin(rpc('eth_blockNumber')).then(({ json }) => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { utf8 } from '#base/lib/bytes.ts'
 import { pendingLogCriteria, PendingLogFilters } from './pending-logs.ts'
 
@@ -22,7 +22,7 @@ function allows(choice: Choice, value: string | undefined): boolean {
   return list.length === 0 || list.some((one) => one === null || one.toLowerCase() === value)
 }
 
-test('PendingLogFilters selects the subscribers that a comparison with each filter would', () => {
+test('PendingLogFilters selects the subscribers that a comparison with each filter would', async () => {
   const filter = fc.record(
     {
       address: choiceOf(ADDRESSES),
@@ -39,7 +39,7 @@ test('PendingLogFilters selects the subscribers that a comparison with each filt
   })
   const subscribers = fc.array(fc.record({ filter, hasLeft: fc.boolean() }))
 
-  fc.assert(
+  await fc.assert(
     fc.property(subscribers, log, (all, one) => {
       const filters = new PendingLogFilters<number>()
       const removals = all.map(({ filter: given }, i) =>

@@ -17,8 +17,7 @@ import { block, SECRET } from './stub-replica.ts'
 import { withFilterStore } from '#cluster/link/filter-store.ts'
 
 export type StubResponse =
-  | { readonly result: unknown }
-  | { readonly error: { readonly code: number; readonly message: string } }
+  { readonly result: unknown } | { readonly error: { readonly code: number; readonly message: string } }
 
 /** A response, or a master's own failure. */
 type StubOutcome = StubResponse | { readonly retry: RetryItem['cause'] } | undefined

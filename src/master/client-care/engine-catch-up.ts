@@ -215,7 +215,7 @@ class EngineCatchUp {
     const { readBack, frames, older } = this.#parts
     const lowest = this.#policy.ownsHead() ? Math.max(0, head.number - REORG_BLOCKS_MAX) : head.number
 
-    for (let parent: BlockRef | undefined = head; parent !== undefined; ) {
+    for (let parent: BlockRef | undefined = head; parent !== undefined;) {
       // Find the next frame's position on the feed. `readBack`, the master's view of the feed, indexes only
       // recent blocks, so an older one must be searched for.
       const isIndexed: boolean = parent.number + 1 >= readBack.index.oldest()

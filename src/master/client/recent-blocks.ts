@@ -26,7 +26,7 @@ export async function recentBlocks(
 ): Promise<Blocks> {
   const blocks: [BlockRef, ...BlockRef[]] = [{ number: head.number, hash: head.hash }]
 
-  for (let parent = parentOf(head); parent !== undefined; ) {
+  for (let parent = parentOf(head); parent !== undefined;) {
     const { number, hash } = parent
 
     // Once an ancestor is known, take the remaining blocks from the previous result.

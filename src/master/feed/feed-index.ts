@@ -179,7 +179,7 @@ export class FeedIndex {
   /** Returns the blocks from the head down to `number`, newest first, or none if any of them is missing. */
   #walk(number: number): RecentBlock[] {
     const blocks: RecentBlock[] = []
-    for (let hash = this.#head?.hash; hash !== undefined; ) {
+    for (let hash = this.#head?.hash; hash !== undefined;) {
       const recent = this.#recent.get(hash)
       if (recent === undefined) return []
       blocks.push(recent)

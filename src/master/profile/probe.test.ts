@@ -1,7 +1,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { fromHex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -154,7 +154,7 @@ const behaviours = fc.record({
 })
 
 test('probeClient finds what a drawn node serves, in whatever way it refuses the rest', async () => {
-  const check = fc.asyncProperty(behaviours, async (drawn) => {
+  const check = fc.property(behaviours, async (drawn) => {
     const { is, probe, calls } = fakeClient(drawn)
     const profile = await probe()
     const { head } = is

@@ -2,7 +2,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createPrng } from '#base/lib/prng.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
@@ -115,8 +115,8 @@ const bytesOf = (commands: readonly string[]): Uint8Array[] => {
   return history.records.map(encodeRecord)
 }
 
-test('resuming from a checkpoint at any record is equivalent to reading the feed from the start', () => {
-  fc.assert(
+test('resuming from a checkpoint at any record is equivalent to reading the feed from the start', async () => {
+  await fc.assert(
     fc.property(histories, fc.nat(), (commands, at) => {
       const records = bytesOf(commands)
       const splitAt = 1 + (at % records.length)

@@ -182,7 +182,7 @@ export class Publisher {
 
   /** Appends until nothing is left that may be published now, and reconnects if the feed is lost. */
   async #publishAll(signal: AbortSignal): Promise<void> {
-    for (let more = true; more && !signal.aborted; ) {
+    for (let more = true; more && !signal.aborted;) {
       try {
         more = (await orAborted(this.#publishSome(), signal)) === true
       } catch (error) {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { crc32 } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { forksToAnnounce } from '#ethereum/chain/fork/announced-forks.ts'
@@ -168,7 +168,7 @@ test("a replica runs a call only under the node's rules, whatever forks the conf
     file: fc.option(edit, { nil: undefined, freq: 2 }),
   })
   await fc.assert(
-    fc.asyncProperty(drawn, async ({ times, moonTime, now, own, feed, file }) => {
+    fc.property(drawn, async ({ times, moonTime, now, own, feed, file }) => {
       const edited = ({ dropped, added, max }: typeof feed): JsonObject => ({
         ...configOf([...times.toSorted((a, b) => a - b).slice(0, dropped), ...added].slice(0, KEYS.length)),
         blobSchedule: { ...SCHEDULE, bpo1: blobs(max) },

@@ -50,14 +50,7 @@ import { FORK_FIELDS } from '#ethereum/chain/header/header-rules.ts'
 import { type RulesEvidence, unlessMalformed } from './rules-evidence.ts'
 
 export type RulesSource =
-  | '--chain'
-  | '--genesis'
-  | 'preset'
-  | 'node config'
-  | 'feed'
-  | 'eth_config'
-  | 'latest block'
-  | 'none'
+  '--chain' | '--genesis' | 'preset' | 'node config' | 'feed' | 'eth_config' | 'latest block' | 'none'
 
 export interface Candidate {
   readonly source: RulesSource

@@ -33,8 +33,7 @@ export const MASTERS_MAX = 64
 
 /** A range to prepare: either one to fetch from a master's node, or one whose frames another member has sent. */
 export type RangeJob =
-  | ClientJob
-  | (BlockRange & { readonly kind: 'replica'; readonly frames: readonly Uint8Array[] })
+  ClientJob | (BlockRange & { readonly kind: 'replica'; readonly frames: readonly Uint8Array[] })
 
 interface ClientJob extends BlockRange {
   readonly kind: 'client'

@@ -226,11 +226,11 @@ async function syncFrom(
   }
 
   progress.resume()
-  for (let { next } = mark; !isEnd(next) && !failover.hasBetterThan(candidate); ) {
+  for (let { next } = mark; !isEnd(next) && !failover.hasBetterThan(candidate);) {
     const from = next
     await progress.sampleSizes(source, from)
     const ranges = source.ranges(from, preparing)[Symbol.asyncIterator]()
-    for (let step = await ranges.next(); !step.done; ) {
+    for (let step = await ranges.next(); !step.done;) {
       const { readAt, ...range } = step.value
 
       // Discard any staged state once another source has taken over, so that its pages can be reused.

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { Ajv } from 'ajv'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { parse } from 'yaml'
 import { presetConfig } from '#ethereum/chain/fork/presets.ts'
 import { unenforcedWarning } from '#cli/gateway/key-command.ts'
@@ -369,7 +369,7 @@ test('a variable that is not set fails only the command that uses it, unless a f
   assert.equal(optionsOf('replica', 'a', FILE.replace('256', '"${DEPTH:-300}"'))['state-history'], '300')
 })
 
-test('no damage to a file crashes the reader or makes it print a secret', () => {
+test('no damage to a file crashes the reader or makes it print a secret', async () => {
   const text = FILE.replace('secretFile: secret', 'secret: hunter2-hunter2-hunter2')
     .replace('k2:9092]', 'k2:9092], kafkaSasl: plain, kafkaUser: u, kafkaPassword: hunter2')
     .replace('geth.ipc', '"wss://u:hunter2@node/hunter2"')
@@ -379,7 +379,7 @@ test('no damage to a file crashes the reader or makes it print a secret', () => 
   )
   const places = fc.oneof(fc.nat(text.length), fc.constantFrom(...near))
   const edit = fc.tuple(places, fc.nat(2), fc.constantFrom(...'"\'{}[],:*&!\\\n\t #|$%@'.split(''), ''))
-  fc.assert(
+  await fc.assert(
     fc.property(
       edit,
       ([at, removed, inserted]) =>

@@ -57,14 +57,14 @@ function* entriesAtHead(storeView: StoreView, copy: BaseSources['copy'], deps: C
 
   // Copy the local rows to an overlay in the scratch store.
   const scratch = deps.scratch()
-  for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
+  for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined;) {
     const { rows, next } = storeView.localRows(storeView.heads.head.number, { from, rowsMax: ROWS_AT_ONCE })
     scratch.write((tx) => putOverlay(tx, rows))
     from = next
   }
 
   // Read the synced state range by range, and apply the overlay to each.
-  for (let from = FIRST_KEY; !isEnd(from); ) {
+  for (let from = FIRST_KEY; !isEnd(from);) {
     const synced = readRange(copy, { from, packsMax: PACKS_AT_ONCE })
     const range = reading(scratch, (tx) => applyOverlay(tx, synced, ROWS_AT_ONCE))
     yield* range.entries

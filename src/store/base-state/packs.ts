@@ -71,7 +71,7 @@ export function unpack(bytes: Uint8Array): Entry[] {
   const entries: Entry[] = []
   let account: Uint8Array | undefined
 
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const isAccount = (bytes[at] as number) >= ACCOUNT
     const length = (bytes[at] as number) & ~ACCOUNT
     const hash = bytes.subarray(at + 1, at + VALUE_AT)
@@ -95,7 +95,7 @@ export function findInPack(bytes: Uint8Array, key: Uint8Array): Uint8Array {
   // True while the items belong to the key's account.
   let isOwner = false
 
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const tag = bytes[at] as number
     const end = at + VALUE_AT + (tag & ~ACCOUNT)
 

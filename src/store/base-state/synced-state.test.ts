@@ -42,7 +42,7 @@ function randomEntries(accounts: number): Entry[] {
 function syncedStateOf(count: number) {
   const kv = memoryKeyValue()
   let from = resetSyncedState(kv, BLOCK).next
-  for (let at = 0; at < count; ) {
+  for (let at = 0; at < count;) {
     const entries = ENTRIES.slice(at, (at = Math.min(count, at + prng.between(1, 300))))
     const to = at === ENTRIES.length ? END_KEY : keyOf(ENTRIES[at] as Entry)
     addRange(kv, { from, to, entries }, { readAt: BLOCK, secondsLeft: 0 })
@@ -89,7 +89,7 @@ test('readPacks yields each entry once for any page size, with the overlay appli
   const overlay = memoryKeyValue()
   overlay.write((into) => changes.forEach((entry) => into.put(OVERLAY, keyOf(entry), entry.value)))
   const found: Entry[] = []
-  for (let from = FIRST_KEY; !isEnd(from); ) {
+  for (let from = FIRST_KEY; !isEnd(from);) {
     const page = decodeRange(readPacks(tx, mark, { from, packsMax: prng.between(1, 3) }), from)
     const range = reading(overlay, (rows) => applyOverlay(rows, page, prng.between(1, 30)))
     found.push(...range.entries)

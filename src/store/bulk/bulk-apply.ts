@@ -380,7 +380,7 @@ function writeValues(
     if (updatesTrie) updateHashedState(rowsWithoutHistory(tx, kv.pageCache), changesOfRows(leaves))
   }
 
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     const batch = takeBatch(values, batchSize)
     kv.write((tx) => writeBatch(tx, batch))
     hasMore = batch.length === batchSize

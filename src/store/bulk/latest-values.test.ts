@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { toHex } from '#base/lib/bytes.ts'
 import { LatestValues } from './latest-values.ts'
 import { ValuePacker } from '#store/rows/packed-rows.ts'
@@ -22,10 +22,10 @@ const keyOf = (bytes: number) =>
   })
 
 for (const bytes of [32, 64])
-  test(`LatestValues returns the same last values as a Map for keys of ${bytes} bytes`, () => {
+  test(`LatestValues returns the same last values as a Map for keys of ${bytes} bytes`, async () => {
     const latest = new LatestValues(bytes)
     const change = fc.tuple(keyOf(bytes), fc.uint8Array({ maxLength: 73 }))
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 60 }), (changes) => {
         const twin = new Map<string, string>()
         for (const [key, value] of changes) {

@@ -56,7 +56,7 @@ export class LatestValues {
     // Consecutive rows are copied together. `from` is the start of the rows that are indexed but not copied
     // yet.
     let from = 0
-    for (let at = 0; at < rows.length; ) {
+    for (let at = 0; at < rows.length;) {
       const end = at + this.#keyBytes + 1 + (rows[at + this.#keyBytes] as number)
       assert(end <= rows.length, 'packed values must not be truncated')
 
@@ -90,7 +90,7 @@ export class LatestValues {
     const words = new Uint32Array(order.buffer)
 
     // Each number of `order` is two little-endian words, and the lowest bits of the low word are the change's index.
-    for (let from = 0; from < order.length; ) {
+    for (let from = 0; from < order.length;) {
       // Find the changes that share one sort prefix.
       const prefixHigh = words[2 * from + 1]
       const prefixLow = (words[2 * from] as number) >>> INDEX_BITS

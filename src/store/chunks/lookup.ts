@@ -202,7 +202,7 @@ export function chunkFinder(run: Run): (key: Uint8Array) => Chunk | undefined {
   const lasts: Uint8Array[] = []
   return (key) => {
     let low = 0
-    for (let high = run.length; low < high; ) {
+    for (let high = run.length; low < high;) {
       const middle = (low + high) >>> 1
       const last = (lasts[middle] ??= fromHex((run[middle] as Chunk).last))
       if (compareBytes(last, key) < 0) low = middle + 1

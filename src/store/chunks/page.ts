@@ -52,7 +52,7 @@ export function findInPage(
   wanted: 'exact' | 'orNext',
 ): Uint8Array | undefined {
   // Invariant: the previous row sorts before the key, and shares `matched` bytes with it.
-  for (let at = 0, matched = 0; at < page.length; ) {
+  for (let at = 0, matched = 0; at < page.length;) {
     const shared = page[at] as number
     const end = at + 2 + (page[at + 1] as number)
 

@@ -124,7 +124,7 @@ export class DiffLayer {
   /** Returns the index of the first key at or after `tagged`, or `count` if there is none. */
   firstFrom(tagged: Uint8Array): number {
     let low = 0
-    for (let high = this.count; low < high; ) {
+    for (let high = this.count; low < high;) {
       const middle = (low + high) >>> 1
       if (this.#compare(middle, tagged) < 0) low = middle + 1
       else high = middle

@@ -342,7 +342,7 @@ function compare(storeView: StoreView, { states, known, clearedAt }: Expected, p
   }
   if (!storeView.hasPartialState) return
   const listed: string[] = []
-  for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
+  for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined;) {
     const { rows, next } = storeView.localRows(number, { from, rowsMax: 3 })
     listed.push(...rows.map(({ key }) => toHex(key)))
     from = next

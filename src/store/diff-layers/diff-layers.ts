@@ -116,7 +116,7 @@ export function* nonZeroSlots(
   )
 
   // Yield the slots whose newest change in the layers is non-zero.
-  for (let change = changes.peek(); change && equalBytes(change.key.subarray(0, prefix.length), prefix); ) {
+  for (let change = changes.peek(); change && equalBytes(change.key.subarray(0, prefix.length), prefix);) {
     const { block, index, key } = change
     change = changes.next()
     const isNewest = change === undefined || !equalBytes(change.key, key)
@@ -167,7 +167,7 @@ export class SortedChanges {
 
     // Find its position by binary search. The cursors descend by key, and then by block.
     let low = 0
-    for (let high = cursors.length; low < high; ) {
+    for (let high = cursors.length; low < high;) {
       const middle = (low + high) >>> 1
       const other = cursors[middle] as Change
       const order = compareBytes(other.key, key) || other.block.number - block.number

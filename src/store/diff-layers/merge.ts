@@ -91,7 +91,7 @@ function applyChanges(
   const preimages = context.hasPartialState ? undefined : new PreimageWriter(tx)
   let deletedSlots = 0
 
-  for (let i = 0, change = changes[0]; change !== undefined; ) {
+  for (let i = 0, change = changes[0]; change !== undefined;) {
     // Start from the key's row or, if it has none, from the previous value that its first change recorded.
     // The key's first byte is a tag that selects its table.
     const tagged = change.key

@@ -39,7 +39,7 @@ export function pruneBlocks(
   assert(number <= status.historyFrom, 'a block within the state history window must not be pruned')
 
   let below = 0
-  for (let rows = 0; rows < rowsMax; ) {
+  for (let rows = 0; rows < rowsMax;) {
     const oldest = nextBlock(tx, 'headers', 0)
     const header = oldest < number ? readHeader(tx, oldest) : undefined
     if (header === undefined) break

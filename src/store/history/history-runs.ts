@@ -28,7 +28,7 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
   unpack(row) {
     const bytes = row.value.slice()
     const entries: Uint8Array[] = []
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const end = endOf(bytes, at)
       entries.push(bytes.subarray(at, end))
       at = end

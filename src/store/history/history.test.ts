@@ -1,7 +1,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Lookup } from '#ethereum/chain/state-view.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
@@ -140,7 +140,7 @@ class Pair {
 
   prune(part: number, rowsMax: number): void {
     const to = Math.floor(this.#historyFrom + part * (this.#finalized - this.#historyFrom))
-    for (let isDone = false; !isDone; )
+    for (let isDone = false; !isDone;)
       this.store.commit((writer) => void (isDone = writer.pruneHistory(to, rowsMax)))
     this.#historyFrom = Math.max(this.#historyFrom, to)
   }
@@ -222,8 +222,8 @@ const command = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('reopen' as const) }) },
 )
 
-test('historical state matches the model through reorgs, pruning, widening and bulk runs', () => {
-  fc.assert(
+test('historical state matches the model through reorgs, pruning, widening and bulk runs', async () => {
+  await fc.assert(
     fc.property(fc.array(command, { minLength: 3, maxLength: 14 }), fc.integer(), (commands, seed) => {
       const pair = new Pair(seed)
       for (const each of commands) {

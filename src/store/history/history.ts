@@ -153,7 +153,7 @@ export function entriesWith(tag: number, entries: readonly Uint8Array[]): Uint8A
 /** Splits a `changes` row into views of its entries. */
 function entriesOf(row: Uint8Array): Uint8Array[] {
   const entries: Uint8Array[] = []
-  for (let at = 0; at < row.length; ) {
+  for (let at = 0; at < row.length;) {
     const length = ENTRY_BYTES[row[at] as number]
     assertStored(
       length !== undefined && at + length <= row.length,

@@ -29,7 +29,7 @@ export function addToRun<Entry>(
   run: Uint8Array,
   entries: readonly Entry[],
 ): void {
-  for (let from = 0; from < entries.length; ) {
+  for (let from = 0; from < entries.length;) {
     // Find the row that the next entry belongs in. If there is none, all remaining entries go after the run's
     // end.
     const row = rowIn(run, tx.seek(layout.table, layout.probe(run, entries[from] as Entry)))
@@ -53,7 +53,7 @@ export function takeFromRun<Entry>(
   matches: (entry: Entry) => boolean,
 ): Entry[] {
   const taken: Entry[] = []
-  for (let row = rowIn(run, tx.seek(layout.table, run)); row !== undefined; ) {
+  for (let row = rowIn(run, tx.seek(layout.table, run)); row !== undefined;) {
     const key = row.key.slice()
     const before = taken.length
     const kept: Entry[] = []

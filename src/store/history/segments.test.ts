@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { equalBytes, toHex, utf8 } from '#base/lib/bytes.ts'
 import {
@@ -116,7 +116,7 @@ function value(key: number, block: number): Uint8Array {
   return utf8(`${key} before ${block}`)
 }
 
-test('valueBefore matches the model after any sequence of apply, undo, prune and widen', () => {
+test('valueBefore matches the model after any sequence of apply, undo, prune and widen', async () => {
   const command = fc.oneof(
     {
       weight: 3,
@@ -139,7 +139,7 @@ test('valueBefore matches the model after any sequence of apply, undo, prune and
     },
   )
   const FINAL = 20
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(command, { minLength: 4, maxLength: 16 }),
       fc.integer({ min: 1, max: 40 }),

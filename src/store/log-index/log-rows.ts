@@ -46,7 +46,7 @@ export class LogRow implements StoredLog {
     this.logIndex = logIndex
     this.dataTo = 0
 
-    for (let part = first.value; ; ) {
+    for (let part = first.value; ;) {
       this.#append(part)
       if (part.length < PART_BYTES) break
       const more = tx.next('logs')

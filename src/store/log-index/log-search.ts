@@ -106,7 +106,7 @@ export class LogSearch {
 
 /** Splits the blocks `from` to `to` (inclusive) into ascending ranges that each lie within one epoch. */
 export function* epochsOf(from: number, to: number): Generator<readonly [number, number]> {
-  for (let start = from; start <= to; ) {
+  for (let start = from; start <= to;) {
     const end = Math.min(to, start | (EPOCH_BLOCKS - 1))
     yield [start, end]
     start = end + 1
@@ -177,7 +177,7 @@ function intersectIndexes(
   if (b === 'any') return a
 
   const common: number[] = []
-  for (let i = 0, j = 0; i < a.length && j < b.length; ) {
+  for (let i = 0, j = 0; i < a.length && j < b.length;) {
     const one = a[i] as number
     const other = b[j] as number
     if (one === other) common.push(one)

@@ -97,7 +97,7 @@ function larger(bytes: Uint8Array<ArrayBuffer>, needed: number): Uint8Array<Arra
 
 /** Writes the rows of a {@link RowPacker}. */
 export function writePacked(tx: WriteTx, packed: Uint8Array): void {
-  for (let at = 0; at < packed.length; ) {
+  for (let at = 0; at < packed.length;) {
     const kind = KINDS[packed[at] as number]
     const table = TABLES[packed[at + 1] as number]
     assertStored(kind !== undefined && table !== undefined, 'a packed row must have a known kind and table')

@@ -4,7 +4,7 @@
  * readable data is compared after each command.
  */
 import assert from 'node:assert/strict'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { AccountChange, Code, SlotChange } from '#ethereum/chain/delta/delta.ts'
 import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -273,7 +273,7 @@ class Model {
 
   #prune(store: Store, keep: number, rowsMax: number): void {
     const target = Math.max(FIRST_NUMBER, this.#head().number - keep)
-    for (let done = false; !done; ) {
+    for (let done = false; !done;) {
       this.#commit(store, (writer) => {
         done = writer.pruneHistory(target, rowsMax)
       })

@@ -1,7 +1,7 @@
 /**
  * Fixtures for trie tests: small world states, and chains between them with correct deltas and state roots.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { AccountChange, SlotChange } from '#ethereum/chain/delta/delta.ts'
 import { stateRoot } from '#ethereum/chain/block/roots.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
@@ -51,9 +51,9 @@ function begin(kv: KeyValue) {
   return { builder, store }
 }
 
-test('the trie root matches the full state at the head, at past blocks and on a side chain', () => {
+test('the trie root matches the full state at the head, at past blocks and on a side chain', async () => {
   let sideBlocks = 0
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 24 }), (steps) => {
       const kv = memoryKeyValue()
       const { builder, store } = begin(kv)
@@ -81,7 +81,7 @@ test('the trie root matches the full state at the head, at past blocks and on a 
           assert.equal(latest(trieRows(kv)), latest(chain.at(-1)?.rows ?? ''), 'undo restores the rows')
         } else if (each.kind === 'prune') {
           historyFrom = Math.max(historyFrom, FIRST + chain.length - 4)
-          for (let done = false; !done; )
+          for (let done = false; !done;)
             store.commit((writer) => void (done = writer.pruneHistory(historyFrom, 10)))
         }
       }
@@ -164,7 +164,7 @@ test('proofs stay valid while references move to trieHistory, and pruning remove
   assert.ok(steps > 30, `${steps} steps`)
   assert.ok(dumpTables(kv).trieHistory.length > 1_000)
   const last = FIRST + BLOCKS - 30
-  for (let done = false; !done; ) store.commit((writer) => void (done = writer.pruneHistory(last, 50)))
+  for (let done = false; !done;) store.commit((writer) => void (done = writer.pruneHistory(last, 50)))
   look(BLOCKS - 30)
   assert.deepEqual(dumpTables(kv).trieHistory, [], 'pruning removes all rows')
 })

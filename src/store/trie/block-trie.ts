@@ -104,7 +104,7 @@ function restoreEntry(tx: WriteTx, entry: Entry): void {
 export function keyChangeSets(tx: WriteTx, widening: Widening, rowsMax: number): number {
   const end = keyedTo(widening)
   let rows = 0
-  for (let row = firstChangeSetRow(tx, widening.keyed); row !== undefined && row.block < end; ) {
+  for (let row = firstChangeSetRow(tx, widening.keyed); row !== undefined && row.block < end;) {
     if (rows >= rowsMax) return row.block
     if (row.kind === INLINE) rows += keyRow(tx, row)
     row = changeSetRowAfter(tx, row.key)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -53,7 +53,7 @@ function oneByOne({ builder, frames }: ReturnType<typeof chainOf>) {
   const store = storeOf(kv, builder)
   for (const frame of frames) store.commit((writer) => writer.apply(frame))
   const last = frames.at(-1)?.block.header.number ?? 0
-  for (let done = false; !done; ) store.commit((writer) => void (done = writer.pruneHistory(last, 100)))
+  for (let done = false; !done;) store.commit((writer) => void (done = writer.pruneHistory(last, 100)))
   return rowsOf(kv)
 }
 
@@ -66,8 +66,8 @@ function atOnce(kv: KeyValue, builder: ReturnType<typeof worldBuilder>, frames: 
   bulk.finish(() => {})
 }
 
-test('bulk apply produces the same trie rows as applying blocks one by one', () => {
-  fc.assert(
+test('bulk apply produces the same trie rows as applying blocks one by one', async () => {
+  await fc.assert(
     fc.property(histories, fc.nat(13), (history, some) => {
       const chain = chainOf(history)
       const kv = memoryKeyValue()
@@ -83,8 +83,8 @@ test('bulk apply produces the same trie rows as applying blocks one by one', () 
   )
 })
 
-test('bulk apply recovers from a kill at any transaction when the same and later blocks are applied', () => {
-  fc.assert(
+test('bulk apply recovers from a kill at any transaction when the same and later blocks are applied', async () => {
+  await fc.assert(
     fc.property(histories, fc.double({ min: 0.3, max: 1, noNaN: true }), (history, part) => {
       const chain = chainOf(history)
       const expected = oneByOne(chain)

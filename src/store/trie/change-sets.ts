@@ -102,7 +102,7 @@ function merged(entries: readonly Entry[]): Uint8Array[] {
   const sorted = entries.toSorted((a, b) => compareBytes(a.key, b.key))
   const out: Uint8Array[] = []
 
-  for (let from = 0; from < sorted.length; ) {
+  for (let from = 0; from < sorted.length;) {
     const { key } = sorted[from] as Entry
     const before = new Array<Reference | undefined>(16).fill(undefined)
     let nibbles = 0
@@ -241,7 +241,7 @@ export function readChangeSetRow(value: Uint8Array): Pick<ChangeSetRow, 'kind' |
   assertStored(kind === INLINE || kind === KEYED, 'a trieChanges row must be inline or keyed')
 
   const entries: Entry[] = []
-  for (let at = 1; at < value.length; ) {
+  for (let at = 1; at < value.length;) {
     const { entry, end } = readEntry(value, at, kind)
     entries.push(entry)
     at = end
@@ -266,7 +266,7 @@ export function findEntry(
 
   const { value } = row
   const kind = value[0] as number
-  for (let at = 1; at < value.length; ) {
+  for (let at = 1; at < value.length;) {
     if (isKeyAt(value, at, key)) return { kind, entry: readEntry(value, at, kind).entry }
     at = readEntry(value, at, kind).end
   }

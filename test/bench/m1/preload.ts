@@ -101,7 +101,7 @@ function copyPages(from: string, to: string): void {
   const target = openSync(to, 'w')
   const used = fstatSync(source).blocks * BLOCK_BYTES
   const chunk = new Uint8Array(COPY_BUFFER_BYTES)
-  for (let at = 0; at < used; ) {
+  for (let at = 0; at < used;) {
     const length = readSync(source, chunk, 0, chunk.length, at)
     for (let page = 0; page < length; page += PAGE_BYTES)
       writeSync(target, chunk, page, PAGE_BYTES, at + page)
@@ -155,7 +155,7 @@ function accountKey(account: number): Uint8Array {
 }
 
 function writeInChunks(kv: KeyValue, table: 'accounts' | 'storage', rows: Generator<StateRow>): void {
-  for (let more = true; more; )
+  for (let more = true; more;)
     kv.write((tx) => {
       for (let left = ROWS_PER_TRANSACTION; left > 0; left--) {
         const { done, value } = rows.next()

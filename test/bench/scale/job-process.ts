@@ -90,4 +90,4 @@ const [{ name, input }] = (await once(process, 'message')) as [{ name: keyof Job
 const scope = openScope(name)
 const output = await jobs[name](input, scope)
 await scope.close()
-process.send?.(output, () => process.disconnect())
+process.send?.(output, () => process.disconnect?.())

@@ -138,7 +138,7 @@ function* inHashOrder(count: number, key: Uint8Array): Generator<{ index: number
     halves[2 * i + 1] = getU32(transientKeccak256(withIndex(key, i)), 0)
   }
   order.sort()
-  for (let at = 0; at < count; ) {
+  for (let at = 0; at < count;) {
     const ties = []
     for (const start = halves[2 * at + 1]; halves[2 * at + 1] === start; at++) {
       const index = halves[2 * at] as number

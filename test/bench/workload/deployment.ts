@@ -335,7 +335,7 @@ export async function until(
   isDone: () => Promise<boolean> | boolean,
 ): Promise<void> {
   let cause: unknown
-  for (const endMs = performance.now() + WAIT_MS; member.process.isRunning && performance.now() < endMs; ) {
+  for (const endMs = performance.now() + WAIT_MS; member.process.isRunning && performance.now() < endMs;) {
     try {
       if (await isDone()) return
     } catch (error) {

@@ -26,7 +26,7 @@ export function startCpuMeter(pids: readonly number[]): () => number {
 /** Waits until the processes have finished their background work, such as garbage collection, or for `waitMsMax`. */
 export async function untilIdle(pids: readonly number[], waitMsMax = 5_000): Promise<void> {
   const endMs = performance.now() + waitMsMax
-  for (let idle = 0; idle < IDLE.windows && performance.now() < endMs; ) {
+  for (let idle = 0; idle < IDLE.windows && performance.now() < endMs;) {
     const usedMs = startCpuMeter(pids)
     await sleep(IDLE.windowMs)
     idle = usedMs() < IDLE.coreShareMax * IDLE.windowMs ? idle + 1 : 0

@@ -138,7 +138,7 @@ export class Trial {
     if (exceptionsOf(impairments, stack).length === 0 && this.#exceptions.length > 0)
       await until('the callers to be served', () => this.#drover.waitingSince(faultMs).length === 0)
     await this.#observeCallers(faultMs + ONSET_MS)
-    for (let isLate = false; ; ) {
+    for (let isLate = false; ;) {
       isLate = performance.now() > faultMs + STATUS_MS
       const { contradiction } = await this.#compareStatus()
       if (contradiction === undefined) return

@@ -82,7 +82,7 @@ async function injectFaults(
   lastsMs: number,
 ): Promise<{ kills: number; stops: number }> {
   const counts = { kills: 0, stops: 0 }
-  for (const endMs = performance.now() + lastsMs; performance.now() < endMs; ) {
+  for (const endMs = performance.now() + lastsMs; performance.now() < endMs;) {
     await sleep(random.between(500, 5_000))
     const leader = await rig.leader()
     const any = random.pick(rig.members)

@@ -1,6 +1,6 @@
 /**
  * Builds the Containerfile with buildah, as root, and starts single roles and a whole cluster from the image. No
- * image registry is contacted: like `node:24-slim`, the base image is a minimal Debian with Node and npm.
+ * image registry is contacted: like `node:26-slim`, the base image is a minimal Debian with Node and npm.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'

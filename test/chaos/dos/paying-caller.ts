@@ -103,7 +103,7 @@ async function attack(name: string, { chain, log }: Scene): Promise<string[]> {
 async function runPayingCaller(port: number, seconds: number, violations: string[]): Promise<number[]> {
   const latenciesMs: number[] = []
   const conversations: Promise<unknown>[] = []
-  for (const endMs = performance.now() + seconds * 1_000; performance.now() < endMs; ) {
+  for (const endMs = performance.now() + seconds * 1_000; performance.now() < endMs;) {
     const socket = connect({ host: '127.0.0.1', port, noDelay: true }).setEncoding('latin1')
     const sentMs: number[] = []
     let responded = 0

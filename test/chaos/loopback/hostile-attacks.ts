@@ -102,7 +102,7 @@ export async function subscriptions(
   requests: number,
   { url, calls, violations, count }: AttackContext,
 ): Promise<void> {
-  for (let left = requests; left > 0; ) {
+  for (let left = requests; left > 0;) {
     const socket = await openHostileSocket(url, violations)
     const until = Math.max(0, left - SUBSCRIPTIONS_PER_FLOOD)
     await inParallel(SUBSCRIBING_AT_ONCE, async () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { firstDifference, parseExactly } from './compare.ts'
 
 const differ = (expected: string, got: string): string | undefined =>
@@ -41,12 +41,12 @@ test('firstDifference compares integers beyond double precision exactly', () => 
   assert.equal(differ('[18446744073709551615]', '[18446744073709551615]'), undefined)
 })
 
-test('firstDifference accepts an equal value and detects any single change', () => {
+test('firstDifference accepts an equal value and detects any single change', async () => {
   const leaf = fc.oneof(fc.string(), fc.integer(), fc.boolean(), fc.constant(null))
   const value = fc.letrec((tie) => ({
     any: fc.oneof({ maxDepth: 4 }, leaf, fc.array(tie('any')), fc.dictionary(fc.string(), tie('any'))),
   })).any
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(value, { minLength: 1 }), fc.nat(), (list, at) => {
       const copy: unknown[] = structuredClone(list)
       assert.equal(firstDifference(list, copy), undefined)

@@ -20,7 +20,7 @@ export async function publishChain(suite: string, address: string): Promise<stri
   const feed = new Feed()
   let head = refOf(genesis.header)
   await feed.publish('m1', genesisFeed(genesis, genesis.header))
-  for (let at = 0; at < blocks.length; ) {
+  for (let at = 0; at < blocks.length;) {
     const { item, end } = decodeRlpAt(blocks, at)
     const frame = chain.add(item, true)
     head = refOf(frame.block.header)

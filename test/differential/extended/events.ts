@@ -166,5 +166,5 @@ class Both {
 
 /** Waits for a condition, and gives up silently: the comparison that follows gives a better error message. */
 async function until(isSo: () => boolean): Promise<void> {
-  for (const endMs = performance.now() + WAIT_MS; !isSo() && performance.now() < endMs; ) await sleep(10)
+  for (const endMs = performance.now() + WAIT_MS; !isSo() && performance.now() < endMs;) await sleep(10)
 }

@@ -196,7 +196,7 @@ class Sequence {
   async #mine(): Promise<void> {
     const { mixed, net, twin, client } = this.#bed
     const mined: Signed[] = []
-    for (let next; (next = this.#pool.get(this.#minedNonce)) && mined.length < CALLS_MAX; ) {
+    for (let next; (next = this.#pool.get(this.#minedNonce)) && mined.length < CALLS_MAX;) {
       mined.push(next)
       this.#pool.delete(this.#minedNonce++)
     }

@@ -1,7 +1,7 @@
 /** Takes generated blocks of unknown chains and forks from a node's responses to a replica's. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
@@ -84,7 +84,7 @@ const build = (shape: Partial<BlockShape> = {}) => buildBlock({ ...KNOWN, ...sha
 test('a replica responds as the node does for a block of any unknown shape, and undo returns its frame', async () => {
   const manyGroups = Array.from({ length: GROUP_TRANSACTIONS + 1 }, () => UNKNOWN_TRANSACTION)
   await fc.assert(
-    fc.asyncProperty(anyBlockShape, async (shape) => {
+    fc.property(anyBlockShape, async (shape) => {
       const client = build(shape)
       const frame = await frameOf(client)
       assert.deepEqual(await fetchHeaderAt(clientOf(client), 1), frame.block.header)
@@ -144,7 +144,7 @@ test('a block is forwarded if the node has another name for the root of its with
 
 test('a block of any unknown shape survives a snapshot, as a full restore and as a backfilled block', async () => {
   await fc.assert(
-    fc.asyncProperty(anyBlockShape, async (shape) => {
+    fc.property(anyBlockShape, async (shape) => {
       const { take, store, repository } = await liveStore(1)
       const parent = withView(store, (storeView) => storeView.header(1)) ?? assert.fail()
       const client = buildBlock(shape, parent)
@@ -219,7 +219,7 @@ test('a change of any byte under a root is refused', async () => {
     return toHex(bytes.with(at % bytes.length, (bytes[at % bytes.length] as number) ^ mask))
   }
   await fc.assert(
-    fc.asyncProperty(withOpaque, fc.nat(), fc.integer({ min: 1, max: 255 }), async (shape, at, mask) => {
+    fc.property(withOpaque, fc.nat(), fc.integer({ min: 1, max: 255 }), async (shape, at, mask) => {
       const client = build(shape)
       const rawReceipts = client.rawReceipts.map((raw, i, { length }) =>
         i === at % length ? flipped(raw, at, mask) : raw,

@@ -23,11 +23,11 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 const BIN = join(import.meta.dirname, '..', '..', '..', 'bin', 'drover.mjs')
 const WAIT_MS = 60_000
 
-/** The first Node on the PATH that is older than 24. npm puts the Node from the packages ahead of it. */
+/** The first Node on the PATH that is older than 26. npm puts the Node from the packages ahead of it. */
 const oldNode = (process.env['PATH'] ?? '')
   .split(delimiter)
   .map((folder) => join(folder, 'node'))
-  .find((file) => existsSync(file) && Number(/^v(\d+)/.exec(versionOf(file))?.[1]) < 24)
+  .find((file) => existsSync(file) && Number(/^v(\d+)/.exec(versionOf(file))?.[1]) < 26)
 
 function versionOf(node: string): string {
   return execFileSync(node, ['--version'], { encoding: 'utf8' })
@@ -43,7 +43,7 @@ async function startHost(node: string, dir: string): Promise<{ child: ChildProce
   return { child, log: () => log }
 }
 
-const skip = oldNode === undefined ? 'no Node older than 24 on the PATH' : false
+const skip = oldNode === undefined ? 'no Node older than 26 on the PATH' : false
 
 test('the child process exits when the launcher is killed, and shuts down cleanly on a stop signal', {
   skip,
@@ -91,20 +91,20 @@ test('the compile cache uses a private directory, and is disabled if others can 
 })
 
 for (const [installation, files, remedy] of [
-  ['the released package', ['dist/main.js', 'node_modules/.bin/node'], /install Node 24 \(\S+\)\n$/],
-  ['a checkout before npm install', ['src/cli/main.ts'], /install Node 24 .*, or run npm install first\n$/],
+  ['the released package', ['dist/main.js', 'node_modules/.bin/node'], /install Node 26 \(\S+\)\n$/],
+  ['a checkout before npm install', ['src/cli/main.ts'], /install Node 26 .*, or run npm install first\n$/],
   [
     'a checkout without a Node package',
     ['src/cli/main.ts', 'node_modules/other'],
-    /install Node 24 \(\S+\)\n$/,
+    /install Node 26 \(\S+\)\n$/,
   ],
   [
     'a checkout whose Node cannot run',
     ['src/cli/main.ts', 'node_modules/.bin/node'],
-    /install Node 24 \(\S+\)\n$/,
+    /install Node 26 \(\S+\)\n$/,
   ],
 ] as const)
-  test(`on an old Node, ${installation} asks for Node 24 in one line`, { skip }, (t) => {
+  test(`on an old Node, ${installation} asks for Node 26 in one line`, { skip }, (t) => {
     const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
     t.after(() => rmSync(dir, { recursive: true }))
     cpSync(BIN, join(dir, 'bin', 'drover.mjs'))
@@ -115,7 +115,7 @@ for (const [installation, files, remedy] of [
     const { status, stderr } = spawnSync(oldNode as string, [join(dir, 'bin', 'drover.mjs')], {
       encoding: 'utf8',
     })
-    assert.match(stderr, /^drover: Node 24 or newer is required[^\n]*\n$/)
+    assert.match(stderr, /^drover: Node 26 or newer is required[^\n]*\n$/)
     assert.match(stderr, remedy)
     assert.equal(status, 1)
   })

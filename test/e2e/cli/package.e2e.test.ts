@@ -24,7 +24,7 @@ const WAIT_MS = 120_000
 /** npx must not fetch a package of this name. */
 const DROVER = ['--no', '--', 'drover']
 
-/** The package brings neither Node 24 nor anvil, so they come from the PATH. */
+/** The package brings neither Node 26 nor anvil, so they come from the PATH. */
 const env = {
   ...machineEnv,
   PATH: [dirname(process.execPath), dirname(anvilPath() ?? '.'), machineEnv.PATH].join(delimiter),

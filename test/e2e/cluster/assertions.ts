@@ -44,7 +44,7 @@ export async function countFrames(cluster: Cluster): Promise<ReadonlyMap<string,
   const { next } = await log.bounds()
   const whole = new Map<string, number>()
   const numbers = new Set<number>()
-  for (let at = 0; at < next; ) {
+  for (let at = 0; at < next;) {
     const records = await log.read(at, { maxBytes: 1e6 })
     for (const { bytes } of records) {
       const { body } = decodeRecord(bytes)

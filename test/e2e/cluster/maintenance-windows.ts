@@ -83,7 +83,7 @@ export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
   })
   const { first, next } = await log.bounds()
   let openMax = 0
-  for (let at = first; at < next; ) {
+  for (let at = first; at < next;) {
     const records = await log.read(at, { maxBytes: READ_BYTES })
     at += records.length
     for (const record of records) {

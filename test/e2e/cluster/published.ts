@@ -41,7 +41,7 @@ export async function publishedSince(log: RecordLog, from: number): Promise<Publ
   let frames = 0
   /** Bytes of the unfinished frame of each producer. */
   const begun = new Map<string, number>()
-  for (let at = from; at < next; ) {
+  for (let at = from; at < next;) {
     const records = await log.read(at, { maxBytes: READ_BYTES })
     at += records.length
     for (const { bytes } of records) {
@@ -65,7 +65,7 @@ const LEADER_LOOKBACK_RECORDS = 300
 export async function newestProducer(log: RecordLog): Promise<string | undefined> {
   const { first, next } = await log.bounds()
   let producer: string | undefined
-  for (let at = Math.max(first, next - LEADER_LOOKBACK_RECORDS); at < next; ) {
+  for (let at = Math.max(first, next - LEADER_LOOKBACK_RECORDS); at < next;) {
     const records = await log.read(at, { maxBytes: READ_BYTES })
     at += records.length
     for (const record of records.map(({ bytes }) => decodeRecord(bytes)))

@@ -24,7 +24,7 @@ export async function dumpState(node: GethNode, number: number): Promise<Dump> {
   type Page = { accounts: Record<string, Account>; next?: string }
   const accounts: Record<string, Account> = {}
   // debug_dumpBlock silently stops at 256 accounts; debug_accountRange returns the next key.
-  for (let next: string | undefined = `0x${'00'.repeat(32)}`; next !== undefined; ) {
+  for (let next: string | undefined = `0x${'00'.repeat(32)}`; next !== undefined;) {
     const at = `0x${number.toString(16)}`
     const page = (await node.rpc('debug_accountRange', at, next, PAGE, false, false, false)) as Page
     Object.assign(accounts, page.accounts)

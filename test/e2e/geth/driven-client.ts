@@ -196,7 +196,7 @@ export class DrivenClient {
   /** Returns the blocks up to `tip` that the node lacks, lowest first. */
   #unknownUpTo(tip: BuiltBlock): BuiltBlock[] {
     const unknown: BuiltBlock[] = []
-    for (let at = this.#blocks.get(tip.hash); at !== undefined && !this.#known.has(at.hash); ) {
+    for (let at = this.#blocks.get(tip.hash); at !== undefined && !this.#known.has(at.hash);) {
       unknown.push(at)
       at = this.#blocks.get(at.parentHash)
     }

@@ -149,7 +149,7 @@ export class Network implements BlockProducer {
   }
 
   async #grow(): Promise<void> {
-    for (let due = performance.now(); this.#running; ) {
+    for (let due = performance.now(); this.#running;) {
       await this.block()
       due = Math.max(due + this.blockTimeMs, performance.now())
       await sleep(Math.max(0, due - performance.now()))

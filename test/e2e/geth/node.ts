@@ -115,7 +115,7 @@ export class GethNode {
     const child = spawn(program, words, { stdio: ['ignore', log, log] })
     closeSync(log)
     this.#process = child
-    for (const end = Date.now() + scaled(START_MS); ; ) {
+    for (const end = Date.now() + scaled(START_MS); ;) {
       if (child.exitCode !== null || Date.now() > end)
         throw new Error(`${binary} did not start: ${this.logTail()}`)
       // A node opens its ports one after the other.

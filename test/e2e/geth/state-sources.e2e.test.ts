@@ -148,7 +148,7 @@ async function dumpArchiveNode({ twin }: AttachedRig, dump: string): Promise<voi
   const source = clientSource('the archive node', await dialSnap(address, deps, done.signal), () => header)
   const rows: DumpRows = { HashedAccounts: [], HashedStorages: [], Bytecodes: [] }
   const fields = new Uint8Array(ACCOUNT_BYTES)
-  for (let from = FIRST_KEY; !isEnd(from); )
+  for (let from = FIRST_KEY; !isEnd(from);)
     for await (const { entries, to } of source.ranges(from, () => {})) {
       from = to
       for (const { account, slot, value } of entries) {

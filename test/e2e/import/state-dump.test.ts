@@ -3,7 +3,7 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
@@ -62,7 +62,7 @@ function entriesIn(staging: KeyValue) {
 
 test('a dump is recognized by its root, however it is indented, split into files and preceded by log lines', () =>
   fc.assert(
-    fc.asyncProperty(
+    fc.property(
       steps,
       fc.nat(2),
       fc.integer({ min: 1, max: 80 }),
@@ -85,7 +85,7 @@ test('a dump is recognized by its root, however it is indented, split into files
 
 test('an import that is interrupted between any two transactions resumes to the same state', () =>
   fc.assert(
-    fc.asyncProperty(steps, fc.array(fc.nat(12), { maxLength: 12 }), async (steps, lifetimes) => {
+    fc.property(steps, fc.array(fc.nat(12), { maxLength: 12 }), async (steps, lifetimes) => {
       const staging = memoryKeyValue()
       for (let writes of lifetimes) {
         const write: KeyValue['write'] = (change) => {
@@ -109,7 +109,7 @@ test('a dump with any digit of its state changed is refused', () => {
     )
   const digits = byTable((name) => digitsIn(TEXTS[name]))
   return fc.assert(
-    fc.asyncProperty(table, fc.nat(), fc.integer({ min: 1, max: 15 }), async (name, drawn, change) => {
+    fc.property(table, fc.nat(), fc.integer({ min: 1, max: 15 }), async (name, drawn, change) => {
       const text = TEXTS[name]
       const at = digits[name][drawn % digits[name].length] as number
       const digit = (Number.parseInt(text.charAt(at), 16) ^ change).toString(16)
@@ -125,7 +125,7 @@ test('a dump with any byte replaced is refused, unless it still holds the same s
   await blockOf(dumpOf(TEXTS), { staging: intact })
   const byte = fc.oneof(fc.constantFrom(...'[]{},:" \n-.e0x'.split('')), fc.nat(255).map(String.fromCharCode))
   await fc.assert(
-    fc.asyncProperty(steps, table, fc.nat(), byte, async (steps, name, drawn, character) => {
+    fc.property(steps, table, fc.nat(), byte, async (steps, name, drawn, character) => {
       const text = TEXTS[name]
       const at = drawn % TEXTS[name].length
       const staging = memoryKeyValue()
@@ -141,7 +141,7 @@ test('a dump with any byte replaced is refused, unless it still holds the same s
 
 test('a dump that is cut short at any byte is refused', () =>
   fc.assert(
-    fc.asyncProperty(steps, table, fc.nat(), async (steps, name, drawn) => {
+    fc.property(steps, table, fc.nat(), async (steps, name, drawn) => {
       const text = TEXTS[name].slice(0, drawn % TEXTS[name].trimEnd().length)
       await assert.rejects(blockOf(dumpOf({ ...TEXTS, [name]: text }), { steps }), { code: REFUSED })
     }),

@@ -98,7 +98,7 @@ test('with three brokers the feed survives a dead or paused leader without losin
     const acknowledged: string[] = []
     const unknown = new Set<string>()
     const write = async (count: number): Promise<void> => {
-      for (const until = acknowledged.length + count; acknowledged.length < until; ) {
+      for (const until = acknowledged.length + count; acknowledged.length < until;) {
         const text = `record ${acknowledged.length + unknown.size}`
         try {
           await log.append([utf8(text)])

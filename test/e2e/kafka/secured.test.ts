@@ -121,7 +121,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
       { roundTrip: { timeoutMs: () => SASL_SESSION_MS } as RoundTripView, resolver: async () => [] },
     )
     t.after(() => connection.close())
-    for (const endMs = performance.now() + 2 * SASL_SESSION_MS; performance.now() < endMs; )
+    for (const endMs = performance.now() + 2 * SASL_SESSION_MS; performance.now() < endMs;)
       assert.equal((await connection.request('Metadata', () => [[]])).brokers.length, 1)
   })
 

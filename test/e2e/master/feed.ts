@@ -11,7 +11,7 @@ import { decodeRecord } from '#cluster/feed/codec/record.ts'
 export async function recordsOf(log: RecordLog): Promise<FeedRecord[]> {
   const { first, next } = await log.bounds()
   const records: FeedRecord[] = []
-  for (let at = first; at < next; ) {
+  for (let at = first; at < next;) {
     const read = await log.read(at, { maxBytes: 1 << 20 })
     records.push(...read.map(({ bytes }) => decodeRecord(bytes)))
     at += read.length

@@ -118,7 +118,7 @@ export async function startChain(
     async (json: object, options?: CallOptions): Promise<Served> => {
       let served: Served | undefined
       const sending = members.replicas[replica].send(json, options).then((one) => (served = one))
-      for (await clock.advance(0); served === undefined; ) await clock.advance(10)
+      for (await clock.advance(0); served === undefined;) await clock.advance(10)
       return sending
     }
 

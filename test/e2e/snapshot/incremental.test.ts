@@ -234,7 +234,7 @@ test('a prover that is saved and restored after every row computes the same root
   const snapshot = await take()
   const expected = await verify(snapshot, { repository })
   let prover = new Prover(snapshot)
-  for (let isDone = false; !isDone; ) {
+  for (let isDone = false; !isDone;) {
     const [row] = await allRows(repository.state(snapshot.layers, prover.after))
     function* oneRow() {
       yield row ? [row] : []

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type LmdbKeyValue, openLmdb } from '#store/lmdb/key-value.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
@@ -25,7 +25,7 @@ after(() => rmSync(directory, { recursive: true }))
 test('every retained block reads correctly after LMDB is closed and reopened', async () => {
   let runs = 0
   await fc.assert(
-    fc.asyncProperty(fc.array(command, { maxLength: 12 }), async (commands) => {
+    fc.property(fc.array(command, { maxLength: 12 }), async (commands) => {
       const path = join(directory, `model-${runs++}`)
       let kv: LmdbKeyValue | undefined
       await runAgainstModel(

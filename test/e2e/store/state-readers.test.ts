@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after as afterAll, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { Trials } from '#base/io/storage/page-cache.ts'
 import { bigintFrom, bigintTo } from '#base/lib/bytes.ts'
@@ -98,17 +98,14 @@ for (const base of BASES)
       `with ${base}, ${name} follows reorgs, merges, cleared storage and repairs`,
       NEEDS_ADDON,
       async () => {
-        const property = fc.asyncProperty(
-          fc.array(round, { minLength: 20, maxLength: 40 }),
-          async (rounds) => {
-            await using subject = new Subject(base, reader)
-            for (const { step: next, opens, reads } of rounds) {
-              subject.run(next)
-              if (opens) subject.openView()
-              for (const read of reads) subject.compare(read)
-            }
-          },
-        )
+        const property = fc.property(fc.array(round, { minLength: 20, maxLength: 40 }), async (rounds) => {
+          await using subject = new Subject(base, reader)
+          for (const { step: next, opens, reads } of rounds) {
+            subject.run(next)
+            if (opens) subject.openView()
+            for (const read of reads) subject.compare(read)
+          }
+        })
         await fc.assert(property, { numRuns: reader.cachedSlotsMax > 0 ? 30 : 10 })
       },
     )

@@ -243,7 +243,7 @@ test('a range of a snapshot continues across pages, index pages, chunks and laye
   const newest = state(2)
   const reader = chunksOf([state(1), newest], 9_000)
   const lines: string[] = []
-  for (let from: Uint8Array | undefined = new Uint8Array(32); from !== undefined; ) {
+  for (let from: Uint8Array | undefined = new Uint8Array(32); from !== undefined;) {
     const range: ReturnType<typeof reader.range> = reader.range(from, 7)
     assert.ok(range !== undefined && range.rows.length < 500)
     for (const { key, value } of range.rows) if (key.length === 32) lines.push(toHex(key) + toHex(value))

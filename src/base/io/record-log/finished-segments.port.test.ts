@@ -51,7 +51,7 @@ async function withSegments(run: (dir: string, files: readonly string[]) => Prom
 
 async function assertIntact(log: SegmentedLog, next = 2 * APPENDS): Promise<void> {
   assert.deepEqual(log.bounds(), { first: 0, next })
-  for (let at = 0; at < next; ) {
+  for (let at = 0; at < next;) {
     const records = await log.read(at, { maxBytes: 200 })
     assert.ok(records.length > 0)
     for (const { position, bytes } of records)

@@ -20,7 +20,7 @@ export async function* readRange(
   signal?: AbortSignal,
   maxBytes: number = READ_BYTES,
 ): AsyncGenerator<readonly LogRecord[]> {
-  for (let at = from; at < end && !signal?.aborted; ) {
+  for (let at = from; at < end && !signal?.aborted;) {
     const records = await feed.read(at, { maxBytes })
     if (records.length === 0) throw missingRecord(at)
     yield records.filter(({ position }) => position < end)

@@ -102,7 +102,7 @@ export async function indexSegment(
   const offsets: number[] = []
   let readBytes = READ_BYTES_MIN
 
-  for (let at = SEGMENT_HEAD_BYTES; at < end; ) {
+  for (let at = SEGMENT_HEAD_BYTES; at < end;) {
     const bytes = await disk.read(name, at, Math.min(readBytes, end - at))
     const from = at
     const before = offsets.length

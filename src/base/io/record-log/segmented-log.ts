@@ -232,7 +232,7 @@ class Log implements SegmentedLog {
     })
 
     const records: LogRecord[] = []
-    for (let at = 0; at < length; ) {
+    for (let at = 0; at < length;) {
       const record = decodeRecordAt(bytes, at, this.#deps.checksum)
       if (record === undefined || record.position !== from + records.length)
         throw this.#noteDamage(segment, damaged(segment.name, begin + at))
@@ -253,7 +253,7 @@ class Log implements SegmentedLog {
           if (!decodeSegmentHead(head, checksum)) throw damaged(name, 0)
         })
 
-        for (let at = first; at < end; ) {
+        for (let at = first; at < end;) {
           const records = await this.read(at, { maxBytes: VERIFY_BYTES, mode: 'uncached' })
           at += records.length
           await pause()

@@ -1,7 +1,7 @@
 /** Contract tests for every KeyValue. They run against the in-memory and LMDB implementations. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { compareBytes } from '#base/lib/bytes.ts'
 import {
   type KeyValue,
@@ -21,10 +21,10 @@ export interface KeyValueContractOptions {
 
 /** Registers the contract tests. */
 export function keyValueContract({ name, open, numRuns }: KeyValueContractOptions): void {
-  const using = async (run: (kv: KeyValue) => void): Promise<void> => {
+  const using = async (run: (kv: KeyValue) => Promise<void> | void): Promise<void> => {
     const kv = open()
     try {
-      run(kv)
+      await run(kv)
     } finally {
       await kv.close()
     }
@@ -161,8 +161,8 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
     }))
 
   test(`${name}: reads match a sorted list after random writes, within and after the transaction`, () =>
-    using((kv) => {
-      fc.assert(
+    using(async (kv) => {
+      await fc.assert(
         fc.property(fc.array(fc.array(change, { maxLength: 12 }), { maxLength: 8 }), (transactions) => {
           clear(kv, 'history')
           const model = new Map<string, Row>()

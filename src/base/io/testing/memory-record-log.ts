@@ -49,7 +49,7 @@ export function createMemoryRecordLog(identity = 'memory'): TrimmableLog {
     },
     read: async (from, { maxBytes }) => slice(from, maxBytes),
     async *tail(from, signal) {
-      for (let at = from; !signal.aborted; ) {
+      for (let at = from; !signal.aborted;) {
         const batch = slice(at, 1_000_000)
         if (batch.length === 0) {
           await changed(signal)

@@ -80,7 +80,7 @@ export function connectRaw(port: number, { bodiless = false, from = '127.0.0.1' 
 /** Parses the responses that are complete. */
 export function parseResponses(text: string, bodiless = false): readonly RawResponse[] {
   const responses: RawResponse[] = []
-  for (let at = 0; ; ) {
+  for (let at = 0; ;) {
     const end = text.indexOf('\r\n\r\n', at)
     if (end < 0) return responses
 

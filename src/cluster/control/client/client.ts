@@ -79,7 +79,7 @@ export function openControlClient(
       await run({ kind: 'revoke', lease })
     },
     async *watch(prefix, from, signal) {
-      for (let after = from; !signal.aborted; ) {
+      for (let after = from; !signal.aborted;) {
         const polling = poll('follower', prefix, after).catch((error: unknown) => {
           // Fall back to the leader if the follower no longer has the changes after `after`. A follower that
           // has just started or installed a snapshot remembers fewer changes than the other members.

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { decodeFromHost, decodeToHost, encodeFromHost, encodeToHost } from './feed-host-protocol.ts'
 import { toFaultCode } from '#base/lib/fault.ts'
 
@@ -40,15 +40,15 @@ const fromHost = fc.oneof(
   }),
 )
 
-test('feed host messages round-trip, and truncated ones are rejected', () => {
-  fc.assert(
+test('feed host messages round-trip, and truncated ones are rejected', async () => {
+  await fc.assert(
     fc.property(toHost, (message) => {
       const encoded = encodeToHost(message)
       assert.deepEqual(decodeToHost(encoded), message)
       assert.throws(() => decodeToHost(encoded.subarray(0, -1)), { code: 'feed/protocol' })
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fromHost, (message) => {
       const encoded = encodeFromHost(message)
       assert.deepEqual(decodeFromHost(encoded), message)
@@ -57,7 +57,7 @@ test('feed host messages round-trip, and truncated ones are rejected', () => {
   )
 })
 
-test('decoding arbitrary bytes throws nothing but a Fault', () => {
+test('decoding arbitrary bytes throws nothing but a Fault', async () => {
   const isFaultOrFine = (decode: (bytes: Uint8Array) => unknown, bytes_: Uint8Array): void => {
     try {
       decode(bytes_)
@@ -66,7 +66,7 @@ test('decoding arbitrary bytes throws nothing but a Fault', () => {
     }
   }
   const failed = encodeFromHost({ kind: 'failed', id: 1, code: 'feed/lost', message: 'why' })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat({ max: failed.length - 1 }), fc.nat({ max: 255 }), (at, byte) =>
       isFaultOrFine(
         decodeFromHost,
@@ -74,5 +74,5 @@ test('decoding arbitrary bytes throws nothing but a Fault', () => {
       ),
     ),
   )
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 60 }), (any) => isFaultOrFine(decodeToHost, any)))
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 60 }), (any) => isFaultOrFine(decodeToHost, any)))
 })

@@ -27,8 +27,7 @@ type ExpectedFrame = Omit<CompleteFrame, 'producer'>
 
 /** The result of `checkFrame`. */
 export type FrameVerdict =
-  | { readonly kind: 'good'; readonly frame: Frame }
-  | { readonly kind: 'bad'; readonly reason: string }
+  { readonly kind: 'good'; readonly frame: Frame } | { readonly kind: 'bad'; readonly reason: string }
 
 /**
  * Decodes a frame and verifies that its digest, block, parent and delta hash match its feed records. In

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { headerFromFields } from '#ethereum/chain/header/header-rlp.ts'
@@ -323,8 +323,10 @@ const record: fc.Arbitrary<FeedRecord> = fc.record({
   body,
 })
 
-test('decodeRecord refuses a feed with a master quorum or a fence, and names the remedy', () => {
-  const generation = fc.sample(record, 500).find(({ body }) => body.kind === 'generation') ?? assert.fail()
+test('decodeRecord refuses a feed with a master quorum or a fence, and names the remedy', async () => {
+  const generation =
+    (await fc.sample(record, { numRuns: 500 })).find(({ body }) => body.kind === 'generation') ??
+    assert.fail()
   const message = fromBinary(RecordSchema, encodeRecord(generation))
   const withQuorum = (quorum: number): FeedRecord => {
     assert.ok(message.body.case === 'generation' && message.body.value.settings)
@@ -339,26 +341,26 @@ test('decodeRecord refuses a feed with a master quorum or a fence, and names the
   )
 })
 
-test('decodeRecord returns writtenAtMs only if the producer set it', () => {
-  const [untimed] = fc.sample(record, 1)
+test('decodeRecord returns writtenAtMs only if the producer set it', async () => {
+  const [untimed] = await fc.sample(record, { numRuns: 1 })
   assert.ok(untimed)
   const timed = { ...untimed, writtenAtMs: 1_700_000_000_000 }
   assert.equal(decodeRecord(encodeRecord(timed)).writtenAtMs, timed.writtenAtMs)
   assert.equal('writtenAtMs' in decodeRecord(encodeRecord(untimed)), false)
 })
 
-test('encodeRecord and decodeRecord round-trip any record', () => {
-  fc.assert(
+test('encodeRecord and decodeRecord round-trip any record', async () => {
+  await fc.assert(
     fc.property(record, (value) =>
       assert.deepEqual(decodeRecord(encodeRecord(value)), structuredClone(value)),
     ),
   )
 })
 
-test('decodeRecord rejects truncated or excess ancestor hashes of a start block', () => {
-  const [example] = fc.sample(
+test('decodeRecord rejects truncated or excess ancestor hashes of a start block', async () => {
+  const [example] = await fc.sample(
     record.filter(({ body: { kind } }) => kind === 'generation'),
-    1,
+    { numRuns: 1 },
   )
   assert.ok(example?.body.kind === 'generation')
   for (const length of [31, 33, 257 * 32]) {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { GRACE_MS_MIN, ReadBackTimes } from './grace.ts'
 
 const blockTime = fc.option(fc.integer({ min: 1, max: 12_000 }), { nil: undefined })
 
-test('graceMs is twice the read-back time, clamped between the minimum and half a block time', () => {
-  fc.assert(
+test('graceMs is twice the read-back time, clamped between the minimum and half a block time', async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.integer({ min: 0, max: 30_000 }), { maxLength: 90 }),
       blockTime,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { FORGOTTEN_AFTER_HEARTBEATS, type LeaseEffect, Leases } from './leases.ts'
 import type { MaintenanceLease, Phase, RecordBody } from '#cluster/feed/records/records.ts'
@@ -139,7 +139,7 @@ test('Leases treats a record that was appended twice as one lease', () => {
 })
 
 /** The guarantee under any behaviour of masters: at most one node stalls, and another one serves when it begins. */
-test('without an override, Leases never lets two nodes stall at once, nor the last one', () => {
+test('without an override, Leases never lets two nodes stall at once, nor the last one', async () => {
   const masters = ['m1', 'm2', 'm3', 'm4']
   const client = (master: string): string => (master === 'm4' ? 'c3' : `c${master.slice(1)}`)
   const step = fc.record({
@@ -156,7 +156,7 @@ test('without an override, Leases never lets two nodes stall at once, nor the la
     ),
     behind: fc.nat(8),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
       const { leases, heartbeat, request, release, grow } = feed()
       const newest = new Map<string, { phase: string; head: number }>()

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import type { FeedEffect } from './effects.ts'
@@ -176,12 +176,12 @@ const mismatchHistories = fc
   .map(([first, steps]) => [first, ...steps.flat()])
 const histories = fc.oneof(plainHistories, mismatchHistories)
 
-test('restoreFeedMachine yields the same decisions from every position of any history', () => {
-  fc.assert(fc.property(histories, assertRestorable), { numRuns: 150 })
+test('restoreFeedMachine yields the same decisions from every position of any history', async () => {
+  await fc.assert(fc.property(histories, assertRestorable), { numRuns: 150 })
 })
 
-test('FeedMachine applies only complete frames, never reverts finality, and keeps safe and finalized canonical', () => {
-  fc.assert(
+test('FeedMachine applies only complete frames, never reverts finality, and keeps safe and finalized canonical', async () => {
+  await fc.assert(
     fc.property(histories, (commands) => {
       const complete = new Set<string>()
       let finalized = 0
@@ -203,8 +203,8 @@ test('FeedMachine applies only complete frames, never reverts finality, and keep
   )
 })
 
-test('FeedMachine agrees with the reference implementation on random histories', () => {
-  fc.assert(
+test('FeedMachine agrees with the reference implementation on random histories', async () => {
+  await fc.assert(
     fc.property(histories, (commands) => {
       const { records, states } = run(commands)
       const last = states.at(-1)

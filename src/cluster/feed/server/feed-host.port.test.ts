@@ -54,7 +54,7 @@ for (const kind of ['tcp', 'unix'] as const) {
 const texts = async (log: SegmentedLog): Promise<string[]> => {
   const { first, next } = log.bounds()
   const out: string[] = []
-  for (let at = first; at < next; ) {
+  for (let at = first; at < next;) {
     const records = await log.read(at, { maxBytes: 1_000 })
     out.push(...records.map(({ bytes }) => fromUtf8(bytes)))
     at += records.length

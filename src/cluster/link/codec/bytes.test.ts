@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { BlockMemo, LinkReader, LinkWriter } from './bytes.ts'
 
-test('concurrent LinkWriters do not overwrite each other, whatever their expected sizes', () => {
+test('concurrent LinkWriters do not overwrite each other, whatever their expected sizes', async () => {
   const block = { number: 7, hash: `0x${'ab'.repeat(32)}` as BlockHash }
   const message = fc.record({ expected: fc.nat(2_000), parts: fc.array(fc.uint8Array({ maxLength: 300 })) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(message, { maxLength: 30 }), (messages) => {
       const memo = new BlockMemo()
       const writers = messages.map(({ expected }) => new LinkWriter(expected))
@@ -30,13 +30,13 @@ test('concurrent LinkWriters do not overwrite each other, whatever their expecte
   )
 })
 
-test('LinkWriter.text round-trips any string without corrupting adjacent fields', () => {
+test('LinkWriter.text round-trips any string without corrupting adjacent fields', async () => {
   const text = fc.oneof(
     fc.string({ maxLength: 200 }),
     fc.string({ unit: 'grapheme', maxLength: 200 }),
     fc.nat(200).map((length) => `${'a'.repeat(length)}é`),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(text, { maxLength: 8 }), fc.nat(300), (texts, expected) => {
       const out = new LinkWriter(expected)
       for (const one of texts) out.text(one).u8(7)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { STREAMS_MAX } from './link.ts'
@@ -26,12 +26,12 @@ const member = fc.record(
   },
 )
 
-test('encodeMember and decodeMember round-trip', () => {
-  fc.assert(fc.property(member, (words) => assert.deepEqual(decodeMember(encodeMember(words)), words)))
+test('encodeMember and decodeMember round-trip', async () => {
+  await fc.assert(fc.property(member, (words) => assert.deepEqual(decodeMember(encodeMember(words)), words)))
 })
 
-test('decodeMember either decodes arbitrary bytes or throws link/malformed', () => {
-  fc.assert(
+test('decodeMember either decodes arbitrary bytes or throws link/malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (wild) => {
       try {
         decodeMember(wild)

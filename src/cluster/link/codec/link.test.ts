@@ -30,7 +30,7 @@ import { createHeadMemo, type LinkHead, PASSED_HEADS_MAX } from './head.ts'
 import { CLIENT_STATES, RESOURCES, SIDE_CHAINS } from './master-status.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 /** Encodes into one array, as a transport would join the parts. */
 const encodeJoined = (response: RpcResponse): Uint8Array => concatBytes(...responseParts(response))
@@ -189,11 +189,11 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   }),
 )
 
-test('every message to a server round-trips', () => {
-  fc.assert(fc.property(toServer, (m) => assert.deepEqual(decodeToServer(encodeToServer(m)), m)))
+test('every message to a server round-trips', async () => {
+  await fc.assert(fc.property(toServer, (m) => assert.deepEqual(decodeToServer(encodeToServer(m)), m)))
 })
 
-test('requests that share a HeadMemo round-trip, whichever heads preceded them', () => {
+test('requests that share a HeadMemo round-trip, whichever heads preceded them', async () => {
   const request = record({
     kind: fc.constant('request'),
     id: u32,
@@ -202,7 +202,7 @@ test('requests that share a HeadMemo round-trip, whichever heads preceded them',
     callerKey: u32,
     body: bytes,
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(head, { minLength: 3, maxLength: 3 }), fc.array(request), (heads, requests) => {
       const written = createHeadMemo()
       const read = createHeadMemo()
@@ -216,12 +216,12 @@ test('requests that share a HeadMemo round-trip, whichever heads preceded them',
   )
 })
 
-test('every message to a caller round-trips', () => {
-  fc.assert(fc.property(toCaller, (m) => assert.deepEqual(decodeToCaller(encodeToCaller(m)), m)))
+test('every message to a caller round-trips', async () => {
+  await fc.assert(fc.property(toCaller, (m) => assert.deepEqual(decodeToCaller(encodeToCaller(m)), m)))
 })
 
-test('decoding rejects truncated messages and trailing bytes', () => {
-  fc.assert(
+test('decoding rejects truncated messages and trailing bytes', async () => {
+  await fc.assert(
     fc.property(toCaller, fc.nat(), (message, at) => {
       const whole = encodeToCaller(message)
       const cut = whole.slice(0, at % whole.length)
@@ -231,8 +231,8 @@ test('decoding rejects truncated messages and trailing bytes', () => {
   )
 })
 
-test('decoders either decode arbitrary bytes or throw link/malformed', () => {
-  fc.assert(
+test('decoders either decode arbitrary bytes or throw link/malformed', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (wild) => {
       for (const decode of [decodeToCaller, decodeToServer])
         try {
@@ -287,8 +287,8 @@ const response = record(
   { requiredKeys: ['batch', 'items'] },
 )
 
-test('ResponseCollector reassembles interleaved responses', () => {
-  fc.assert(
+test('ResponseCollector reassembles interleaved responses', async () => {
+  await fc.assert(
     fc.property(fc.array(response, { minLength: 1, maxLength: 5 }), (responses) => {
       const collector = createResponseCollector(chunks)
       const queues = responses.map((a, id) => piecesOf(id, a))
@@ -359,8 +359,8 @@ test('ResponseCollector reuses the chunks of freed or dropped responses', () => 
   assert(made.size > 8 && made.size < 20)
 })
 
-test('an encoded item has the same wire format as its JSON text', () => {
-  fc.assert(
+test('an encoded item has the same wire format as its JSON text', async () => {
+  await fc.assert(
     fc.property(fc.string(), (json) => {
       const parts = [json.slice(0, 3), utf8(json.slice(3, 5)), json.slice(5)]
       const encoded = encodeJoined({ batch: false, items: [{ kind: 'encoded', parts }] })

@@ -198,7 +198,7 @@ async function copyLocalLayer(
   }
 
   clearOverlay(scratch)
-  for (let next: Uint8Array | undefined = FIRST_ROW; next !== undefined; ) {
+  for (let next: Uint8Array | undefined = FIRST_ROW; next !== undefined;) {
     const from: Uint8Array = next
     await step("reading the replica's state", progressAt(from))
 
@@ -228,7 +228,7 @@ async function addPreimages(
   read: PinnedBlock['read'],
   { scratch, step, rowsMax = ROWS_MAX }: StateDeps,
 ): Promise<void> {
-  for (let next: Uint8Array | undefined = FIRST_KEY; next !== undefined; ) {
+  for (let next: Uint8Array | undefined = FIRST_KEY; next !== undefined;) {
     const from: Uint8Array = next
     await step('reading the keys of slots', fractionBelow(from))
 
@@ -263,7 +263,7 @@ function* clearedSlots(scratch: Reads, base: ChunkReader): SortedRows {
   const clearedFrom = (key: Uint8Array) => reading(scratch, (tx) => tx.seek('cleared', key)?.key.slice())
   for (let account = clearedFrom(FIRST_KEY); account; account = clearedFrom(afterAccount(account))) {
     const end = afterAccount(account)
-    for (let from: Uint8Array | undefined = account; from && compareBytes(from, end) < 0; ) {
+    for (let from: Uint8Array | undefined = account; from && compareBytes(from, end) < 0;) {
       const { rows, to }: NonNullable<ReturnType<ChunkReader['range']>> =
         base.range(from, PAGES_MAX) ?? failOnMissingChunk()
       const slots = rows.filter(({ key }) => kindOf(key) === 'slot' && compareBytes(key, end) < 0)
@@ -287,7 +287,7 @@ function failOnMissingChunk(): never {
 
 /** Streams the rows of the scratch database, from the key `first` on. */
 function* sortedRows(scratch: Reads, first = FIRST_KEY): SortedRows {
-  for (let from: Uint8Array | undefined = first; from !== undefined; )
+  for (let from: Uint8Array | undefined = first; from !== undefined;)
     yield reading(scratch, (tx) => {
       const rows: Row[] = []
       let row = tx.seek(OVERLAY, from as Uint8Array)
@@ -300,7 +300,7 @@ function* sortedRows(scratch: Reads, first = FIRST_KEY): SortedRows {
 
 /** Streams the rows that state sync has copied, from the key `first` on. */
 function* syncedRows(copy: Reads, first: Uint8Array): SortedRows {
-  for (let from = first; !isEnd(from); ) {
+  for (let from = first; !isEnd(from);) {
     const packed = reading(copy, (tx) => {
       // The marker's `next` is the key at which state sync continues, so the copy is complete only if that is
       // the end.
@@ -315,7 +315,7 @@ function* syncedRows(copy: Reads, first: Uint8Array): SortedRows {
 
 /** Streams all bytecode. Code is never deleted, so this includes that of later blocks. */
 function* codesIn(kv: Reads, first = FIRST_KEY): SortedRows {
-  for (let from: Uint8Array | undefined = first; from !== undefined; )
+  for (let from: Uint8Array | undefined = first; from !== undefined;)
     yield reading(kv, (tx) => {
       const rows: Row[] = []
       while (from !== undefined && rows.length < CODES_MAX) {

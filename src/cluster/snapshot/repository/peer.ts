@@ -178,7 +178,7 @@ async function getInPieces(
   sendRequest: StateRequester,
 ): Promise<Uint8Array | 'busy' | undefined> {
   const pieces: Uint8Array[] = []
-  for (let offset = 0; offset < OBJECT_BYTES_MAX; ) {
+  for (let offset = 0; offset < OBJECT_BYTES_MAX;) {
     const { piece, isLast, isBusy } = await sendRequest('getObject', { name, offset, callerName })
     if (isBusy) return 'busy'
     pieces.push(piece)

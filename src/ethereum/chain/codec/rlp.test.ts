@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { decodeRlp, decodeRlpAt, encodeRlp, type RlpItem } from './rlp.ts'
@@ -52,8 +52,8 @@ test('RLP encoding matches the examples in the specification', () => {
   }
 })
 
-test('encodeRlp matches the Yellow Paper equations and round-trips through decodeRlp', () => {
-  fc.assert(
+test('encodeRlp matches the Yellow Paper equations and round-trips through decodeRlp', async () => {
+  await fc.assert(
     fc.property(anyItem, (item) => {
       const rlp = encodeRlp(item)
       assert.equal(toHex(rlp), `0x${slowEncode(item)}`)
@@ -62,7 +62,7 @@ test('encodeRlp matches the Yellow Paper equations and round-trips through decod
   )
 })
 
-test('decodeRlp accepts only bytes that re-encode identically', () => {
+test('decodeRlp accepts only bytes that re-encode identically', async () => {
   const bytes = fc.oneof(
     fc.uint8Array({ maxLength: 12 }),
     // Almost canonical: an encoding with one byte changed, added or removed.
@@ -73,7 +73,7 @@ test('decodeRlp accepts only bytes that re-encode identically', () => {
       return value % 3 === 1 ? Uint8Array.of(...rlp, value) : rlp
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, (input) => {
       let item: RlpItem
       try {
@@ -121,7 +121,7 @@ test('decodeRlp enforces the limits on depth, item count and size', () => {
 test('decodeRlpAt reads consecutive items', () => {
   const file = Uint8Array.of(...encodeRlp(utf8('one')), ...encodeRlp([utf8('two')]), 5)
   const read: RlpItem[] = []
-  for (let at = 0; at < file.length; ) {
+  for (let at = 0; at < file.length;) {
     const { item, end } = decodeRlpAt(file, at)
     read.push(item)
     at = end

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
@@ -128,7 +128,7 @@ test('the example in docs/internals/feed.md matches deltaBytes and deltaHash', (
   assert.equal(`0x${hash.trim()}`, toHex(deltaHash(delta)))
 })
 
-test('makeDelta is independent of the order of changes', () => {
+test('makeDelta is independent of the order of changes', async () => {
   const shuffled = someParts.chain((changes) =>
     fc.tuple(
       fc.constant(changes),
@@ -138,7 +138,7 @@ test('makeDelta is independent of the order of changes', () => {
       fc.shuffledSubarray([...changes.codes], { minLength: changes.codes.length }),
     ),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(shuffled, ([changes, accounts, slots, cleared, codes]) => {
       const delta = makeDelta(changes)
       checkDelta(delta)
@@ -149,8 +149,8 @@ test('makeDelta is independent of the order of changes', () => {
   )
 })
 
-test('makeDelta preserves every change', () => {
-  fc.assert(
+test('makeDelta preserves every change', async () => {
+  await fc.assert(
     fc.property(someParts, (changes) => {
       const delta = makeDelta(changes)
       const byAddress = new Map(changes.accounts.map((change) => [hex(change.address), change.after]))
@@ -171,8 +171,8 @@ test('makeDelta preserves every change', () => {
   )
 })
 
-test('a delta has the same hash without its preimages, and has them only if all are known', () => {
-  fc.assert(
+test('a delta has the same hash without its preimages, and has them only if all are known', async () => {
+  await fc.assert(
     fc.property(someParts, fc.nat(), (changes, seed) => {
       const hashed = hashKeys(changes)
       const rows = [...hashed.accounts, ...hashed.slots, ...hashed.cleared]

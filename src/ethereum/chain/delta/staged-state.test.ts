@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { ACCOUNT_BYTES, type StateView } from '#ethereum/chain/state-view.ts'
 import { MapState } from '#ethereum/evm/testing/map-state.ts'
@@ -53,8 +53,8 @@ function readAll(view: StateView): unknown[] {
   })
 }
 
-test('StagedState, its net changes and LayeredState match applying the changes one by one', () => {
-  fc.assert(
+test('StagedState, its net changes and LayeredState match applying the changes one by one', async () => {
+  await fc.assert(
     fc.property(changes, fc.array(changes, { maxLength: 4 }), (first, steps) => {
       const staged = new StagedState(stateOf([first]))
       for (const step of steps) staged.apply(step)
@@ -69,8 +69,8 @@ test('StagedState, its net changes and LayeredState match applying the changes o
   )
 })
 
-test('StagedState.net omits values that end up unchanged', () => {
-  fc.assert(
+test('StagedState.net omits values that end up unchanged', async () => {
+  await fc.assert(
     fc.property(changes, (step) => {
       const withoutClears = { ...step, cleared: [] }
       const staged = new StagedState(stateOf([withoutClears]))

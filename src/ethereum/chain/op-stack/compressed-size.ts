@@ -35,7 +35,7 @@ function fastLzLength(bytes: Uint8Array): number {
   let length = 0
   let literalsFrom = 0
 
-  for (let at = 2; at < bytes.length - UNSEARCHED_BYTES; ) {
+  for (let at = 2; at < bytes.length - UNSEARCHED_BYTES;) {
     const distance = at - remember(bytes, at)
     if (distance >= WINDOW || tripleAt(bytes, at) !== tripleAt(bytes, at - distance)) {
       at++

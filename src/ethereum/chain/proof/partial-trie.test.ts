@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { nibblesOf } from '#ethereum/chain/trie/nibbles.ts'
 import { type TrieEntry, trieRoot } from '#ethereum/chain/trie/trie-root.ts'
@@ -55,8 +55,8 @@ const scene = fc.record({
   reads: fc.array(numbers, { maxLength: 10 }),
 })
 
-test('PartialTrie computes the root of the full trie from the touched paths alone', () => {
-  fc.assert(
+test('PartialTrie computes the root of the full trie from the touched paths alone', async () => {
+  await fc.assert(
     fc.property(scene, ({ keyOf, before, puts, removals, reads }) => {
       const present = [...before.keys()]
       const removed = new Set(present.length === 0 ? [] : removals.map((at) => present[at % present.length]))

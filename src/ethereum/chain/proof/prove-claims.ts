@@ -22,8 +22,7 @@ import { KeySet } from './state-keys.ts'
 
 /** The result of proving claims: the delta with the values that it replaces, or the reason why it is not proven. */
 export type ClaimsVerdict =
-  | { readonly kind: 'proven'; readonly delta: Delta; readonly before: ValuesBefore }
-  | UnprovenClaims
+  { readonly kind: 'proven'; readonly delta: Delta; readonly before: ValuesBefore } | UnprovenClaims
 
 export type UnprovenClaims =
   /** The parent's nodes on the way to these keys are missing. */

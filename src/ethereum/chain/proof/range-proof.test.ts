@@ -74,7 +74,7 @@ const ALTERATIONS: Record<string, (leaves: TrieEntry[], at: number, leaf: TrieEn
 
 test('proveRange rejects 10,000 altered ranges, each with its best possible proof', () => {
   for (const [name, alter] of Object.entries(ALTERATIONS))
-    for (let rejected = 0; rejected < 1_000; ) {
+    for (let rejected = 0; rejected < 1_000;) {
       const trie = prng.pick(tries)
       const { origin, leaves: honest, proof } = anyRange(trie)
       if (honest.length === 0) continue

@@ -88,7 +88,7 @@ function* siblingsAlong(
   nodes: ReadonlyMap<Hex, Uint8Array>,
 ): Generator<Outside> {
   let next: RlpItem | undefined = root
-  for (let depth = 0; next !== undefined && next.length > 0; ) {
+  for (let depth = 0; next !== undefined && next.length > 0;) {
     const node: readonly RlpItem[] = resolve(next, nodes)
 
     // At a branch, yield all children except the one on the key's path.

@@ -1,5 +1,5 @@
 /** Random transactions of every type for property tests. Each field has any size that its encoding allows. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { TransactionFields } from '#ethereum/chain/transaction/transaction-rlp.ts'
 
 const uint = (bits: number): fc.Arbitrary<bigint> => fc.bigInt({ min: 0n, max: 2n ** BigInt(bits) - 1n })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { concatBytes, equalBytes, toHex, utf8 } from '#base/lib/bytes.ts'
@@ -32,12 +32,12 @@ const receipt: fc.Arbitrary<Receipt> = record({
   logs: fc.array(log, { maxLength: 4 }),
 })
 
-test('receipts round-trip through their consensus encoding', () => {
-  fc.assert(fc.property(receipt, (made) => assert.deepEqual(decodeReceipt(encodeReceipt(made)), made)))
+test('receipts round-trip through their consensus encoding', async () => {
+  await fc.assert(fc.property(receipt, (made) => assert.deepEqual(decodeReceipt(encodeReceipt(made)), made)))
 })
 
-test('receiptsRootAndBloom matches encoding each receipt separately', () => {
-  fc.assert(
+test('receiptsRootAndBloom matches encoding each receipt separately', async () => {
+  await fc.assert(
     fc.property(fc.array(receipt, { maxLength: 6 }), (receipts) => {
       const { root, bloom } = receiptsRootAndBloom(receipts)
       assert.ok(equalBytes(root, orderedTrieRoot(receipts.map(encodeReceipt))))
@@ -79,8 +79,8 @@ test('decodeReceipt rejects malformed receipts', () => {
 
 const logOf = (address: Uint8Array) => ({ address, topics: [], data: new Uint8Array(0) })
 
-test('a bloom contains every added value and sets three bits for it', () => {
-  fc.assert(
+test('a bloom contains every added value and sets three bits for it', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 32 }), { minLength: 1, maxLength: 20 }), (values) => {
       const bloom = new Uint8Array(256)
       const both = new Uint8Array(256)
@@ -100,13 +100,13 @@ test('the bloom of 100 fixed strings has the known hash', () => {
   assert.equal(toHex(keccak256(bloom)), '0xc8d3ca65cdb4874300a9e39475508f23ed6da09fdbc487f89a2dcf50b09eb263')
 })
 
-test('a bloom does not depend on the values that were hashed before', () => {
+test('a bloom does not depend on the values that were hashed before', async () => {
   // These share an entry of the cache, and some are prefixes of others.
   const near = fc.tuple(fc.nat(2), fc.constantFrom(2, 3, 20, 32, 33)).map(([first, length]) => {
     const value = new Uint8Array(length).fill(7)
     return length > 2 && first > 0 ? value.fill(first, 0, 1) : value
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.oneof(near, fc.uint8Array({ maxLength: 3 }))), (values) => {
       for (const value of values) {
         const hash = new DataView(keccak256(value).buffer)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { concatBytes, equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
@@ -32,8 +32,8 @@ const code = (run: () => unknown): string | undefined => {
   return 'nothing was thrown'
 }
 
-test('transactions of every type round-trip through their encoding', () => {
-  fc.assert(
+test('transactions of every type round-trip through their encoding', async () => {
+  await fc.assert(
     fc.property(anyTransaction, (unencoded) => {
       const raw = encodeTransaction(unencoded)
       const { raw: kept, hash, ...fields } = decodeTransaction(raw)

@@ -81,11 +81,7 @@ export interface SetCodeTransaction extends DynamicFee {
 }
 
 export type SignedTransaction =
-  | LegacyTransaction
-  | AccessListTransaction
-  | DynamicFeeTransaction
-  | BlobTransaction
-  | SetCodeTransaction
+  LegacyTransaction | AccessListTransaction | DynamicFeeTransaction | BlobTransaction | SetCodeTransaction
 
 /**
  * A transaction created by another chain's protocol (`system-type.ts`). Its nonce, gas price and signature

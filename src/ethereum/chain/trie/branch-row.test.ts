@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { BranchRow, encodeBranch, rlpInRow } from './branch-row.ts'
 import { branchRlp, emptyBranch } from './reference.ts'
 
@@ -17,8 +17,8 @@ const reference = fc
   )
 const change = fc.tuple(fc.nat(15), fc.option(reference, { nil: undefined, freq: 3 }))
 
-test('a BranchRow updated in place equals a freshly encoded row', () => {
-  fc.assert(
+test('a BranchRow updated in place equals a freshly encoded row', async () => {
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 60, size: 'max' }), (changes) => {
       const branch = emptyBranch()
       const row = new BranchRow().load(encodeBranch(branch))

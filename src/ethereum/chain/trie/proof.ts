@@ -34,7 +34,7 @@ export function prove(rows: TrieReader, owner: Owner, key: Uint8Array): Uint8Arr
   // Only branches have rows. A *reference* is what a row holds about one child: a whole leaf, or the nibbles
   // of the extension (if any) that leads to the next branch.
   let reference: Reference | undefined = rows.get(rootKey(owner))?.slice()
-  for (let depth = 0; reference !== undefined; ) {
+  for (let depth = 0; reference !== undefined;) {
     if (isLeaf(reference)) {
       add(leafRlp(leafKeyOf(reference), depth, leafValueOf(reference)))
       return nodes

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { bigintTo, concatBytes, trimZeros } from '#base/lib/bytes.ts'
 import { ACCOUNTS, branchKey, rootKey, storageOwner } from './rows.ts'
@@ -62,8 +62,8 @@ const quantity = (bytes: number) =>
     )
     .map((value) => bigintTo(value, bytes))
 
-test('accountRlp and slotLeaf match the generic RLP encoder', () => {
-  fc.assert(
+test('accountRlp and slotLeaf match the generic RLP encoder', async () => {
+  await fc.assert(
     fc.property(quantity(8), quantity(32), quantity(32), quantity(32), (nonce, word, root, codeHash) => {
       const digits = trimZeros(word)
       const leaf = accountRlp(concatBytes(nonce, word, codeHash), root)

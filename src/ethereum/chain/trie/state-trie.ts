@@ -79,7 +79,7 @@ export function groupByAccount(
 
   // Merge the two sorted lists, with `a` as the index of the next account and `s` of the next slot. An
   // account whose storage alone has changed is not listed in `accounts`.
-  for (let a = 0, s = 0; a < accounts.count || s < slots.count; ) {
+  for (let a = 0, s = 0; a < accounts.count || s < slots.count;) {
     const isListed =
       s === slots.count || (a < accounts.count && compareAt(accounts.hashes, a, slots.accountHashes, s) <= 0)
     const changes = noChanges(isListed ? row(accounts.hashes, a, 32) : row(slots.accountHashes, s, 32))

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { toHex, utf8 } from '#base/lib/bytes.ts'
@@ -73,11 +73,11 @@ test('trieRoot matches known test vectors', () => {
   )
 })
 
-test('trieRoot matches the Yellow Paper definition for entries in any order', () => {
+test('trieRoot matches the Yellow Paper definition for entries in any order', async () => {
   // Few distinct bytes, so that keys share prefixes and are prefixes of each other.
   const key = fc.array(fc.constantFrom(0x00, 0x01, 0x10, 0x11, 0xff), { minLength: 1, maxLength: 4 })
   const value = fc.uint8Array({ minLength: 1, maxLength: 70 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(key, value), { maxLength: 30 }), (pairs) => {
       const entries = new Map(pairs.map(([bytes, word]) => [toHex(Uint8Array.from(bytes)), word]))
       const shuffled = pairs.filter(([bytes, word]) => entries.get(toHex(Uint8Array.from(bytes))) === word)

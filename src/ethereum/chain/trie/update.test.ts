@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { trieRoot } from './trie-root.ts'
@@ -99,8 +99,8 @@ const keyFunctions = fc.constantFrom((n: number) => keccak256(plainOf(n)), close
 const asMap = (batch: Record<string, number>): Map<number, number> =>
   new Map(Object.entries(batch).map(([n, value]) => [Number(n), value]))
 
-test('updateTrie in batches yields the same root and rows as building from scratch', () => {
-  fc.assert(
+test('updateTrie in batches yields the same root and rows as building from scratch', async () => {
+  await fc.assert(
     fc.property(batches, keyFunctions, (all, keyOf) => {
       const twin = new ReferenceTrie(keyOf)
       for (const batch of all) twin.apply(asMap(batch))
@@ -113,8 +113,8 @@ test('updateTrie in batches yields the same root and rows as building from scrat
   )
 })
 
-test('restoring the reported previous references undoes an update', () => {
-  fc.assert(
+test('restoring the reported previous references undoes an update', async () => {
+  await fc.assert(
     fc.property(batches, fc.boolean(), (all, removesLast) => {
       const twin = new ReferenceTrie((n) => keccak256(plainOf(n)))
       let before = new Map(twin.map.rows)
@@ -154,8 +154,8 @@ function refsOf(
   return new Map([...refs].sort(([a], [b]) => (a < b ? -1 : 1)))
 }
 
-test('prove returns a valid proof of a key or of its absence', () => {
-  fc.assert(
+test('prove returns a valid proof of a key or of its absence', async () => {
+  await fc.assert(
     fc.property(batches, keyFunctions, fc.integer({ min: 1, max: 70 }), (all, keyOf, n) => {
       const twin = new ReferenceTrie(keyOf)
       for (const batch of all) twin.apply(asMap(batch))
@@ -171,8 +171,8 @@ test('prove returns a valid proof of a key or of its absence', () => {
   )
 })
 
-test('leavesFrom yields the leaves at and after any key, in order', () => {
-  fc.assert(
+test('leavesFrom yields the leaves at and after any key, in order', async () => {
+  await fc.assert(
     fc.property(batches, keyFunctions, fc.integer({ min: 1, max: 70 }), (all, keyOf, n) => {
       const twin = new ReferenceTrie(keyOf)
       for (const batch of all) twin.apply(asMap(batch))
@@ -186,8 +186,8 @@ test('leavesFrom yields the leaves at and after any key, in order', () => {
   )
 })
 
-test('leafRlp matches the generic RLP encoder for any path and value length', () => {
-  fc.assert(
+test('leafRlp matches the generic RLP encoder for any path and value length', async () => {
+  await fc.assert(
     fc.property(
       fc.uint8Array({ minLength: 32, maxLength: 32 }),
       fc.integer({ min: 0, max: 63 }),

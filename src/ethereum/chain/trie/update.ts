@@ -224,7 +224,7 @@ class Update {
     // Apply the changes child by child, and record the previous references of the children that have changed.
     let nibbles = 0
     const before: (Reference | undefined)[] = []
-    for (let begin = from; begin < to; ) {
+    for (let begin = from; begin < to;) {
       const nibble = nibbleAt(this.#keyOf(begin), at)
       const end = this.#endOf(nibble, at, begin, to)
       const was = branch.child(nibble)
@@ -272,7 +272,7 @@ class Update {
     to: number,
     each: (nibble: number, begin: number, end: number) => void,
   ): void {
-    for (let begin = from; begin < to; ) {
+    for (let begin = from; begin < to;) {
       const nibble = nibbleAt(this.#keyOf(begin), depth)
       const end = this.#endOf(nibble, depth, begin, to)
       each(nibble, begin, end)
@@ -348,7 +348,7 @@ class Update {
     assert(at < 2 * HASH_BYTES, 'trie keys must be distinct')
 
     const branch = emptyBranch()
-    for (let begin = from; begin < to; ) {
+    for (let begin = from; begin < to;) {
       const nibble = nibbleAt((leaves[begin] as Leaf).key, at)
       let end = begin + 1
       while (end < to && nibbleAt((leaves[end] as Leaf).key, at) === nibble) end++

@@ -66,7 +66,7 @@ export function wireOf(socket: Socket, address: string): Wire {
     },
     async read(length) {
       const parts = [rest]
-      for (let have = rest.length; have < length; ) {
+      for (let have = rest.length; have < length;) {
         const next = await chunks.next().catch((error: unknown) => lost(messageOf(error)))
         if (next.done === true) return lost('closed by peer')
         parts.push(next.value)

@@ -38,7 +38,7 @@ test(
     )
     const file = readFileSync(join(dir, 'chain.rlp'))
     let executed = 0
-    for (let at = 0; at < file.length; ) {
+    for (let at = 0; at < file.length;) {
       const { item, end } = decodeRlpAt(file, at)
       at = end
       const read = blockFromRlp(item)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { makeDelta } from '#ethereum/chain/delta/delta-builder.ts'
 import type { ChainConfig, Fork } from '#ethereum/chain/fork/rules.ts'
@@ -123,10 +123,10 @@ const COUNT: Simulation = {
 }
 
 for (const fork of ['shanghai', 'cancun', 'osaka', 'amsterdam'] as const)
-  test(`EmptyBlockCache does not change simulation results (${fork})`, () => {
+  test(`EmptyBlockCache does not change simulation results (${fork})`, async () => {
     const { run } = rig(fork)
     const emptyBlockCache = new EmptyBlockCache()
-    fc.assert(
+    await fc.assert(
       fc.property(anySimulation, (simulation) =>
         assert.deepEqual(run(simulation, emptyBlockCache), run(simulation)),
       ),

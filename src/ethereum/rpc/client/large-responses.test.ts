@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { MessageSink } from '#base/io/net/http.ts'
 import { fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
 import { extractResult, parseInPieces, withinLimits } from './large-responses.ts'
@@ -13,7 +13,7 @@ function feed(sink: MessageSink, text: string, pieceBytes = 3): void {
   sink.end()
 }
 
-test('parseInPieces and extractResult agree with JSON.parse, however a response is laid out and split', () => {
+test('parseInPieces and extractResult agree with JSON.parse, however a response is laid out and split', async () => {
   const results = fc.jsonValue({
     stringUnit: fc.constantFrom('"', '\\', ',', ':', '}', '[', 'é', 'result'),
     depthSize: 'large',
@@ -39,7 +39,7 @@ test('parseInPieces and extractResult agree with JSON.parse, however a response 
       assert.deepEqual(JSON.parse(fromUtf8(joinParts(pieces))), JSON.parse(text).result)
     },
   )
-  fc.assert(property, { numRuns: 500 })
+  await fc.assert(property, { numRuns: 500 })
 })
 
 test('extractResult rejects a response without exactly one complete result', () => {

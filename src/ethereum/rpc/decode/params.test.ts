@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { bigintFrom, fromHex, toHex } from '#base/lib/bytes.ts'
 import { callObject } from './call-object.ts'
@@ -263,8 +263,8 @@ test('blockSelector accepts a tag, a number, a hash or an EIP-1898 object', () =
   })
 })
 
-test('decoders return the values of quantities and storage keys', () => {
-  fc.assert(
+test('decoders return the values of quantities and storage keys', async () => {
+  await fc.assert(
     fc.property(fc.bigInt({ min: 0n, max: 2n ** 256n - 1n }), (n) => {
       const text = `0x${n.toString(16)}`
       assert.equal(quantity(text, 256, { index: 0, type: 't' }), n)

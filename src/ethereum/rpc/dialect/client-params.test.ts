@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { toClientParams } from './client-params.ts'
 import { stateOverrides } from '#ethereum/rpc/decode/overrides.ts'
 import { isValidCall } from '#ethereum/rpc/methods/check-params.ts'
@@ -21,7 +21,7 @@ test('trace_* takes a block as a JSON number, and a node gets it as a quantity',
     for (const call of calls(block)) assert.equal(isValidCall(...call), block === 21, `${call[0]} ${block}`)
 })
 
-test('toClientParams keeps the meaning of overrides that spell an address or a slot in several ways', () => {
+test('toClientParams keeps the meaning of overrides that spell an address or a slot in several ways', async () => {
   const mapOf = <T>(bytes: number, values: fc.Arbitrary<T>) => {
     const keys = ['0x', '0X'].flatMap((prefix) => ['ab', 'AB'].map((byte) => prefix + byte.repeat(bytes)))
     return fc.array(fc.tuple(fc.constantFrom(...keys), values)).map((entries) => Object.fromEntries(entries))
@@ -29,7 +29,7 @@ test('toClientParams keeps the meaning of overrides that spell an address or a s
   const words = fc.nat(9).map((digit) => `0x${String(digit).repeat(64)}`)
   const overrides = mapOf(20, fc.record({ stateDiff: mapOf(32, words) }))
 
-  fc.assert(
+  await fc.assert(
     fc.property(overrides, (given) => {
       const [, , sent] = toClientParams('eth_call', [{}, 'latest', given]) as unknown[]
       assert.deepEqual(stateOverrides(sent, 2), stateOverrides(given, 2))

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { lenientRequests } from '#ethereum/rpc/dialect/testing/lenient-requests.ts'
@@ -71,10 +71,10 @@ test('canonicalBody keeps large integers, ids, notifications and the invalid ele
   assert.equal(rewritten(batch('1000000000000000001')), batch('"0xde0b6b3a7640001"'))
 })
 
-test('canonicalBody accepts any JSON as parameters, and a second pass changes nothing', () => {
+test('canonicalBody accepts any JSON as parameters, and a second pass changes nothing', async () => {
   const method = fc.constantFrom(...Object.keys(METHODS), 'eth_subscribe', 'debug_subscribe')
   const value = fc.jsonValue({ maxDepth: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(method, fc.oneof(value, fc.array(value)), (name, params) => {
       const once = rewritten(textOf(name, params))
       assert.equal(rewritten(once), once)

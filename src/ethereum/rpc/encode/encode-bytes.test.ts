@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
@@ -69,8 +69,8 @@ function written(write: (out: JsonBytes) => void): string {
 
 const text = (value: Json): string => JSON.stringify(value)
 
-test('writeTransaction matches transactionJson for any transaction', () => {
-  fc.assert(
+test('writeTransaction matches transactionJson for any transaction', async () => {
+  await fc.assert(
     fc.property(anyTransaction, anyHeader, bytes(20), fc.nat(1_000), (unencoded, header, sender, index) => {
       const transaction = decodeTransaction(encodeTransaction(unencoded))
       const { raw, hash } = transaction
@@ -85,8 +85,8 @@ test('writeTransaction matches transactionJson for any transaction', () => {
   )
 })
 
-test('the byte encoding of a log matches logJson', () => {
-  fc.assert(
+test('the byte encoding of a log matches logJson', async () => {
+  await fc.assert(
     fc.property(
       anyLog,
       anyHeader,
@@ -120,13 +120,13 @@ function inARow({ address, topics, data }: Log): RawLog {
   return { bytes, topicCount: topics.length, ...offsets }
 }
 
-test('writeReceipt matches receiptJson for any receipt', () => {
+test('writeReceipt matches receiptJson for any receipt', async () => {
   const more = fc.record({
     sender: bytes(20),
     index: fc.nat(300),
     blobGasPrice: fc.option(uint(60), { nil: undefined }),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(anyTransaction, anyHeader, anyReceipt, more, (unencoded, header, found, rest) => {
       const transaction = decodeTransaction(encodeTransaction(unencoded))
       const { contractAddress, ...always } = found
@@ -141,8 +141,8 @@ test('writeReceipt matches receiptJson for any receipt', () => {
   )
 })
 
-test('quantities are encoded without leading zeros, and zero as 0x0', () => {
-  fc.assert(
+test('quantities are encoded without leading zeros, and zero as 0x0', async () => {
+  await fc.assert(
     fc.property(uint(256), (value) => {
       const expected = `"${quantityText(value)}"`
       assert.equal(

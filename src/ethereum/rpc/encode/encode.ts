@@ -15,12 +15,7 @@ import { GAS_PER_BLOB } from '#ethereum/chain/block/verify-block.ts'
 import { type Hex, toHex, toOddHex } from '#base/lib/bytes.ts'
 
 export type Json =
-  | string
-  | number
-  | boolean
-  | null
-  | readonly Json[]
-  | { readonly [key: string]: Json | undefined }
+  string | number | boolean | null | readonly Json[] | { readonly [key: string]: Json | undefined }
 
 /** Formats a non-negative integer as a JSON-RPC quantity: hex without leading zeros. */
 export function quantityText(value: bigint | number): Hex {

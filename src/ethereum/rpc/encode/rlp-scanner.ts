@@ -37,7 +37,7 @@ export class RlpScanner {
 
   /** Calls `visit` with the payload of each item between two positions. */
   each(from: number, to: number, visit: (from: number, to: number) => void): void {
-    for (let next = from; next < to; ) {
+    for (let next = from; next < to;) {
       next = this.#header(next)
       visit(this.#start, this.#end)
     }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { utf8 } from '#base/lib/bytes.ts'
 import { type Body, readBody } from './envelope.ts'
 
@@ -28,8 +28,8 @@ const aCall = fc.record(
 )
 const spaces = fc.constantFrom('', ' ', '\n', '\t\r\n ')
 
-test('readBody returns the fields of a single call', () => {
-  fc.assert(
+test('readBody returns the fields of a single call', async () => {
+  await fc.assert(
     fc.property(aCall, fc.constantFrom(undefined, 1, ' '), spaces, (call, indent, around) => {
       const text = JSON.stringify(call, undefined, indent)
       const body = read(around + text + around)
@@ -44,8 +44,8 @@ test('readBody returns the fields of a single call', () => {
   )
 })
 
-test('readBody returns the calls of a batch in order', () => {
-  fc.assert(
+test('readBody returns the calls of a batch in order', async () => {
+  await fc.assert(
     fc.property(fc.array(aCall, { minLength: 1, maxLength: 5 }), spaces, (batch, space) => {
       const texts = batch.map((call) => JSON.stringify(call))
       const body = read(`${space}[${texts.map((text) => space + text).join(`${space},`)}${space}]`)
@@ -58,7 +58,7 @@ test('readBody returns the calls of a batch in order', () => {
   )
 })
 
-test('readBody turns any bytes into calls or one rejection, which is valid JSON', () => {
+test('readBody turns any bytes into calls or one rejection, which is valid JSON', async () => {
   const hostile = fc.oneof(
     fc.string(),
     fc
@@ -86,7 +86,7 @@ test('readBody turns any bytes into calls or one rejection, which is valid JSON'
       return text.slice(0, at) + edit + text.slice(at + 1)
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(hostile, (text) => {
       const body = read(text)
       if (body.kind === 'rejected') return void JSON.parse(body.json)
@@ -184,7 +184,7 @@ test('readBody treats the names of Object.prototype members as ordinary names', 
   assert.equal(({} as { x?: unknown }).x, undefined)
 })
 
-test('readBody reads a mutated batch that is still JSON like its elements one by one', () => {
+test('readBody reads a mutated batch that is still JSON like its elements one by one', async () => {
   const scrap = fc.constantFrom(
     ',',
     '"',
@@ -202,7 +202,7 @@ test('readBody reads a mutated batch that is still JSON like its elements one by
   )
   const list = fc.array(aCall, { minLength: 1, maxLength: 4 })
   const change = fc.record({ at: fc.nat(), cut: fc.nat(2), scrap })
-  fc.assert(
+  await fc.assert(
     fc.property(list, fc.array(change, { maxLength: 2 }), spaces, (requested, changes, around) => {
       const text = changes.reduce((before, { at, cut, scrap }) => {
         const offset = 1 + (at % (before.length - 1))

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { createGate } from './gate.ts'
@@ -117,7 +117,7 @@ test('the gate admits as many requests of a caller as its limit allows, in any o
     leaver: fc.option(fc.nat(), { freq: 2 }),
   }
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.record(step)), fc.integer({ min: 1, max: 3 }), async (steps, max) => {
+    fc.property(fc.array(fc.record(step)), fc.integer({ min: 1, max: 3 }), async (steps, max) => {
       const { enter, states } = rig(max)
       const open: Record<string, ReturnType<typeof enter>[]> = {}
       for (const { remote, length, leaver } of steps) {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   RETAINED_CLAIMS_MAX,
   type ClaimsEffect,
@@ -59,9 +59,9 @@ function print(effect: ClaimsEffect): string {
   }
 }
 
-test('with a wrong minority, every order of reports decides the right head and distrusts only that minority', () => {
+test('with a wrong minority, every order of reports decides the right head and distrusts only that minority', async () => {
   const groups = ['a', 'b', 'c', 'd', 'e']
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.subarray(groups, { maxLength: 2 }),
       fc.shuffledSubarray(groups, { minLength: 5 }),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import { CLAIM_TIMEOUT_MS } from './claims.ts'
 import { QUORUM_TIMEOUT_MS_MAX, QUORUM_TIMEOUT_MS_MIN } from './quorum-timeout.ts'
@@ -141,9 +141,9 @@ const actionArbitrary = fc.record({
 })
 type Action = { replica: number; what: (typeof ACTIONS)[number]; by: number; waitMs: number }
 
-test('the served head is monotonic and only its holders are routable, under any reports, losses and delays', () => {
+test('the served head is monotonic and only its holders are routable, under any reports, losses and delays', async () => {
   let served = 0
-  fc.assert(
+  await fc.assert(
     fc.property(
       feedArbitrary,
       fc.array(actionArbitrary, { minLength: 20, maxLength: 120 }),
@@ -156,9 +156,9 @@ test('the served head is monotonic and only its holders are routable, under any 
   assert(served > 100, `the property exercises moves of the head: ${served}`)
 })
 
-test('with a master connected, the head of one wrong replica out of three is never served', () => {
+test('with a master connected, the head of one wrong replica out of three is never served', async () => {
   let served = 0
-  fc.assert(
+  await fc.assert(
     fc.property(
       feedArbitrary,
       fc.array(actionArbitrary, { minLength: 20, maxLength: 120 }),

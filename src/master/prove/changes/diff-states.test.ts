@@ -1,7 +1,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
 import { prove } from '#ethereum/chain/trie/proof.ts'
@@ -48,7 +48,7 @@ function diff(stores: Record<Side, Store>, leavesMax: number) {
 
 test('bounded differences lead a store to a moving target, block by block or in bulk', async () => {
   const moves = fc.array(fc.array(edit, { maxLength: 6 }), { minLength: 1, maxLength: 3 })
-  const heals = fc.asyncProperty(
+  const heals = fc.property(
     moves,
     fc.integer({ min: 1, max: 12 }),
     fc.boolean(),

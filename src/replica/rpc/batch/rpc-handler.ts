@@ -195,7 +195,7 @@ async function handleAsync(
   let nextChange: Promise<void> | undefined
   const backoff = new Backoff(BUSY_BACKOFF)
 
-  for (let attempts = 1; ; ) {
+  for (let attempts = 1; ;) {
     if (outcome.kind === 'responded') return outcome.response
     if (outcome.kind === 'late') return failAll(body, TIMED_OUT)
 

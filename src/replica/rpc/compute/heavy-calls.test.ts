@@ -328,7 +328,7 @@ test('a suspended call gets a share of a thread whose event loop is slow', async
     let turns = 0
     hooks.onTurn = () => {
       turns++
-      for (const untilMs = clock.nowMs() + busyMs; clock.nowMs() < untilMs; );
+      for (const untilMs = clock.nowMs() + busyMs; clock.nowMs() < untilMs;);
     }
     await request(HEAVY)
     return turns

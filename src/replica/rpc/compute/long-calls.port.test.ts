@@ -111,7 +111,7 @@ function compute() {
     assert.ok(body.kind === 'calls' && body.items[0]?.kind === 'call')
     const at = { position: 1, head, safe: head, finalized: head }
     // A scan ends its turn with its progress, and is resumed from there.
-    for (let call: HeavyCall = body.items[0].call; ; ) {
+    for (let call: HeavyCall = body.items[0].call; ;) {
       orders[0]?.({ job: results.length + 1, call, head: at })
       const outcome = results.at(-1)?.outcome
       assert.ok(outcome?.kind === 'responded', outcome?.kind)

@@ -205,7 +205,7 @@ test('drover_getStorageRange returns the slots of its block, including ones dele
   for (let i = 0; i < 6; i++) add({})
   for (const { hash, wanted } of blocks) {
     const got: unknown[] = []
-    for (let start: string | null = '0x0'; start !== null; ) {
+    for (let start: string | null = '0x0'; start !== null;) {
       const { storage, next } = range(start, '0x2', hash)
       assert.ok(next === null || Object.keys(storage).length === 2)
       got.push(...Object.entries(storage))

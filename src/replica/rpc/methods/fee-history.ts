@@ -49,7 +49,7 @@ function* feeHistory(params: unknown, context: RpcContext): Steps<Json | Encoded
 
   const first = last - count + 1
   const segments: Segment[] = []
-  for (let from = first; from <= last; ) {
+  for (let from = first; from <= last;) {
     context.pace()
     const to = Math.min(last, from - (from % SEGMENT_BLOCKS) + SEGMENT_BLOCKS - 1)
     segments.push(yield* segmentAt(context, { from, to }, percentiles))

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
@@ -118,8 +118,8 @@ function contextOf(storeView: StoreView, config: ChainConfig): RpcContext {
   }
 }
 
-test('eth_feeHistory matches the reference implementation, both uncached and cached', () => {
-  fc.assert(
+test('eth_feeHistory matches the reference implementation, both uncached and cached', async () => {
+  await fc.assert(
     fc.property(blocks, (wanted) => {
       const chain = createChainBuilder()
       const store = openStore(memoryKeyValue(), { compress: stored })
@@ -165,14 +165,14 @@ function longChain(blockCount: number, extra = '') {
   return { storeView: store.view(), config: chain.genesis.config }
 }
 
-test('a long eth_feeHistory agrees with single-block queries, also when partly cached', () => {
+test('a long eth_feeHistory agrees with single-block queries, also when partly cached', async () => {
   const { storeView, config } = longChain(100)
   const request = (count: number, last: number, percentiles: readonly number[], context: RpcContext) =>
     feeHistory([count, quantityText(last), percentiles], context)
   const shared = contextOf(storeView, config)
   const alone = Array.from({ length: 101 }, (_, i) => request(1, i, [50], contextOf(storeView, config)))
   const range = fc.record({ last: fc.integer({ min: 0, max: 100 }), count: fc.integer({ min: 1, max: 101 }) })
-  fc.assert(
+  await fc.assert(
     fc.property(range, fc.constantFrom([50], [10, 50]), ({ last, count }, percentiles) => {
       const first = Math.max(0, last - count + 1)
       const response = request(count, last, percentiles, shared)

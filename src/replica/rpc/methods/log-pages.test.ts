@@ -75,7 +75,7 @@ test('the pages of eth_getLogs concatenate to the unpaged result', () => {
 
 function inPages(getLogs: ReturnType<typeof createGetLogs>, filter: object): Uint8Array {
   const pages: Uint8Array[] = []
-  for (let page = getLogs(filter, {}); ; ) {
+  for (let page = getLogs(filter, {}); ;) {
     assert.ok(page instanceof ResultPage)
     assert.ok(
       page.bytes.length <= PAGE_BYTES_MAX + 2 * DATA_BYTES + 1_000,

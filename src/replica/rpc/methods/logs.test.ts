@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { Log } from '#ethereum/chain/transaction/receipt.ts'
@@ -69,8 +69,8 @@ const query = fc.record<Query>({
   topics: fc.array(fc.array(value, { maxLength: 2 }), { maxLength: 4 }),
 })
 
-test('eth_getLogs matches a full scan for any index progress and any reorgs', () => {
-  fc.assert(
+test('eth_getLogs matches a full scan for any index progress and any reorgs', async () => {
+  await fc.assert(
     fc.property(
       fc.array(step, { minLength: 4, maxLength: 24 }),
       fc.array(query, { minLength: 12, maxLength: 12 }),

@@ -94,7 +94,7 @@ function* keysFrom(
   { storeView }: RpcContext,
 ): Generator<Uint8Array, undefined> {
   const range = slotsOf(first, Math.max(count, BATCH_KEYS_MIN) + 1)
-  for (let from: Uint8Array | undefined = first; from !== undefined; ) {
+  for (let from: Uint8Array | undefined = first; from !== undefined;) {
     const keys = storeView.plainSlots({ ...range, from })
     // The last key of a full batch starts the next batch.
     from = keys.length === range.count ? keys.pop() : undefined

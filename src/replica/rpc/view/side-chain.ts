@@ -154,7 +154,7 @@ function framesTo(
   blocksMax: number,
 ): readonly Frame[] | undefined {
   const frames: Frame[] = []
-  for (let at = hash; frames.length < blocksMax; ) {
+  for (let at = hash; frames.length < blocksMax;) {
     pace()
 
     // Read the frame from the stored side chains, or else from the copies of removed blocks, which are kept longer.

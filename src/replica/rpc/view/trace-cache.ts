@@ -80,9 +80,7 @@ export interface Fill {
 
 /** What a trace call does next: respond from the cache, fill the cache, or run without filling it. */
 export type TraceStep =
-  | { readonly kind: 'respond'; readonly item: ResponseItem }
-  | Fill
-  | { readonly kind: 'run' }
+  { readonly kind: 'respond'; readonly item: ResponseItem } | Fill | { readonly kind: 'run' }
 
 export interface TraceCacheOptions {
   readonly cacheBytes: number

@@ -139,7 +139,7 @@ async function copyTables(
     entries = []
   }
 
-  for (let last: Entry | undefined; ; ) {
+  for (let last: Entry | undefined; ;) {
     const account = accounts.rows.at(-1) ?? (await accounts.refill())
     const slot = slots.rows.at(-1) ?? (await slots.refill())
     const isSlotFirst = slot !== undefined && (account === undefined || compareEntries(slot, account) < 0)
@@ -162,7 +162,7 @@ async function copyTables(
 
 /** Yields all staged entries in key order, and reports the progress of verification. */
 function* stagedEntries({ staging, onProgress }: StagingDeps): Generator<Entry> {
-  for (let from = FIRST_KEY; !isEnd(from); ) {
+  for (let from = FIRST_KEY; !isEnd(from);) {
     onProgress('verifying', fractionBelow(from))
     const range = readRange(staging, { from, packsMax: PACKS_AT_ONCE })
     yield* range.entries

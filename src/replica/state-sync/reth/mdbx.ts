@@ -230,7 +230,7 @@ export class Cursor {
 
   /** Extends the path from `top` down to the leaf that would hold the key `from`. */
   #descend(top: Uint8Array, from: Uint8Array): void {
-    for (let page = top; ; ) {
+    for (let page = top; ;) {
       const level = levelOf(page, from)
       this.#path.push(level)
       if (this.#path.length > DEPTH_MAX) throw damaged('a tree has a cycle')
@@ -309,7 +309,7 @@ function levelOf(page: Uint8Array, from: Uint8Array): Level {
 
   // Binary search. It skips the first node of a branch, which has no key.
   let low = isLeaf ? 0 : 1
-  for (let high = count; low < high; ) {
+  for (let high = count; low < high;) {
     const middle = (low + high) >> 1
     const order = compareBytes(keyAt(page, nodeAt(page, middle)), from)
     if (order < 0 || (order === 0 && !isLeaf)) low = middle + 1

@@ -109,7 +109,7 @@ export function readStateRange(
     if (!hasStorage || !equalBytes(storages.key, account)) continue
 
     const slots = storages.duplicates(isBegun ? start.slot : NO_SLOT)
-    for (let last = NO_SLOT; slots.next(); ) {
+    for (let last = NO_SLOT; slots.next();) {
       const entry = decodeSlot(account, slots.key)
       if (equalBytes(entry.slot, last)) throw damaged('a slot has two values')
       if (entries.length > 0 && isFull(entries.length)) return { from, to: keyOf(entry), entries }

@@ -51,7 +51,7 @@ export function createBlockServer(
 
       const frames: Uint8Array[] = []
       const untilMs = clock.nowMs() + WORK_MS_MAX
-      for (let bytes = 0; hasBlocks && frames.length < count && bytes < RESPONSE_BYTES_MAX; ) {
+      for (let bytes = 0; hasBlocks && frames.length < count && bytes < RESPONSE_BYTES_MAX;) {
         const frame = view.blockFrame(newest - frames.length)
         if (frame === undefined) break
         frames.push(encodeBlockFrame(frame, view.compress))

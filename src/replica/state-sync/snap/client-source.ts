@@ -64,7 +64,7 @@ async function* rangesOfPage(
   const end = page.hasMore ? nextHash((page.items.at(-1) as Account).hash) : END_KEY
   let accounts = page.items
 
-  for (let from = first; from !== end; ) {
+  for (let from = first; from !== end;) {
     // `begun` is the account inside whose storage this range starts, if any.
     const { account, slot } = splitKey(from)
     const begun = accounts.slice(0, 1).find(({ hash }) => slot.length > 0 && equalBytes(hash, account))

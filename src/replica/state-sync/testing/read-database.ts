@@ -20,7 +20,7 @@ export function readDatabase(image: Uint8Array, entriesMax: number) {
     (readCommit(file, reader) ?? assert.fail('nothing writes the file')).value
 
   const entries: Entry[] = []
-  for (let from = FIRST_KEY; !isEnd(from); ) {
+  for (let from = FIRST_KEY; !isEnd(from);) {
     const range = read((commit) => readStateRange(commit, from, (count) => count >= entriesMax))
     assert.ok(compareBytes(from, range.to) < 0, 'every range moves on')
     entries.push(...range.entries)

@@ -48,7 +48,7 @@ async function runReplica(feed: Feed, kv: KeyValue, limits = NEVER): Promise<rea
     moved: (_: unknown, made: readonly HeadMove[]) => void moves.push(...made),
   }
   const { next } = await feed.log.bounds()
-  for (let position = 0; position < next; ) {
+  for (let position = 0; position < next;) {
     const begun = await prepareStore(store, undefined, feed.log, signal)
     sharedStatus.setSequence(begun.sequence)
     const applier = new Applier(

@@ -1,7 +1,7 @@
 import { type HeadMove, MOVE_BLOCKS_MAX } from '#ethereum/chain/block/head-move.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { stateRoot } from '#ethereum/chain/block/roots.ts'
@@ -96,7 +96,7 @@ const refAt = (frame: Frame | undefined) => refOf((frame as Frame).block.header)
 
 test('a store that is killed and restarted at any record ends up identical to one that never stopped', async () => {
   await fc.assert(
-    fc.asyncProperty(plansOf(9), async (plan) => {
+    fc.property(plansOf(9), async (plan) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
       const { next } = await feed.log.bounds()
@@ -132,7 +132,7 @@ async function expectedSideChainValues(feed: Feed, store: Store): Promise<number
 }
 test('the store has the same heads whether records are applied in one batch or one by one', async () => {
   await fc.assert(
-    fc.asyncProperty(plansOf(9), async (plan) => {
+    fc.property(plansOf(9), async (plan) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
       const slow = await replica(feed)
@@ -151,7 +151,7 @@ test('the store has the same heads whether records are applied in one batch or o
 test('gateways are notified of every head in a commit, as if each had been committed separately', async () => {
   let passed = 0
   await fc.assert(
-    fc.asyncProperty(plansOf(9), async (plan) => {
+    fc.property(plansOf(9), async (plan) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
       const slow = await replica(feed)
@@ -169,7 +169,7 @@ test('gateways are notified of every head in a commit, as if each had been commi
 test('gateways are notified of the blocks removed and added by each head move, even within one commit', async () => {
   let undone = 0
   await fc.assert(
-    fc.asyncProperty(plansOf(9), async (plan) => {
+    fc.property(plansOf(9), async (plan) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
       const slow = await replica(feed)

@@ -99,7 +99,7 @@ export class CatchUpBatch {
   async run(records: RecordStream, finalized: readonly FinalizedBlock[], enough: number): Promise<number> {
     assert(records.position() === this.#start.position, "a batch starts at the store's position")
 
-    for (let reached = 0; ; ) {
+    for (let reached = 0; ;) {
       // Process records up to the next finalized block.
       const record = records.take() ?? (await records.wait())
       if (record === undefined) return 0

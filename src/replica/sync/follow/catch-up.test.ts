@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
@@ -111,7 +111,7 @@ const limitsOf = fc.record<CatchUpLimits>({
 
 test('a store that caught up in batches is identical to one that applied blocks one by one', async () => {
   await fc.assert(
-    fc.asyncProperty(plansOf(30), limitsOf, async (plan, limits) => {
+    fc.property(plansOf(30), limitsOf, async (plan, limits) => {
       const feed = new Feed()
       const expected = await historyOf(feed, plan)
       const kv = memoryKeyValue()
@@ -171,7 +171,7 @@ test('catch-up with read-ahead threads gives the same store, even if one dies af
     readers: fc.integer({ min: 1, max: 3 }),
   })
   await fc.assert(
-    fc.asyncProperty(plansOf(30), limitsOf, readers, async (plan, limits, reader) => {
+    fc.property(plansOf(30), limitsOf, readers, async (plan, limits, reader) => {
       const feed = new Feed()
       const expected = await historyOf(feed, plan)
       const kv = memoryKeyValue()
@@ -191,7 +191,7 @@ test('catch-up with read-ahead threads gives the same store, even if one dies af
 
 test('catch-up that is killed after any transaction and resumed on a longer feed gives the same store', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       plansOf(20),
       limitsOf,
       fc.double({ min: 0.4, max: 1, noNaN: true }),
@@ -424,7 +424,7 @@ test("a store that holds one part has only that part's rows, across reorgs and c
   const parts = fc.constantFrom(['state', 'index'] as const, ['index', 'state'] as const)
   const ways = fc.oneof(limitsOf, fc.constant('block by block' as const))
   await fc.assert(
-    fc.asyncProperty(plansOf(30), ways, parts, async (plan, limits, [holds, other]) => {
+    fc.property(plansOf(30), ways, parts, async (plan, limits, [holds, other]) => {
       const feed = new Feed()
       const whole = await historyOf(feed, plan)
       const kv = memoryKeyValue()

@@ -14,8 +14,7 @@ import { trimFrame } from '#store/rows/trim-frame.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
 
 export type PreparedFrame =
-  | { readonly kind: 'good'; readonly rows: BlockRows }
-  | { readonly kind: 'bad'; readonly reason: string }
+  { readonly kind: 'good'; readonly rows: BlockRows } | { readonly kind: 'bad'; readonly reason: string }
 
 /** A record, with its prepared frame if the record holds a complete one that a reader has verified. */
 export interface PreparedRecord extends LogRecord {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Clock } from '#base/io/clock.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMemoryRecordLog } from '#base/io/testing/memory-record-log.ts'
@@ -64,7 +64,7 @@ test('withRestarts delivers every record once and in order, wherever a reader di
     deaths: fc.array(fc.nat(4), { maxLength: RESTARTS_MAX }),
   })
   await fc.assert(
-    fc.asyncProperty(story, async ({ records, from, readers, deaths }) => {
+    fc.property(story, async ({ records, from, readers, deaths }) => {
       const feed = await feedOf(from + records)
       const { start, from: begun } = dyingAfter(feed, deaths, readers)
       const { clock, sleeps } = fastClock()

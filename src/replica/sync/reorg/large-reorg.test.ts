@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
@@ -101,7 +101,7 @@ const deep = [0, 0, 0, 0, 4, 1].map((depth) => ({ depth, parts: 1, sibling: 'non
 test('a store killed after any transaction of a split reorg ends up identical to one that committed it at once', async () => {
   let halves = 0
   await fc.assert(
-    fc.asyncProperty(plansOf(7), rowsMaxOf, fc.constantFrom(1, 7, 1_000), async (plan, rowsMax, atOnce) => {
+    fc.property(plansOf(7), rowsMaxOf, fc.constantFrom(1, 7, 1_000), async (plan, rowsMax, atOnce) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
       const whole = memoryKeyValue()
@@ -146,7 +146,7 @@ function isMidCommit(kv: KeyValue): boolean {
 test('between two transactions of a split reorg, a reader sees a consistent store or that nothing may be served', async () => {
   let halves = 0
   await fc.assert(
-    fc.asyncProperty(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {
+    fc.property(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
       const served = createServedHeads()

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { PendingHeadChange } from './pending-head-change.ts'
 
 let made = 0
 const block = (number: number): BlockRef => ({ number, hash: `0x${made++}` as BlockHash })
 
-test('PendingHeadChange merges any sequence of head moves into one with the same result and no superfluous block', () => {
-  fc.assert(
+test('PendingHeadChange merges any sequence of head moves into one with the same result and no superfluous block', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(4), fc.nat(4), fc.boolean()), { maxLength: 12 }), (moves) => {
       const start = Array.from({ length: 6 }, (_, i) => block(i))
       const pending = new PendingHeadChange()

@@ -2,7 +2,7 @@
  * Generates random feed histories with two masters and reorgs, and dumps the resulting store rows for
  * comparison.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import type { RecordBody } from '#cluster/feed/records/records.ts'

@@ -1,4 +1,4 @@
-/** Names the process for `ps` and `top`, which would otherwise show every Node process as `MainThread`. */
+/** Names the process for `ps` and `top`, which would otherwise show every Node process as `node-MainThread`. */
 import { writeFileSync } from 'node:fs'
 
 /** Sets the command line to `drover ARGS…`, and on Linux the short name to `drover COMMAND`. */

@@ -32,8 +32,7 @@ export interface Thread {
 
 /** A message from a thread to its parent. */
 export type ThreadMessage =
-  | { readonly kind: 'started' }
-  | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
+  { readonly kind: 'started' } | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
 
 /** A message from the parent to a thread. */
 export type ThreadCommand =

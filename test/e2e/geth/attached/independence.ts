@@ -140,7 +140,7 @@ async function syncUnderFaults({ rig, pool, replicas: [r1] }: Context, kills: nu
 async function pauseUntilStatePruned(rig: AttachedRig, { metric, process }: PoolMember): Promise<void> {
   assert.ok((await metric(SYNC_PROGRESS_METRIC)) < 1, 'state sync must still be in progress')
   process.signal('SIGSTOP')
-  for (const until = rig.network.chain.length + GAP_BLOCKS; rig.network.chain.length < until; )
+  for (const until = rig.network.chain.length + GAP_BLOCKS; rig.network.chain.length < until;)
     await sleep(100)
   process.signal('SIGCONT')
 }

@@ -97,7 +97,7 @@ function createFile(handle: FileHandle, path: string, floorBytes: number): DiskF
 
         // Continue after a short write, so that a full disk surfaces as an error.
         let rest = parts.map((part) => part).filter(({ length }) => length > 0)
-        for (let at = offset; rest.length > 0; ) {
+        for (let at = offset; rest.length > 0;) {
           const { bytesWritten } = await handle.writev(rest, at)
           at += bytesWritten
           rest = skipBytes(rest, bytesWritten)

@@ -149,7 +149,7 @@ export function createSpools(
 
 /** Updates a spool's length and checksums after `bytes` were appended to its file. */
 function extend(spool: Spool, bytes: Uint8Array): void {
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const page = Math.floor(spool.length / PAGE_BYTES)
     const part = bytes.subarray(at, at + PAGE_BYTES - (spool.length % PAGE_BYTES))
     spool.checksums[page] = checksum(part, spool.checksums[page])

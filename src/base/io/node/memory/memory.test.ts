@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -120,4 +121,17 @@ test('readShared returns the usage that shareMemory wrote', () => {
   assert.deepEqual(readShared(buffer), uses)
   shareMemory({ read: () => uses.slice(1) }, buffer)
   assert.deepEqual(readShared(buffer), uses.slice(1))
+})
+
+test('V8 knows every flag that tunes the heap', () => {
+  const script = `
+    import * as memory from ${JSON.stringify(import.meta.resolve('./memory.ts'))}
+    memory.reduceGcFrequency(memory.createProcessMemory({}))
+    memory.keepHeapSmall()`
+  const { status, stderr } = spawnSync(process.execPath, ['--input-type=module', '--eval', script], {
+    encoding: 'utf8',
+  })
+
+  // V8 only prints an error for a flag that it has dropped.
+  assert.deepEqual({ status, stderr }, { status: 0, stderr: '' })
 })

@@ -101,15 +101,11 @@ export function hasAmpleMemory(memory: ProcessMemory): boolean {
  *
  * V8 itself allows up to four times, but grants a 20 MB heap only about 8 MB more. Large responses fill that
  * every second or two, and each collection occupies four helper threads at normal priority.
- *
- * This also turns the collections of an idle heap into ordinary ones. By default they discard optimized code,
- * and the requests after a pause would cost a quarter more while that code is compiled again.
  */
 export function reduceGcFrequency(memory: ProcessMemory): void {
   if (!hasAmpleMemory(memory)) return
-  // V8 reads these flags at each collection, so they may change while V8 runs. Most flags may not.
+  // V8 reads this flag at each collection, so it may change while V8 runs. Most flags may not.
   setFlagsFromString('--heap-growing-percent=200')
-  setFlagsFromString('--no-memory-reducer-favors-memory')
 }
 
 /**
@@ -119,7 +115,6 @@ export function reduceGcFrequency(memory: ProcessMemory): void {
  */
 export function keepHeapSmall(): void {
   setFlagsFromString('--semi-space-growth-factor=1')
-  setFlagsFromString('--memory-reducer-favors-memory')
   limitHeapGrowth()
 }
 

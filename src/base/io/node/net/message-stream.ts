@@ -89,7 +89,7 @@ export class MessageStream {
 
   /** Like `commit`, for bytes that the socket has read into its own buffer. */
   push(bytes: Uint8Array): number | undefined {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const space = this.freeSpace()
       const count = Math.min(space.length, bytes.length - at)
       space.set(count === bytes.length ? bytes : bytes.subarray(at, at + count))

@@ -9,7 +9,7 @@ const THREADS = '/proc/self/task'
 /** Matches the threads of libuv's pool, which run compression and file I/O. */
 export const POOL = /^libuv-worker/
 /** Matches V8's helper threads, which optimise code and collect garbage in the background. */
-export const V8_HELPERS = /^V8Worker/
+export const V8_HELPERS = /^node-V8Worker/
 /**
  * The nice value of background threads, which gives them a tenth of a normal thread's share of a busy CPU. At
  * 19 the share would be 1.5 %, and a long job would never finish.

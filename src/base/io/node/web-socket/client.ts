@@ -166,7 +166,7 @@ function createSilenceHandler(
  * only the other frames reach `ws`.
  */
 function divertText(socket: Socket, messages: MessageSink, fail: (fault: Fault) => void): void {
-  const [listener] = socket.listeners('data')
+  const [listener] = socket.listeners('data') as ((bytes: Buffer) => void)[]
   const consume = splitTextFrames(messages, (bytes) => listener?.call(socket, bytes))
   const onData = (bytes: Buffer): void => {
     try {

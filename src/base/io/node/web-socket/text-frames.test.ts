@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createMessageAssembler } from '#base/io/node/net/message-assembler.ts'
 import { splitTextFrames } from './text-frames.ts'
 
@@ -13,7 +13,7 @@ function frame(first: number, text: string): Buffer {
 }
 const PING = frame(0x89, 'there?')
 
-test('messages arrive whole or in an overflow, and pings pass, however the frames are split', () => {
+test('messages arrive whole or in an overflow, and pings pass, however the frames are split', async () => {
   const fragments = fc.array(fc.constantFrom(0, 1, 125, 126, 65_535, 65_536), { maxLength: 3 })
   const property = fc.property(
     fc.array(fragments, { maxLength: 3 }),
@@ -39,7 +39,7 @@ test('messages arrive whole or in an overflow, and pings pass, however the frame
       assert.deepEqual(Buffer.concat(others), Buffer.concat(frames.map(() => PING)))
     },
   )
-  fc.assert(property, { numRuns: 40 })
+  await fc.assert(property, { numRuns: 40 })
 })
 
 test('splitTextFrames rejects binary frames, and fragments out of order', () => {

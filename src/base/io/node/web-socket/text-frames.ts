@@ -54,7 +54,7 @@ export function splitTextFrames(
   }
 
   return (bytes) => {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       if (left === undefined) {
         header.push(bytes[at++] as number)
         left = readHeader()

@@ -115,7 +115,7 @@ export class Journal {
 
   async *#read(): AsyncGenerator<JournalRecord> {
     const { first, next } = this.log.bounds()
-    for (let at = first; at < next; ) {
+    for (let at = first; at < next;) {
       for (const { bytes } of await this.log.read(at, { maxBytes: READ_BYTES })) {
         const [head = '', ...lines] = fromUtf8(bytes).split('\n')
         const record = JSON.parse(head) as JournalRecord

@@ -135,7 +135,7 @@ export class Snapshots {
     const { checksum } = this.#deps
 
     async function* remainingChunks({ name, bytes }: SnapshotFile, from: number): AsyncGenerator<Uint8Array> {
-      for (let offset = from; offset < bytes; ) {
+      for (let offset = from; offset < bytes;) {
         const chunk = await requestChunk(name, offset)
         if (!isValidChunk(chunk, offset, checksum) || offset + chunk.length > bytes)
           throw new Fault('handshake/protocol', `a chunk of ${name} arrived damaged`)
@@ -213,7 +213,7 @@ export class Snapshots {
     reader?: Pick<DiskFile, 'read'>,
   ): Promise<number> {
     return this.#using(name, async (file) => {
-      for (let offset = 0; ; ) {
+      for (let offset = 0; ;) {
         const chunk = await readChunk(reader ?? file, offset, this.#deps.checksum)
         if (chunk === undefined) return offset
         onChunk(chunk)

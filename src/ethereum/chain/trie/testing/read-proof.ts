@@ -25,7 +25,7 @@ export function readLeaf(
   }
 
   let node = resolve(root)
-  for (let depth = 0; ; ) {
+  for (let depth = 0; ;) {
     assert(!(node instanceof Uint8Array), 'node must be an RLP list')
     if (node.length === 17) {
       const child = node[nibbles[depth++] as number] as RlpItem

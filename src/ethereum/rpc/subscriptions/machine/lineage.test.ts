@@ -1,7 +1,7 @@
 import type { HeadChange, HeadMove } from '#ethereum/chain/block/head-move.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { createLineage } from './lineage.ts'
 
@@ -63,8 +63,8 @@ function headOf(chain: Chain | undefined): BlockRef {
   return chain?.at(-1) as BlockRef
 }
 
-test('Lineage.between returns the difference between any two chains, however replicas report the moves', () => {
-  fc.assert(
+test('Lineage.between returns the difference between any two chains, however replicas report the moves', async () => {
+  await fc.assert(
     fc.property(histories, replicas, fc.nat(10), (chains, others, split) => {
       const lineage = createLineage(1_000)
       // Two replicas together report each decision once. The others start late and skip heads.
@@ -82,10 +82,10 @@ test('Lineage.between returns the difference between any two chains, however rep
   )
 })
 
-test('Lineage.between reports an unknown parent, never a wrong change, if moves are missed or evicted', () => {
+test('Lineage.between reports an unknown parent, never a wrong change, if moves are missed or evicted', async () => {
   let cuts = 0
   let known = 0
-  fc.assert(
+  await fc.assert(
     fc.property(histories, replicas, fc.integer({ min: 1, max: 30 }), (chains, some, blocksMax) => {
       const lineage = createLineage(blocksMax)
       for (const { first, every } of some)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadChange } from '#ethereum/chain/block/head-move.ts'
 import type { BlockPart } from './event-queue.ts'
@@ -293,8 +293,8 @@ const steps = fc.array(
   { maxLength: 60 },
 )
 
-test("step delivers each consumer's events in order, however late the blocks are read", () => {
-  fc.assert(
+test("step delivers each consumer's events in order, however late the blocks are read", async () => {
+  await fc.assert(
     fc.property(steps, (history) => {
       const rig = createRig()
       const expected = new Map<string, string[]>()

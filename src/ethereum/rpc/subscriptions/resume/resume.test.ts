@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadChange } from '#ethereum/chain/block/head-move.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
@@ -111,7 +111,7 @@ const HEADS: SubscriptionFilter = { kind: 'headers' }
 for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
   test(`a ${name} subscription resumes after any cursor, even on a gateway that served other heads`, async () => {
     await fc.assert(
-      fc.asyncProperty(histories, fc.nat(1_000), fc.nat(10), async (chains, stop, ahead) => {
+      fc.property(histories, fc.nat(1_000), fc.nat(10), async (chains, stop, ahead) => {
         const scope = openScope('test')
         const first = gatewayOf(chains, scope)
         const second = gatewayOf(chains, scope)
@@ -214,7 +214,7 @@ test('resume returns later for a future cursor and unknown for one from another 
     isRemoved: false,
     logIndex: 0,
   }
-  const consumer = { notify: assert.fail, onLost: assert.fail }
+  const consumer = { notify: () => assert.fail(), onLost: () => assert.fail() }
   assert.equal(await gateway.resume('a', LOGS, consumer, cursor), 'later')
   gateway.serve(1)
   const stranger = { position: 1, head: { number: 2, hash: `0x${'ee'.repeat(32)}` as BlockHash } }
@@ -502,7 +502,7 @@ test('a replay that a shutdown cuts short does not report its cursor as unknown'
   const gateway = gatewayOf([[ZERO, ONE, TWO]], scope)
   gateway.serve(0)
   gateway.replicas.delayMs = 1_000
-  const consumer = { notify: assert.fail, onLost: assert.fail }
+  const consumer = { notify: () => assert.fail(), onLost: () => assert.fail() }
   const outcome = gateway.resume('a', HEADS, consumer, cursorAt({ position: 0, head: ONE }))
   await settle()
   await scope.close()
