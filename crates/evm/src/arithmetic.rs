@@ -54,11 +54,7 @@ pub fn is_less(a: &U256, b: &U256) -> bool {
 /// Returns true if `a` is less than `b`, as two's complement numbers.
 #[inline(always)]
 pub fn is_less_signed(a: &U256, b: &U256) -> bool {
-    if a.bit(255) == b.bit(255) {
-        is_less(a, b)
-    } else {
-        a.bit(255)
-    }
+    if a.bit(255) == b.bit(255) { is_less(a, b) } else { a.bit(255) }
 }
 
 /// Shifts left by any number of bits.

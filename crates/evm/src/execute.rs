@@ -7,39 +7,39 @@
 //! own EVM, environment included, so that other calls can run on a new EVM until it is resumed.
 use crate::{
     codec::{
-        put_bytes, read_credits, read_environment, read_system_calls, read_transaction, write_failure, write_outcome,
-        Environment, HaltContext, Reader, Status,
+        Environment, HaltContext, Reader, Status, put_bytes, read_credits, read_environment, read_system_calls, read_transaction,
+        write_failure, write_outcome,
     },
     host::HostDb,
     instance::{input, instance, output},
-    instructions::{aborted, disable_fast_path, disable_operand_checks, instructions, reset_execution, Ctx},
+    instructions::{Ctx, aborted, disable_fast_path, disable_operand_checks, instructions, reset_execution},
     operands::{depends_on_operands, operands},
     precompiles::Precompiles,
-    rules::{run_transaction, system_calls, Chain, FeeMode, Progress, Run},
+    rules::{Chain, FeeMode, Progress, Run, run_transaction, system_calls},
     touched::sorted,
-    tracer::{TraceOptions, Tracer, GETH_OPERATIONS, NO_FEES, OPCODES, OPERATIONS, PREIMAGES, REVM_HALTS, STEPS},
+    tracer::{GETH_OPERATIONS, NO_FEES, OPCODES, OPERATIONS, PREIMAGES, REVM_HALTS, STEPS, TraceOptions, Tracer},
 };
 use alloy_rlp::encode_list;
 use core::mem::take;
 use revm::{
+    Database, ExecuteCommitEvm, ExecuteEvm,
     context::{
-        result::{EVMError, ExecutionResult},
         Context, FrameStack, JournalInner, TxEnv,
+        result::{EVMError, ExecutionResult},
     },
-    context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
-    database::{states::StorageSlot, AccountStatus, State, TransitionAccount},
+    context_interface::{ContextTr, JournalTr, journaled_state::account::JournaledAccountTr},
+    database::{AccountStatus, State, TransitionAccount, states::StorageSlot},
     database_interface::DatabaseCommitExt,
-    handler::{instructions::EthInstructions, EthFrame, SYSTEM_ADDRESS},
+    handler::{EthFrame, SYSTEM_ADDRESS, instructions::EthInstructions},
     interpreter::{
         interpreter::EthInterpreter,
         interpreter_types::{Jumps, LegacyBytecode},
     },
-    primitives::{hardfork::SpecId, Address, Bytes, B256, KECCAK_EMPTY, U256},
+    primitives::{Address, B256, Bytes, KECCAK_EMPTY, U256, hardfork::SpecId},
     state::{
-        bal::{Bal, BlockAccessIndex},
         AccountInfo, Bytecode,
+        bal::{Bal, BlockAccessIndex},
     },
-    Database, ExecuteCommitEvm, ExecuteEvm,
 };
 
 pub type Evm<DB> =
@@ -83,7 +83,7 @@ fn reconfigure<DB: Database>(evm: &mut Evm<DB>, Environment { cfg, block, precom
 }
 
 /// Sets the block environment and the chain rules for subsequent executions.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn set_env(length: usize) -> i32 {
     #[cfg(target_family = "wasm")]
     crate::wasm::report_panics();
@@ -106,7 +106,7 @@ pub extern "C-unwind" fn set_env(length: usize) -> i32 {
 ///
 /// Returns 0 if the call has ended. If the host has suspended the call, stores it under `id` and returns an estimate of its
 /// memory in bytes.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
     match read_transaction(input(length)) {
         Ok((transaction, fee_mode)) => start_call(transaction, fee_mode, TraceOptions { kinds, steps_bytes_max }, id),
@@ -131,7 +131,7 @@ pub fn start_call(transaction: TxEnv, fee_mode: FeeMode, options: TraceOptions, 
 }
 
 /// Continues a suspended call. The return value has the same meaning as that of `call`.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn call_resume(id: u32) -> usize {
     let Some(suspended) = instance().suspended.get().remove(&id) else {
         write_failure(output(), Status::Unready, "no such call is suspended");
@@ -153,7 +153,7 @@ pub extern "C-unwind" fn call_resume(id: u32) -> usize {
 }
 
 /// Frees a suspended call.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn call_abandon(id: u32) {
     instance().suspended.get().remove(&id);
 }
@@ -182,7 +182,7 @@ fn suspend(id: u32, call: SuspendedCall) -> usize {
 }
 
 /// Opens a block session in the current environment, discarding any open one.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_begin() -> i32 {
     let Some(environment) = instance().environment.get() else { return Status::Unready as i32 };
     block_abandon();
@@ -208,7 +208,7 @@ pub extern "C-unwind" fn block_begin() -> i32 {
 
 /// Sets the block access index (EIP-7928) for subsequent changes: 0 before the transactions, 1 to n for the
 /// transactions, and n + 1 after them.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_access_index(index: u32) -> i32 {
     let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     evm.ctx.journaled_state.db_mut().set_bal_index(BlockAccessIndex::new(index.into()));
@@ -217,7 +217,7 @@ pub extern "C-unwind" fn block_access_index(index: u32) -> i32 {
 
 /// Executes a transaction, commits it to the session and writes the outcome to the output buffer. The tracing
 /// parameters are those of `call`.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
     let Ok((transaction, fee_mode)) = read_transaction(input(length)) else {
         return write_failure(output(), Status::Malformed, "malformed transaction");
@@ -354,7 +354,7 @@ fn halt_context<DB: Database>(evm: &mut Evm<DB>, with_operands: bool) -> HaltCon
 }
 
 /// Executes one or more system calls, commits them to the session and writes the outcome to the output buffer.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_system_call(length: usize) {
     let out = output();
     let Some(evm) = instance().block.get() else { return write_failure(out, Status::Unready, "no block session is open") };
@@ -383,7 +383,7 @@ pub extern "C-unwind" fn block_system_call(length: usize) {
 
 /// Credits withdrawals or block rewards. Each account is credited once, because the block access list (EIP-7928) holds
 /// one change per account and index, and revm loses that change if a zero credit follows.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_credit(length: usize) -> i32 {
     let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let Ok(sums) = read_credits(input(length)) else { return Status::Malformed as i32 };
@@ -395,7 +395,7 @@ pub extern "C-unwind" fn block_credit(length: usize) -> i32 {
 
 /// Reads an account from the session: address 20 -> nonce u64 | balance 32 | code hash 32, big-endian. Returns 1 if
 /// found, 0 if absent, <0 if the host cannot provide it.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_account() -> i32 {
     let out = output();
     let Some(evm) = instance().block.get() else { return -1 };
@@ -413,7 +413,7 @@ pub extern "C-unwind" fn block_account() -> i32 {
 }
 
 /// Reads a storage slot from the session: address 20 | slot 32 -> value 32. Returns <0 if the host cannot provide it.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_slot() -> i32 {
     let out = output();
     let Some(evm) = instance().block.get() else { return -1 };
@@ -427,7 +427,7 @@ pub extern "C-unwind" fn block_slot() -> i32 {
 }
 
 /// Replaces the code of an account, for a fork's irregular state change. Input: address 20 | code.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_set_code(length: usize) -> i32 {
     let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let mut reader = Reader(input(length));
@@ -440,7 +440,7 @@ pub extern "C-unwind" fn block_set_code(length: usize) -> i32 {
 }
 
 /// Closes the session and discards its changes.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_abandon() {
     let Some(evm) = instance().block.get() else { return };
 
@@ -477,7 +477,7 @@ pub extern "C-unwind" fn block_abandon() {
 ///
 /// Layout: n u32 × (address 20, flags u8, nonce u64, balance 32, code hash 32, n u32 × (key 32, value 32)), n u32 ×
 /// (hash 32, n u32 code), n u32 block access list (RLP; empty before Amsterdam).
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn block_finish() -> i32 {
     let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let clears_empty = evm.ctx.cfg.spec.is_enabled_in(SpecId::SPURIOUS_DRAGON);

@@ -4,6 +4,7 @@
 //! gas_table.go and operations_acl.go.
 use crate::{instructions::Ctx, struct_logger::put_opcode_name};
 use revm::{
+    Database,
     bytecode::opcode::{
         CALL, CALLCODE, CALLDATACOPY, CODECOPY, CREATE, CREATE2, DELEGATECALL, DUPN, EXCHANGE, EXTCODECOPY, KECCAK256, LOG0,
         LOG4, MCOPY, MLOAD, MSTORE, MSTORE8, OPCODE_INFO, RETURN, RETURNDATACOPY, REVERT, SELFDESTRUCT, SSTORE, STATICCALL,
@@ -11,11 +12,10 @@ use revm::{
     },
     context_interface::Cfg,
     interpreter::{
-        interpreter_types::{MemoryTr, RuntimeFlag},
         InstructionResult, Interpreter,
+        interpreter_types::{MemoryTr, RuntimeFlag},
     },
-    primitives::{hardfork::SpecId, Address, U256},
-    Database,
+    primitives::{Address, U256, hardfork::SpecId},
 };
 
 /// The largest memory size for which geth calculates a cost. Above it, geth reports a gas overflow.
@@ -212,7 +212,7 @@ impl FailedInstruction {
             CREATE => init_code_cost(c, context)?,
             CREATE2 => init_code_cost(c, context)? + KECCAK256_WORD_GAS * words(c),
             SELFDESTRUCT if self.cold_cost > 0 && remaining < context.cfg.gas_params.selfdestruct_cold_cost() => {
-                return Err(DYNAMIC_OUT_OF_GAS.into())
+                return Err(DYNAMIC_OUT_OF_GAS.into());
             }
             _ => 0,
         };
@@ -288,11 +288,7 @@ fn decode_deeper_of_pair(immediate: u8) -> usize {
     let pair = usize::from(immediate ^ 143);
     let row = pair / 16;
     let column = pair % 16;
-    if row < column {
-        column + 1
-    } else {
-        29 - row
-    }
+    if row < column { column + 1 } else { 29 - row }
 }
 
 /// Returns true if the opcode is introduced by a fork after `spec`.
@@ -357,9 +353,5 @@ pub fn cold_account_cost<DB: Database>(word: U256, context: &Ctx<DB>) -> u64 {
     let journal = &context.journaled_state.inner;
     let is_loaded = journal.state.get(&address).is_some_and(|account| !account.is_cold_transaction_id(journal.transaction_id));
 
-    if is_loaded || journal.warm_addresses.is_warm(&address) {
-        0
-    } else {
-        context.cfg.gas_params.cold_account_additional_cost()
-    }
+    if is_loaded || journal.warm_addresses.is_warm(&address) { 0 } else { context.cfg.gas_params.cold_account_additional_cost() }
 }

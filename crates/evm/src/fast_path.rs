@@ -6,15 +6,15 @@
 //! `src/ethereum/evm/fast-path.test.ts` compare its results with those of revm's own loop.
 use crate::{
     arithmetic::*,
-    short_keccak::{short_keccak, RATE_BYTES},
+    short_keccak::{RATE_BYTES, short_keccak},
 };
 use revm::{
     bytecode::opcode::*,
     interpreter::{
-        interpreter_types::{Jumps, RuntimeFlag},
         CallInput, Interpreter, STACK_LIMIT,
+        interpreter_types::{Jumps, RuntimeFlag},
     },
-    primitives::{hardfork::SpecId, U256},
+    primitives::{U256, hardfork::SpecId},
 };
 
 /// Runs instructions from the current program counter for as long as it can, spending at most `gas_max`.

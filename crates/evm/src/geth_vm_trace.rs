@@ -7,16 +7,16 @@ use crate::{
     struct_logger::{put_hex, put_list, put_opcode_name, put_quantity, write_text},
 };
 use revm::{
+    Database,
     bytecode::opcode::{
         CALL, CALLCODE, CALLDATACOPY, CODECOPY, DELEGATECALL, EXTCODECOPY, MCOPY, MLOAD, MSTORE, MSTORE8, RETURNDATACOPY, SSTORE,
         STATICCALL,
     },
     interpreter::{
-        interpreter_types::{Jumps, LegacyBytecode, LoopControl, MemoryTr},
         Gas, Interpreter,
+        interpreter_types::{Jumps, LegacyBytecode, LoopControl, MemoryTr},
     },
     primitives::U256,
-    Database,
 };
 
 #[derive(Default)]

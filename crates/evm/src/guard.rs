@@ -11,18 +11,18 @@ use crate::{
     precompiles::{BLAKE2F, IDENTITY, MODEXP},
 };
 use revm::{
+    Database,
     bytecode::opcode::*,
     context_interface::cfg::gas_params::{GasId, GasParams},
     handler::{FrameResult, PrecompileProvider},
     interpreter::{
+        CallInputs, FrameInput, InstructionContext, InstructionResult,
         instructions::{block_info, host, system, tx_info},
         interpreter::EthInterpreter,
         interpreter_types::{InputsTr, Jumps},
-        CallInputs, FrameInput, InstructionContext, InstructionResult,
     },
-    primitives::{address, Address, AddressSet},
+    primitives::{Address, AddressSet, address},
     state::AccountInfo,
-    Database,
 };
 use std::collections::BTreeSet;
 

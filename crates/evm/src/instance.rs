@@ -114,7 +114,7 @@ pub fn output() -> &'static mut Vec<u8> {
 }
 
 /// Grows the input buffer to at least `length` bytes and returns its address, or null if `length` exceeds the limit.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn in_buf(length: usize) -> *mut u8 {
     if length > INPUT_BYTES_MAX {
         return core::ptr::null_mut();

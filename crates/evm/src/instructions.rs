@@ -12,7 +12,7 @@
 //! revm pops the operands of some instructions in two steps, whereas geth's `stack underflow (3 <=> 7)` reports the
 //! stack height before the first. The overrides of those instructions check all operands first.
 use crate::{
-    failed_instruction::{cold_account_cost, top_of_stack, FailedInstruction, DYNAMIC_OUT_OF_GAS, OUT_OF_GAS},
+    failed_instruction::{DYNAMIC_OUT_OF_GAS, FailedInstruction, OUT_OF_GAS, cold_account_cost, top_of_stack},
     fast_path::run_fast_path,
     guard,
     host::{self, Poll},
@@ -21,18 +21,18 @@ use crate::{
     rules::{Chain, ChainRules, RuleSet},
 };
 use revm::{
+    Database,
     bytecode::opcode::*,
     context::{BlockEnv, CfgEnv, Context, Journal, TxEnv},
     context_interface::context::ContextError,
     handler::instructions::EthInstructions,
     interpreter::{
+        FrameInput, GasTable, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
         instructions::{arithmetic, bitwise, contract, host as host_instructions, memory, stack, system},
         interpreter::EthInterpreter,
         interpreter_types::LoopControl,
-        FrameInput, GasTable, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
     },
-    primitives::{hardfork::SpecId, Address},
-    Database,
+    primitives::{Address, hardfork::SpecId},
 };
 
 pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;

@@ -34,12 +34,12 @@ mod vm_trace;
 #[cfg(target_family = "wasm")]
 mod wasm;
 
-pub use host::{is_invalid_input, INVALID_INPUT};
+pub use host::{INVALID_INPUT, is_invalid_input};
 use instance::instance;
 
 /// Sets the size limit of the bytecode cache, and which code is translated into superblocks, a faster form of its frequently
 /// run paths (`superblocks::Mode`). Returns the bytes that were in use before the call.
-#[cfg_attr(target_family = "wasm", no_mangle)]
+#[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn code_cache(bytes_max: usize, superblocks: u32) -> usize {
     *instance().superblocks.get() = superblocks.into();
     instance().codes.get().limit(bytes_max)

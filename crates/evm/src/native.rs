@@ -9,15 +9,15 @@ pub use crate::instance::Instance;
 use crate::{
     code_cache,
     execute::*,
-    host::{has_code, HostError, ACCOUNT_BYTES, RESULT_BYTES},
+    host::{ACCOUNT_BYTES, HostError, RESULT_BYTES, has_code},
     instance::in_buf,
     json_call::call_json,
-    state::{with_reader, Account, CODE_HASH, EXISTS_AT},
+    state::{Account, CODE_HASH, EXISTS_AT, with_reader},
 };
 use revm::{
     interpreter::CallInputs,
-    precompile::{u64_to_address, PrecompileHalt, PrecompileOutput, PrecompileSpecId, Precompiles},
-    primitives::{hardfork::SpecId, Bytes, B256},
+    precompile::{PrecompileHalt, PrecompileOutput, PrecompileSpecId, Precompiles, u64_to_address},
+    primitives::{B256, Bytes, hardfork::SpecId},
 };
 use std::{cell::Cell, ptr::null, slice};
 
@@ -148,11 +148,13 @@ pub(crate) mod imports {
     /// Calls the prepared import, copies `length` bytes of its result to `out`, and returns its status.
     #[inline(always)]
     unsafe fn read(host: &dyn Host, out: *mut u8, length: usize) -> i32 {
-        // Zero the result first, because the host may write nothing for an absent key.
-        host.window().add(OUT).write_bytes(0, length);
-        let status = host.number(&[]);
-        out.copy_from_nonoverlapping(host.window().add(OUT), length);
-        status
+        unsafe {
+            // Zero the result first, because the host may write nothing for an absent key.
+            host.window().add(OUT).write_bytes(0, length);
+            let status = host.number(&[]);
+            out.copy_from_nonoverlapping(host.window().add(OUT), length);
+            status
+        }
     }
 
     /// Returns the id of the state that the host has selected in this thread's native reader.
@@ -163,32 +165,36 @@ pub(crate) mod imports {
     }
 
     pub unsafe fn account(address: *const u8, out: *mut u8) -> i32 {
-        // Try the native reader first. Use its result for a contract only if the code is cached. If the code is not, the host
-        // will be asked for it by its hash, but can fetch missing code only by address, so it must have seen the account.
-        let account = with_reader(|reader| reader.account(selection(), &*address.cast()));
-        let needs_no_code = |account: &Account| account[EXISTS_AT] == 0 || has_code(&B256::from_slice(&account[CODE_HASH]));
+        unsafe {
+            // Try the native reader first. Use its result for a contract only if the code is cached. If the code is not, the host
+            // will be asked for it by its hash, but can fetch missing code only by address, so it must have seen the account.
+            let account = with_reader(|reader| reader.account(selection(), &*address.cast()));
+            let needs_no_code = |account: &Account| account[EXISTS_AT] == 0 || has_code(&B256::from_slice(&account[CODE_HASH]));
 
-        match account.filter(needs_no_code) {
-            Some(account) => {
-                out.copy_from_nonoverlapping(account.as_ptr(), ACCOUNT_BYTES);
-                account[EXISTS_AT].into()
+            match account.filter(needs_no_code) {
+                Some(account) => {
+                    out.copy_from_nonoverlapping(account.as_ptr(), ACCOUNT_BYTES);
+                    account[EXISTS_AT].into()
+                }
+                None => read(prepare(Import::Account, [], &[bytes(address, 20)]), out, ACCOUNT_BYTES),
             }
-            None => read(prepare(Import::Account, [], &[bytes(address, 20)]), out, ACCOUNT_BYTES),
         }
     }
 
     pub unsafe fn storage(address: *const u8, slot: *const u8, out: *mut u8) -> i32 {
-        match with_reader(|reader| reader.slot(selection(), &*address.cast(), &*slot.cast())) {
-            Some(value) => {
-                out.copy_from_nonoverlapping(value.as_ptr(), 32);
-                1
+        unsafe {
+            match with_reader(|reader| reader.slot(selection(), &*address.cast(), &*slot.cast())) {
+                Some(value) => {
+                    out.copy_from_nonoverlapping(value.as_ptr(), 32);
+                    1
+                }
+                None => read(prepare(Import::Storage, [], &[bytes(address, 20), bytes(slot, 32)]), out, 32),
             }
-            None => read(prepare(Import::Storage, [], &[bytes(address, 20), bytes(slot, 32)]), out, 32),
         }
     }
 
     pub unsafe fn block_hash(low: u32, high: u32, out: *mut u8) -> i32 {
-        read(prepare(Import::BlockHash, [low, high], &[]), out, 32)
+        unsafe { read(prepare(Import::BlockHash, [low, high], &[]), out, 32) }
     }
 
     pub unsafe fn precompile(
@@ -200,11 +206,13 @@ pub(crate) mod imports {
         out: *mut u8,
         capacity: usize,
     ) -> usize {
-        let host = prepare(Import::Precompile, [spec, address, gas, length as u32], &[]);
-        let written = host.number(bytes(input, length)) as usize;
-        assert!(written <= capacity.min(RESULT_BYTES));
-        out.copy_from_nonoverlapping(host.window().add(OUT), written);
-        written
+        unsafe {
+            let host = prepare(Import::Precompile, [spec, address, gas, length as u32], &[]);
+            let written = host.number(bytes(input, length)) as usize;
+            assert!(written <= capacity.min(RESULT_BYTES));
+            out.copy_from_nonoverlapping(host.window().add(OUT), written);
+            written
+        }
     }
 
     pub unsafe fn tick() -> i32 {
@@ -212,7 +220,7 @@ pub(crate) mod imports {
     }
 
     pub unsafe fn record(events: *const u8, length: usize) -> i32 {
-        prepare(Import::Record, [length as u32], &[]).number(bytes(events, length))
+        unsafe { prepare(Import::Record, [length as u32], &[]).number(bytes(events, length)) }
     }
 }
 

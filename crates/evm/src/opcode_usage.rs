@@ -6,19 +6,19 @@ use crate::{
     codec::put_bytes,
     instructions::Ctx,
     touched::{present_code_size, present_value},
-    tracer::{EventBuffer, CODE_ACCESS, CODE_SIZE, OPCODE_COUNT, PREIMAGE, SLOT_ACCESS},
+    tracer::{CODE_ACCESS, CODE_SIZE, EventBuffer, OPCODE_COUNT, PREIMAGE, SLOT_ACCESS},
 };
 use revm::{
+    Database,
     bytecode::opcode::{
         CALL, CALLCODE, DELEGATECALL, EXTCODECOPY, EXTCODEHASH, EXTCODESIZE, GAS, ISZERO, KECCAK256, RETURN, REVERT, SLOAD,
         SSTORE, STATICCALL, TLOAD, TSTORE,
     },
     interpreter::{
-        interpreter_types::{InputsTr, Jumps, MemoryTr},
         Interpreter,
+        interpreter_types::{InputsTr, Jumps, MemoryTr},
     },
-    primitives::{keccak256, Address, U256},
-    Database,
+    primitives::{Address, U256, keccak256},
 };
 
 /// How far a memory range may extend beyond the frame's memory. geth omits a preimage that extends further.

@@ -6,15 +6,15 @@ use crate::{
     superblocks::{self, Frame},
 };
 use revm::{
+    Database,
     bytecode::opcode::*,
     context::{
-        result::HaltReason::{self, CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
         ContextError,
+        result::HaltReason::{self, CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
     },
     handler::{EthFrame, FrameInitOrResult},
-    interpreter::{interpreter_types::LoopControl, Interpreter},
+    interpreter::{Interpreter, interpreter_types::LoopControl},
     primitives::U256,
-    Database,
 };
 
 /// Runs the current call frame until it makes a call or ends. Frequently run code runs in a translated form (superblocks/), and

@@ -4,14 +4,14 @@
 use crate::{codec::PrecompileOverride, host, instance::instance, instructions::exhaust_fuel, rules::pip88_precompile_gas};
 use revm::{
     context_interface::{
+        Cfg, ContextTr, JournalTr, LocalContextTr,
         either::Either,
         transaction::{RecoveredAuthority, RecoveredAuthorization, SignedAuthorization},
-        Cfg, ContextTr, JournalTr, LocalContextTr,
     },
-    handler::{precompile_output_to_interpreter_result, EthPrecompiles, PrecompileProvider},
+    handler::{EthPrecompiles, PrecompileProvider, precompile_output_to_interpreter_result},
     interpreter::{CallInputs, InterpreterResult},
-    precompile::{self, secp256r1::P256VERIFY, u64_to_address, Precompile, PrecompileHalt, PrecompileOutput},
-    primitives::{hardfork::SpecId, Address, AddressSet, U256},
+    precompile::{self, Precompile, PrecompileHalt, PrecompileOutput, secp256r1::P256VERIFY, u64_to_address},
+    primitives::{Address, AddressSet, U256, hardfork::SpecId},
 };
 
 // The numbers of the precompiles, which are their addresses.

@@ -1,18 +1,18 @@
 //! geth's struct logger (eth/tracers/logger): one JSON object for each executed instruction. Struct logs are by far the largest
 //! trace output, so the JSON is written here and streamed in pieces to the TypeScript code that embeds this EVM.
 use crate::{
-    failed_instruction::{cold_account_cost, is_of_later_fork, top_of_stack, FailedInstruction},
+    failed_instruction::{FailedInstruction, cold_account_cost, is_of_later_fork, top_of_stack},
     instructions::Ctx,
 };
 use revm::{
+    Database,
     bytecode::opcode::{CALL, CALLCODE, DELEGATECALL, DIFFICULTY, OPCODE_INFO, SELFDESTRUCT, SLOAD, SSTORE, STATICCALL},
     interpreter::{
+        FrameInput, InstructionResult, Interpreter, InterpreterAction,
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl, MemoryTr, ReturnData, RuntimeFlag},
-        FrameInput, InstructionResult, Interpreter, InterpreterAction,
     },
-    primitives::{hardfork::SpecId, Address, HashMap, U256},
-    Database,
+    primitives::{Address, HashMap, U256, hardfork::SpecId},
 };
 use std::{collections::BTreeMap, io::Write};
 

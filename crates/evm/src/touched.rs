@@ -7,15 +7,15 @@ use crate::{
     instructions::Ctx,
     opcode_usage::{operand, padded_memory},
     rules::RuleSet,
-    tracer::{EventBuffer, ACCOUNT},
+    tracer::{ACCOUNT, EventBuffer},
 };
 use revm::{
-    bytecode::opcode::*,
-    context_interface::{context::ContextError, transaction::AuthorizationTr, Cfg},
-    interpreter::{interpreter_types::InputsTr, Interpreter},
-    primitives::{hardfork::SpecId, Address, HashMap, U256},
-    state::{Account, AccountInfo, Bytecode, TransactionId},
     Database,
+    bytecode::opcode::*,
+    context_interface::{Cfg, context::ContextError, transaction::AuthorizationTr},
+    interpreter::{Interpreter, interpreter_types::InputsTr},
+    primitives::{Address, HashMap, U256, hardfork::SpecId},
+    state::{Account, AccountInfo, Bytecode, TransactionId},
 };
 
 /// An instruction referenced the account or slot.

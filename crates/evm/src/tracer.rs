@@ -3,32 +3,32 @@
 //! is therefore never held in memory here, and the host can abort the execution at any batch. Untraced executions bypass the
 //! inspector.
 use crate::{
-    codec::{put_bytes, put_operands, Status},
-    failed_instruction::{is_of_later_fork, FailedInstruction},
+    codec::{Status, put_bytes, put_operands},
+    failed_instruction::{FailedInstruction, is_of_later_fork},
     geth_vm_trace::GethVmTrace,
     host,
     instance::instance,
-    instructions::{abort, Ctx},
-    opcode_usage::{put_preimage, OpcodeUsage},
+    instructions::{Ctx, abort},
+    opcode_usage::{OpcodeUsage, put_preimage},
     operands::{depends_on_operands, operands},
     rules::FeeMode,
     struct_logger::StructLogger,
-    touched::{original_code, Touched},
+    touched::{Touched, original_code},
     vm_trace::VmTrace,
 };
 use revm::{
+    Database, Inspector,
     bytecode::opcode::{CALL, CALLCODE, CREATE, CREATE2, DELEGATECALL, DUPN, EXCHANGE, OPCODE_INFO, SELFDESTRUCT, STATICCALL},
-    context::{result::HaltReason, TxEnv},
+    context::{TxEnv, result::HaltReason},
     context_interface::context::ContextError,
     handler::FrameResult,
     interpreter::{
+        CallInputs, CallOutcome, CallScheme, CreateInputs, CreateOutcome, CreateScheme, FrameInput, InstructionResult,
+        Interpreter, InterpreterAction, InterpreterResult, STACK_LIMIT, SuccessOrHalt,
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl},
-        CallInputs, CallOutcome, CallScheme, CreateInputs, CreateOutcome, CreateScheme, FrameInput, InstructionResult,
-        Interpreter, InterpreterAction, InterpreterResult, SuccessOrHalt, STACK_LIMIT,
     },
-    primitives::{hardfork::SpecId, Address, Bytes, Log, TxKind, U256},
-    Database, Inspector,
+    primitives::{Address, Bytes, Log, TxKind, U256, hardfork::SpecId},
 };
 
 /// Selects what to trace.

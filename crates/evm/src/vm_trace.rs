@@ -5,8 +5,8 @@ use crate::struct_logger::{put_hex, put_list, put_quantity, write_text};
 use revm::{
     bytecode::opcode::{OPCODE_INFO, STOP},
     interpreter::{
-        interpreter_types::{Jumps, MemoryTr},
         Interpreter,
+        interpreter_types::{Jumps, MemoryTr},
     },
 };
 

@@ -4,11 +4,11 @@
 use crate::{
     codec::Reader,
     host::HostError,
-    instance::{input, output, Field, Instance},
+    instance::{Field, Instance, input, output},
 };
 use revm::{
-    precompile::{u64_to_address, PrecompileSpecId, Precompiles},
-    primitives::{hardfork::SpecId, Bytes, B256},
+    precompile::{PrecompileSpecId, Precompiles, u64_to_address},
+    primitives::{B256, Bytes, hardfork::SpecId},
 };
 
 static INSTANCE: Instance = Instance::empty();
@@ -20,7 +20,7 @@ pub fn instance() -> &'static Instance {
 
 pub mod imports {
     #[link(wasm_import_module = "host")]
-    extern "C" {
+    unsafe extern "C" {
         /// Reads an account: address 20 -> nonce u64 | balance 32 | code hash 32, big-endian. Returns 1 if found, 0 if
         /// absent, <0 on failure.
         pub fn account(address: *const u8, out: *mut u8) -> i32;
@@ -81,20 +81,20 @@ pub fn read_code(hash: &B256) -> Result<Bytes, HostError> {
 }
 
 /// Returns the address of the output buffer.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn out_ptr() -> *const u8 {
     instance().output.get().as_ptr()
 }
 
 /// Returns the length of the output in bytes.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn out_len() -> usize {
     instance().output.get().len()
 }
 
 /// Allocates memory for the host to write bytecode into. The `code` import returns the pointer, and with it the
 /// ownership.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn alloc(length: usize) -> *mut u8 {
     let mut bytes = Vec::<u8>::with_capacity(length);
     let pointer = bytes.as_mut_ptr();
@@ -112,20 +112,20 @@ fn unsupported_random(_: &mut [u8]) -> Result<(), getrandom02::Error> {
 getrandom02::register_custom_getrandom!(unsupported_random);
 
 /// Writes the keccak-256 hash of the first `length` input bytes to the output buffer.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn keccak(length: usize) {
     output().extend_from_slice(revm::primitives::keccak256(input(length)).as_slice());
 }
 
 /// Writes the SHA-256 hash of the first `length` input bytes to the output buffer.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn sha256(length: usize) {
     output().extend_from_slice(&revm::precompile::crypto().sha256(input(length)));
 }
 
 /// Recovers the signer of a message hash. Returns 1 and writes the 20-byte address to the output buffer, or returns 0
 /// if the signature is invalid.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn recover() -> i32 {
     let out = output();
     let signed = input(RECOVER_INPUT_BYTES);
@@ -146,7 +146,7 @@ pub extern "C" fn recover() -> i32 {
 /// Runs a precompile for the native build (`native::run_precompile`): fork u8 | number u32 | gas u64 | input -> gas used
 /// u64 | output if it succeeds, and otherwise the error's text. Returns 0 on success, 1 if it is out of gas, and 2 for
 /// any other error.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub extern "C" fn run_precompile(length: usize) -> i32 {
     report_panics();
     let mut reader = Reader(input(length));

@@ -1,7 +1,7 @@
 //! Limits the memory of an EVM instance, as the address space does in WebAssembly. An allocation that exceeds the limit,
 //! or that the system refuses, unwinds to the instance's caller instead of aborting the process.
 use std::{
-    alloc::{set_alloc_error_hook, GlobalAlloc, Layout, System},
+    alloc::{GlobalAlloc, Layout, System, set_alloc_error_hook},
     cell::Cell,
     panic::resume_unwind,
 };
@@ -50,19 +50,21 @@ fn charged(bytes: isize, allocate: impl FnOnce() -> *mut u8) -> *mut u8 {
 // SAFETY: every request goes to the system's allocator unchanged, or fails.
 unsafe impl GlobalAlloc for Budgeted {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        charged(layout.size() as isize, || System.alloc(layout))
+        unsafe { charged(layout.size() as isize, || System.alloc(layout)) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        charged(layout.size() as isize, || System.alloc_zeroed(layout))
+        unsafe { charged(layout.size() as isize, || System.alloc_zeroed(layout)) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        charged(size as isize - layout.size() as isize, || System.realloc(pointer, layout, size))
+        unsafe { charged(size as isize - layout.size() as isize, || System.realloc(pointer, layout, size)) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        BUDGET.set(BUDGET.get() + layout.size() as isize);
-        System.dealloc(pointer, layout)
+        unsafe {
+            BUDGET.set(BUDGET.get() + layout.size() as isize);
+            System.dealloc(pointer, layout)
+        }
     }
 }

@@ -4,16 +4,17 @@
 //! As in WebAssembly, the host calls the instance's *exports*, and the instance calls the host's *imports*, for example to read
 //! state. They exchange short values through the *window*, a small buffer that the host owns. An instance *lends* longer
 //! values: the host may copy them while it handles the import.
-use crate::allocator::{replace_budget, unwind_on_failure, UNLIMITED};
+use crate::allocator::{UNLIMITED, replace_budget, unwind_on_failure};
 use drover_evm::native::{Host, Instance, WINDOW_BYTES};
 use napi::{
+    Env, JsValue,
     bindgen_prelude::{External, Uint8ArraySlice, Unknown},
-    sys, Env, JsValue,
+    sys,
 };
 use napi_derive::napi;
 use std::{
     cell::{Cell, RefCell},
-    panic::{catch_unwind, resume_unwind, set_hook, take_hook, AssertUnwindSafe},
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind, set_hook, take_hook},
     ptr::{null, null_mut},
     slice,
     sync::Once,

@@ -10,14 +10,14 @@ pub mod process;
 pub mod sockets;
 pub mod state;
 
-use drover_evm::{is_invalid_input, json_call, INVALID_INPUT};
-use napi::bindgen_prelude::{Uint32ArraySlice, Uint8ArraySlice};
+use drover_evm::{INVALID_INPUT, is_invalid_input, json_call};
+use napi::bindgen_prelude::{Uint8ArraySlice, Uint32ArraySlice};
 use napi_derive::napi;
 use revm_precompile::{
-    primitives::{hardfork::SpecId, hex::encode_to_slice, U256},
+    PrecompileSpecId, Precompiles,
+    primitives::{U256, hardfork::SpecId, hex::encode_to_slice},
     u64_to_address,
     utilities::right_pad_with_offset,
-    PrecompileSpecId, Precompiles,
 };
 use std::panic::catch_unwind;
 

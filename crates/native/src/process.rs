@@ -7,7 +7,7 @@ const M_TRIM_THRESHOLD: c_int = -1;
 const M_MMAP_THRESHOLD: c_int = -3;
 const F_DUPFD_CLOEXEC: c_int = 1030;
 
-extern "C" {
+unsafe extern "C" {
     fn mallopt(parameter: c_int, value: c_int) -> c_int;
     fn malloc_trim(pad: usize) -> c_int;
     fn fcntl(descriptor: c_int, command: c_int, ...) -> c_int;

@@ -12,7 +12,7 @@ use std::{
 const MSG_DONTWAIT: c_int = 0x40;
 const MSG_NOSIGNAL: c_int = 0x4000;
 
-extern "C" {
+unsafe extern "C" {
     fn send(descriptor: c_int, bytes: *const u8, length: usize, flags: c_int) -> isize;
 }
 

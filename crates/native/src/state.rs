@@ -3,7 +3,7 @@
 //!
 //! The host gives the reader the *diff layers*: the changes of recent blocks that are not merged into the store's LMDB tables
 //! yet. It then *selects* the block whose state is read, under an id that each read repeats.
-use drover_evm::state::{self, with_reader, ReadRow, Selection, SyncedState, Table, Tables};
+use drover_evm::state::{self, ReadRow, Selection, SyncedState, Table, Tables, with_reader};
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi_derive::napi;
 use std::{ffi::c_void, mem::transmute};
@@ -82,10 +82,6 @@ pub fn state_read(id: u32, is_slot: bool, mut buffer: Uint8ArraySlice) -> bool {
 pub fn state_remember(id: u32, is_slot: bool, buffer: &[u8]) {
     with_reader(|reader| {
         let value = buffer.get(VALUE_AT..)?;
-        if is_slot {
-            reader.remember_slot(id, *value.first_chunk()?)
-        } else {
-            reader.remember_account(id, *value.first_chunk()?)
-        }
+        if is_slot { reader.remember_slot(id, *value.first_chunk()?) } else { reader.remember_account(id, *value.first_chunk()?) }
     });
 }

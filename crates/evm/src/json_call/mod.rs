@@ -16,9 +16,9 @@ use crate::{
 use request::{CallObject, Request};
 use revm::{
     context::TxEnv,
-    primitives::{hardfork::SpecId, Address, Bytes, TxKind, U256},
+    primitives::{Address, Bytes, TxKind, U256, hardfork::SpecId},
 };
-use text::{decode_address, decode_bytes, decode_quantity, Text};
+use text::{Text, decode_address, decode_bytes, decode_quantity};
 
 /// How many numbers `scan` writes for each call: one flag, and the start and end of five ranges.
 const CALL_NUMBERS: usize = 11;

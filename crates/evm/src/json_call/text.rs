@@ -1,6 +1,6 @@
 //! A cursor over a subset of JSON (RFC 8259), and decoders for geth's hex encodings. A result of `None` means that the text is
 //! outside that subset, not necessarily that it is invalid.
-use revm::primitives::{hex, Address, Bytes, U256};
+use revm::primitives::{Address, Bytes, U256, hex};
 
 /// A cursor, which holds the text that has not been read yet.
 pub struct Text<'a>(pub &'a [u8]);

@@ -3,9 +3,10 @@
 //! system calls run.
 use crate::{execute::Evm, instructions::Ctx, precompiles::*};
 use revm::{
+    Database,
     context_interface::{
-        cfg::gas_params::{GasId, GasParams},
         JournalTr, Transaction,
+        cfg::gas_params::{GasId, GasParams},
     },
     handler::{FrameResult, PrecompileProvider, SYSTEM_ADDRESS},
     interpreter::{CallScheme, FrameInput},
@@ -13,9 +14,8 @@ use revm::{
         bls12_381_const::{DISCOUNT_TABLE_G1_MSM, DISCOUNT_TABLE_G2_MSM},
         bls12_381_utils::msm_required_gas,
     },
-    primitives::{address, b256, Address, AddressMap, HashSet, Log, B256, U256},
+    primitives::{Address, AddressMap, B256, HashSet, Log, U256, address, b256},
     state::TransientStorage,
-    Database,
 };
 
 const TOKEN: Address = address!("0000000000000000000000000000000000001010");

@@ -13,24 +13,24 @@ use crate::{
     codec::TxResult,
     execute::Evm,
     guard::{self, Opcodes, Usage},
-    instructions::{consume_fuel, enter_frame, is_suspending, Ctx},
+    instructions::{Ctx, consume_fuel, enter_frame, is_suspending},
     operands::run_frame,
     precompiles::PrecompileRule,
     tracer::{LATE_LOG, LOG},
 };
 use core::marker::PhantomData;
 use revm::{
-    context::{
-        result::{EVMError, ExecutionResult, HaltReason},
-        Context, TxEnv,
-    },
-    context_interface::{context::take_error, transaction::AuthorizationTr, Cfg, JournalTr, LocalContextTr},
-    handler::{execution, post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
-    inspector::InspectorEvmTr,
-    interpreter::{interpreter_action::FrameInit, FrameInput, GasTracker, InitialAndFloorGas},
-    primitives::{hardfork::SpecId, Address, Bytes, U256},
-    state::AccountStatus,
     Database,
+    context::{
+        Context, TxEnv,
+        result::{EVMError, ExecutionResult, HaltReason},
+    },
+    context_interface::{Cfg, JournalTr, LocalContextTr, context::take_error, transaction::AuthorizationTr},
+    handler::{EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx, execution, post_execution, pre_execution, validation},
+    inspector::InspectorEvmTr,
+    interpreter::{FrameInput, GasTracker, InitialAndFloorGas, interpreter_action::FrameInit},
+    primitives::{Address, Bytes, U256, hardfork::SpecId},
+    state::AccountStatus,
 };
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]

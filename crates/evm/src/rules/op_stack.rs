@@ -3,10 +3,10 @@
 use super::HandlerError;
 use crate::{codec::TxResult, instructions::Ctx};
 use revm::{
-    context::result::{ExecutionResult, HaltReason, InvalidTransaction, ResultGas},
-    context_interface::{journaled_state::account::JournaledAccountTr, Cfg, JournalTr},
-    primitives::{address, hardfork::SpecId, Address, U256},
     Database,
+    context::result::{ExecutionResult, HaltReason, InvalidTransaction, ResultGas},
+    context_interface::{Cfg, JournalTr, journaled_state::account::JournaledAccountTr},
+    primitives::{Address, U256, address, hardfork::SpecId},
 };
 
 const L1_FEE_VAULT: Address = address!("420000000000000000000000000000000000001a");

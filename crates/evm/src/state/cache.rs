@@ -5,8 +5,8 @@
 //! blocks in between, and none of them changes the key. Entries are therefore never invalidated, a new block needs no update of
 //! the cache, and states can be read in any order.
 use super::{
-    layers::{fingerprint, Layers},
     HashedKey, PlainKey, Word,
+    layers::{Layers, fingerprint},
 };
 
 /// The number of entries in a set.

@@ -3,7 +3,7 @@
 //!
 //! Each function mirrors the file in `src/store/` that its comment names. A result of `None` means that the row is malformed;
 //! the TypeScript code then reads it again and reports the damage.
-use super::{Account, Word, BALANCE, CODE_HASH, EXISTS_AT, NONCE};
+use super::{Account, BALANCE, CODE_HASH, EXISTS_AT, NONCE, Word};
 use revm::primitives::KECCAK_EMPTY;
 
 /// The bit in an account's flags that is set if its row has a code hash.

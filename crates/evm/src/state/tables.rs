@@ -1,7 +1,7 @@
 //! Reads a store's accounts and slots through our build of LMDB (`vendor/lmdb/row-reader.h`), which checks each page and never
 //! waits for the disk. A key is looked up in the *state tables*, which have the store's own rows, and then in the *synced
 //! state*, the base state that state sync has downloaded.
-use super::{rows, HashedKey};
+use super::{HashedKey, rows};
 use std::{ffi::c_void, ptr::null, slice};
 
 /// LMDB's `MDB_NOTFOUND`.

@@ -25,13 +25,13 @@ pub use program::Program;
 
 use crate::{
     instance::instance,
-    instructions::{checkpoint, Ctx},
+    instructions::{Ctx, checkpoint},
 };
 use core::{cell::RefCell, mem::replace};
 use revm::{
-    handler::instructions::EthInstructions,
-    interpreter::{interpreter::EthInterpreter, InstructionContext, InstructionResult, Interpreter},
     Database,
+    handler::instructions::EthInstructions,
+    interpreter::{InstructionContext, InstructionResult, Interpreter, interpreter::EthInterpreter},
 };
 use std::rc::Rc;
 

@@ -7,10 +7,10 @@
 //! deducted from the program's *credit*, which grows with the gas that the fast path spends on the program's code. Hostile code
 //! therefore gets at most one unit of translation work for each unit of gas, and code that rarely runs is never translated.
 use super::{
+    Frame, Mode,
     registers::Registers,
     superblock::Superblock,
-    translate::{translate, TRANSLATION_FUEL},
-    Frame, Mode,
+    translate::{TRANSLATION_FUEL, translate},
 };
 use crate::{
     fast_path::run_fast_path,
@@ -18,10 +18,10 @@ use crate::{
     instructions::{charge_fuel, consume_fuel},
 };
 use revm::{
-    bytecode::Bytecode,
-    interpreter::{interpreter_types::Jumps, InstructionResult},
-    primitives::HashMap,
     Database,
+    bytecode::Bytecode,
+    interpreter::{InstructionResult, interpreter_types::Jumps},
+    primitives::HashMap,
 };
 
 /// How often `Program::advance` must begin at an instruction before that instruction becomes the entry of a superblock.

@@ -3,19 +3,19 @@
 //!
 //! The static gas of the whole path is charged at the entry, and each exit refunds the part that it has not reached. The
 //! interpreter's stack, gas and program counter are exact only at an exit.
-use super::{operation::*, Frame};
+use super::{Frame, operation::*};
 use crate::{
     arithmetic::{is_less, is_zero, saturating_usize, small},
     fast_path::memory_word,
     instructions::consume_fuel,
-    short_keccak::{short_keccak, RATE_BYTES},
+    short_keccak::{RATE_BYTES, short_keccak},
 };
 use revm::{
+    Database,
     bytecode::opcode::*,
     context_interface::cfg::GasParams,
-    interpreter::{interpreter_types::Jumps, InstructionResult, Interpreter, STACK_LIMIT},
+    interpreter::{InstructionResult, Interpreter, STACK_LIMIT, interpreter_types::Jumps},
     primitives::U256,
-    Database,
 };
 
 const KECCAK_WORD_GAS: u64 = 6;

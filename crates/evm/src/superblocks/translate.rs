@@ -9,7 +9,7 @@
 use super::operation::*;
 use crate::failed_instruction::is_of_later_fork;
 use revm::{
-    bytecode::{opcode::*, Bytecode, JumpTable},
+    bytecode::{Bytecode, JumpTable, opcode::*},
     context::CfgEnv,
     interpreter::GasTable,
     primitives::U256,

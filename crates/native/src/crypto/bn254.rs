@@ -1,7 +1,7 @@
 //! The BN254 precompiles (EIP-196 and EIP-197) on the pairing library mcl. An invalid point gets the same error as from revm's
 //! own implementation.
 use super::failed;
-use mcl_rust::{final_exp, CurveType, Fp, Fp2, Fr, G1, G2, GT};
+use mcl_rust::{CurveType, Fp, Fp2, Fr, G1, G2, GT, final_exp};
 use revm_precompile::PrecompileHalt;
 use std::{ffi::c_int, sync::LazyLock};
 
@@ -22,7 +22,7 @@ const PSI_FACTORS: [[&str; 2]; 2] = [
 ];
 
 // The parts of mcl's C interface that its Rust crate omits.
-extern "C" {
+unsafe extern "C" {
     fn mclBn_verifyOrderG2(is_enabled: c_int);
     fn mclBn_millerLoopVec(product: *mut GT, g1: *const G1, g2: *const G2, count: usize);
 }

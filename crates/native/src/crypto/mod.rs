@@ -6,10 +6,10 @@ mod bn254;
 mod modexp;
 
 use revm_precompile::{
+    Crypto, DefaultCrypto, PrecompileHalt,
     bls12_381::{G1PointScalar, G2PointScalar},
     install_crypto,
-    primitives::{uint, U256},
-    Crypto, DefaultCrypto, PrecompileHalt,
+    primitives::{U256, uint},
 };
 
 const BLS12_381_ORDER: U256 = uint!(0x73eda753299d7d483339d80809a1d80553bda402fffe5bfeffffffff00000001_U256);

@@ -1,7 +1,9 @@
 //! Executes transactions with op-revm under Karst, as a reference for Drover's rule set. Reads one case per line of standard
 //! input, and writes one outcome per line. Both are JSON, as `../op-revm.e2e.test.ts` uses them.
 use op_revm::{
+    DefaultOp, OpBuilder, OpSpecId, OpTransaction,
     revm::{
+        Context, DatabaseRef, ExecuteEvm,
         bytecode::Bytecode,
         context::{BlockEnv, CfgEnv, TxEnv},
         context_interface::{
@@ -11,17 +13,15 @@ use op_revm::{
         },
         database::InMemoryDB,
         primitives::{
-            alloy_primitives::{U128, U64},
-            Address, Bytes, B256, U256,
+            Address, B256, Bytes, U256,
+            alloy_primitives::{U64, U128},
         },
         state::{AccountInfo, EvmState},
-        Context, DatabaseRef, ExecuteEvm,
     },
     transaction::deposit::DepositTransactionParts,
-    DefaultOp, OpBuilder, OpSpecId, OpTransaction,
 };
 use serde::Deserialize;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use std::{collections::BTreeMap, error::Error, io};
 
 #[derive(Deserialize)]
