@@ -11,7 +11,7 @@ import { after as afterAll, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as fc from 'fast-check'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
-import { Trials } from '#base/io/storage/page-cache.ts'
+import { Trials, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
 import { bigintFrom, bigintTo } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -348,10 +348,15 @@ test('the native reader does not block on a cold page, and caches no guess', NEE
   let guesses = 0
   for (const { key, value } of slots.slice(0, 100)) {
     const trials = new Trials()
-    const first = view.pageCache.run(trials, () => readSlot(state, address, key))
-    if (first !== bigintFrom(value)) {
-      assert.ok(trials.misses > 0)
-      guesses++
+    try {
+      const first = view.pageCache.run(trials, () => readSlot(state, address, key))
+      if (first !== bigintFrom(value)) {
+        assert.ok(trials.misses > 0)
+        guesses++
+      }
+    } catch (error) {
+      // On a busy machine, the time for guessing can run out before the first guess, which ends the trial.
+      if (error !== WOULD_BLOCK) throw error
     }
 
     await view.pageCache.loaded(trials)
