@@ -71,7 +71,7 @@ const KUBERNETES_PACKAGES = [
 const CONTAINER_PACKAGES = 'containerd runc containernetworking-plugins buildah catatonit conntrack docker.io'
 /** With Node and npm, they take the place of the Containerfile's base image. */
 const BASE_IMAGE_PACKAGES =
-  'libc6 libc-bin libgcc-s1 libstdc++6 dash coreutils libselinux1 libpcre2-8-0 libacl1 libattr1 libgmp10'
+  'libc6 libc-bin libatomic1 libgcc-s1 libstdc++6 dash coreutils libselinux1 libpcre2-8-0 libacl1 libattr1 libgmp10'
 /** Its Go module contains the definition of a ServiceMonitor. */
 const PROMETHEUS_OPERATOR = 'github.com/prometheus-operator/prometheus-operator@v0.93.0'
 const KAFKA = '4.3.1'
@@ -102,6 +102,7 @@ const PLATFORM_PACKAGES = {
   'systemd-container': 'systemd-nspawn',
   'openssh-client': 'ssh-keygen',
   'qemu-user-static': 'qemu-aarch64-static',
+  'libatomic1-arm64-cross': '/usr/aarch64-linux-gnu/lib/libatomic.so.1',
   'libstdc++6-arm64-cross': '/usr/aarch64-linux-gnu/lib/libstdc++.so.6',
 }
 /** hono, viem and typescript are peer dependencies of ponder. */
