@@ -101,11 +101,15 @@ export function hasAmpleMemory(memory: ProcessMemory): boolean {
  *
  * V8 itself allows up to four times, but grants a 20 MB heap only about 8 MB more. Large responses fill that
  * every second or two, and each collection occupies four helper threads at normal priority.
+ *
+ * This also postpones the collections that shrink an idle heap, from seconds to ten minutes. They discard
+ * optimized code, and the requests after a pause would cost a quarter more while that code is compiled again.
  */
 export function reduceGcFrequency(memory: ProcessMemory): void {
   if (!hasAmpleMemory(memory)) return
-  // V8 reads this flag at each collection, so it may change while V8 runs. Most flags may not.
+  // V8 reads these flags at each collection, so they may change while V8 runs. Most flags may not.
   setFlagsFromString('--heap-growing-percent=200')
+  shrinkIdleHeapAfter(600_000)
 }
 
 /**
@@ -115,7 +119,14 @@ export function reduceGcFrequency(memory: ProcessMemory): void {
  */
 export function keepHeapSmall(): void {
   setFlagsFromString('--semi-space-growth-factor=1')
+  shrinkIdleHeapAfter(8_000)
   limitHeapGrowth()
+}
+
+/** Sets both delays of V8's memory reducer: that of its first collection, and that of the later ones. */
+function shrinkIdleHeapAfter(delayMs: number): void {
+  setFlagsFromString(`--gc-memory-reducer-start-delay-ms=${delayMs}`)
+  setFlagsFromString(`--memory-reducer-delay-ms=${delayMs}`)
 }
 
 /**
