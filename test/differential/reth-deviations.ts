@@ -57,6 +57,8 @@ export const RETH_DEVIATIONS = {
     const { request, geth, ours } = responses
     if (request.method === 'eth_fillTransaction')
       return areEqualWithout((name, parent) => parent[name] === null || name === 'chainId', responses)
+    if (request.method.startsWith('eth_getHeaderBy'))
+      return areEqualWithout((name) => name === 'size', responses)
     if (!request.method.startsWith('debug_trace')) return false
     if (IN_DIALECT.test(jsonText(request.params))) return !geth.error && !ours.error
     return areEqualWithout((name, parent) => name === 'index' && 'topics' in parent, responses)

@@ -150,9 +150,11 @@ async function compareReplicaTracers({ rig, cluster, blocks: [, head] }: Stage):
     tracer: 'muxTracer',
     tracerConfig: { erc7562Tracer: { withLog: true }, keccak256PreimageTracer: {} },
   }
+  // Without a gas limit, the trace would show the gas cap, which replicas take from their node.
+  const call = { ...READ_NUMBER, gas: '0x100000' }
   const calls: Call[] = [
-    ['debug_traceCall', READ_NUMBER, head.number, options],
-    ['debug_traceCall', READ_NUMBER, head.number, { ...options, txIndex: '0x1' }],
+    ['debug_traceCall', call, head.number, options],
+    ['debug_traceCall', call, head.number, { ...options, txIndex: '0x1' }],
     ['debug_traceBlockByHash', head.hash, options],
     ['debug_traceTransaction', head.transactions.at(-1), options],
   ]
