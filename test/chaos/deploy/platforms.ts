@@ -16,6 +16,8 @@ const EMULATED = [
    QEMU_LD_PREFIX=/usr/aarch64-linux-gnu exec "$@"`,
   'sh',
 ]
+/** With this, npm says that Drover itself needs a newer Node. */
+const OLD_NODE_WARNING = /^npm warn EBADENGINE Unsupported engine \{\n.*'drover@.*\n(.*\n){3}/m
 
 type Check = (dir: string, tarball: string) => Promise<void> | void
 
@@ -67,6 +69,7 @@ function run(
   [command = '', ...words]: readonly string[],
 ): string {
   const { status, stdout, stderr } = spawnSync(command, words, { cwd, env, encoding: 'utf8' })
-  if (status !== 0 || /warn/i.test(stderr)) throw new Error(`${words.at(-1)}: exit code ${status}: ${stderr}`)
+  if (status !== 0 || /warn/i.test(stderr.replace(OLD_NODE_WARNING, '')))
+    throw new Error(`${words.at(-1)}: exit code ${status}: ${stderr}`)
   return stdout.trim()
 }
