@@ -131,13 +131,16 @@ const SENDER_PROGRAMS = [
 ]
 /** They have a directory of their own too, because MetaMask's bundler needs an older EntryPoint. */
 const ALTO_PROGRAMS = ['@pimlico/alto@0.0.20', '@account-abstraction/contracts@0.7.0']
-/** The directory and pip's arguments. ethereum-etl pins a parser that does not load in Python 3.11, and needs `pkg_resources`. */
+/**
+ * The interpreter, the directory and pip's arguments. cryo has no build for a Python after 3.12. ethereum-etl pins a
+ * parser that does not load in Python 3.11, and needs `pkg_resources`.
+ */
 const PYTHON_PROGRAMS = [
-  ['etl', 'ethereum-etl==2.4.2', 'setuptools==80.9.0'],
-  ['etl', 'parsimonious==0.9.0', '--upgrade'],
-  ['cryo', 'cryo==0.3.2'],
-  ['multicall', 'multicall==0.15.2'],
-  ['safe-eth-py', 'safe-eth-py==7.27.0'],
+  ['python3', 'etl', 'ethereum-etl==2.4.2', 'setuptools==80.9.0'],
+  ['python3', 'etl', 'parsimonious==0.9.0', '--upgrade'],
+  ['python3.11', 'cryo', 'cryo==0.3.2'],
+  ['python3', 'multicall', 'multicall==0.15.2'],
+  ['python3', 'safe-eth-py', 'safe-eth-py==7.27.0'],
 ] as const
 
 const { values } = parseArgs({
@@ -380,17 +383,12 @@ function setUpLibraries(dir: string): void {
   const pip = ['-m', 'pip', 'install', '--quiet', '--no-compile', '--target', join(dir, 'python'), WEB3_PY]
   const isDone =
     run('npm', npm, {}, 'the libraries were not fetched: `npm` is not on the PATH') &&
-    run(
-      'python3',
-      pip,
-      {},
-      'web3.py was not fetched: `python3` is not on the PATH. Install Python 3.11 or newer',
-    )
+    run('python3', pip, {}, 'web3.py was not fetched: `python3` is not on the PATH. Install Python 3.15')
   if (isDone) writeFileSync(join(dir, '.done'), `${all}\n`)
 }
 
 function setUpPrograms(dir: string): void {
-  const pythonPackages = PYTHON_PROGRAMS.map(([, name]) => name)
+  const pythonPackages = PYTHON_PROGRAMS.map(([, , name]) => name)
   const all = [...NPM_PROGRAMS, ...SENDER_PROGRAMS, ...ALTO_PROGRAMS, ...pythonPackages].join(', ')
   const done = join(dir, '.done')
   if (existsSync(done) && readFileSync(done, 'utf8') === all)
@@ -409,12 +407,12 @@ function setUpPrograms(dir: string): void {
     install(dir, ...NPM_PROGRAMS) &&
     install(join(dir, 'senders'), '--legacy-peer-deps', ...SENDER_PROGRAMS) &&
     install(join(dir, 'alto'), ...ALTO_PROGRAMS) &&
-    PYTHON_PROGRAMS.every(([name, ...packages]) =>
+    PYTHON_PROGRAMS.every(([python, name, ...packages]) =>
       run(
-        'python3',
+        python,
         ['-m', 'pip', 'install', '--quiet', '--no-compile', '--target', join(dir, name), ...packages],
         {},
-        `${packages[0]} was not fetched: \`python3\` is not on the PATH. Install Python 3.11`,
+        `${packages[0]} was not fetched: \`${python}\` is not on the PATH`,
       ),
     )
   if (isDone) writeFileSync(done, all)

@@ -28,11 +28,17 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          # The last one is the default. cryo has no build for it.
+          python-version: |
+            3.11
+            3.15
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the tools that build the peers
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends default-jdk-headless maven procps python3-venv rustup
+          apt-get install -y --no-install-recommends default-jdk-headless maven procps rustup
           rustup default stable
           git config --global --add safe.directory "$PWD"
       - uses: actions/cache@v4

@@ -57,7 +57,7 @@ export const READERS = {
 
   async cryo(task) {
     const words = [join(import.meta.dirname, 'scripts', 'cryo-freeze.py'), JSON.stringify(task)]
-    await run(task, 'python3', words, { PYTHONPATH: join(PROGRAMS, 'cryo') })
+    await run(task, 'python3.11', words, { PYTHONPATH: join(PROGRAMS, 'cryo') })
     return filesIn(task.dir, '*.csv')
   },
 
