@@ -123,7 +123,6 @@ async function compareAmbiguous({ world, twin, client }: AttachedRig, url: strin
     ...requests,
     ['eth_call', [{ from: cold(), input: gasPrice, maxPriorityFeePerGas: '0x0' }]],
     ['eth_call', [{ to: identity }, 'latest', { [identity]: { code: environmentCode(cold()) } }]],
-    ['eth_getHeaderByNumber', ['0x1']],
     ['eth_getRawTransactionByBlockNumberAndIndex', ['0x1', '0xffff']],
     ['debug_getRawTransaction', [hash]],
     ['txpool_contentFrom', ['0x1']],
@@ -133,6 +132,10 @@ async function compareAmbiguous({ world, twin, client }: AttachedRig, url: strin
       await rpcCall(twin, method, canonicalParams(method, given) as unknown[]),
       `${method} ${JSON.stringify(given)}`,
     )
+
+  // A header is in the node's dialect, so beside reth it has a size.
+  const header = ['eth_getHeaderByNumber', ['0x1']] as const
+  assert.deepEqual(await rpcCall(url, ...header), await rpcCall(client.node.http, ...header))
 }
 
 async function compareLenient({ world, twin }: AttachedRig, url: string): Promise<void> {
