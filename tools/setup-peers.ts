@@ -132,12 +132,12 @@ const SENDER_PROGRAMS = [
 /** They have a directory of their own too, because MetaMask's bundler needs an older EntryPoint. */
 const ALTO_PROGRAMS = ['@pimlico/alto@0.0.20', '@account-abstraction/contracts@0.7.0']
 /**
- * The interpreter, the directory and pip's arguments. cryo has no build for a Python after 3.12. ethereum-etl pins a
+ * The interpreter, the directory and pip's arguments. cryo and ethereum-etl do not run on Python 3.15. The latter pins a
  * parser that does not load in Python 3.11, and needs `pkg_resources`.
  */
 const PYTHON_PROGRAMS = [
-  ['python3', 'etl', 'ethereum-etl==2.4.2', 'setuptools==80.9.0'],
-  ['python3', 'etl', 'parsimonious==0.9.0', '--upgrade'],
+  ['python3.11', 'etl', 'ethereum-etl==2.4.2', 'setuptools==80.9.0'],
+  ['python3.11', 'etl', 'parsimonious==0.9.0', '--upgrade'],
   ['python3.11', 'cryo', 'cryo==0.3.2'],
   ['python3', 'multicall', 'multicall==0.15.2'],
   ['python3', 'safe-eth-py', 'safe-eth-py==7.27.0'],

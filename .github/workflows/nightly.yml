@@ -30,7 +30,7 @@ jobs:
           node-version: 26
       - uses: actions/setup-python@v5
         with:
-          # The last one is the default. cryo has no build for it.
+          # The last one is the default. cryo and ethereum-etl need the other.
           python-version: |
             3.11
             3.15

@@ -141,7 +141,7 @@ async function exportBlocks(task: Task, last: number): Promise<void> {
 
 function etl(task: Task, line: string): Promise<string> {
   const words = ['-m', 'ethereumetl', ...line.split(' '), '-p', task.url]
-  return run(task, 'python3', words, { PYTHONPATH: join(PROGRAMS, 'etl') })
+  return run(task, 'python3.11', words, { PYTHONPATH: join(PROGRAMS, 'etl') })
 }
 
 /** Runs forge in a copy of the project, without its cache of RPC responses and without other network access. */
