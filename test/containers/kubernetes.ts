@@ -46,6 +46,20 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
     await healthy()
   },
 
+  // This precedes `trim`, after which the status warns of the feed's low retention for a while.
+  async secret() {
+    const old = await sh('kubectl get secret drover -o jsonpath={.data.secret} | base64 -d')
+    const next = randomBytes(32).toString('hex')
+    for (const lines of [[old, next], [next, old], [next]]) {
+      writeFileSync('secret', `${lines.join('\n')}\n`)
+      await assertReplacesEveryPod(() => sh(commandOf(GUIDE, 'apply a round')))
+      await healthy()
+    }
+
+    await doctorWith(next)
+    await assert.rejects(doctorWith(old), /give every machine the same secret/)
+  },
+
   async trim({ callers }) {
     if (!(await sh('kubectl get pvc')).includes('data-drover-replica-2')) {
       await upgrade('replica.count=3')
@@ -66,19 +80,6 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
     const { resumed } = callers.counts
     await assertReplacesEveryPod(() => upgrade('config.logFormat=json,config.gateway.port=9545'))
     assert.ok(callers.counts.resumed > resumed, 'the subscription has resumed')
-  },
-
-  async secret() {
-    const old = await sh('kubectl get secret drover -o jsonpath={.data.secret} | base64 -d')
-    const next = randomBytes(32).toString('hex')
-    for (const lines of [[old, next], [next, old], [next]]) {
-      writeFileSync('secret', `${lines.join('\n')}\n`)
-      await assertReplacesEveryPod(() => sh(commandOf(GUIDE, 'apply a round')))
-      await healthy()
-    }
-
-    await doctorWith(next)
-    await assert.rejects(doctorWith(old), /give every machine the same secret/)
   },
 
   async s3(trial) {
