@@ -153,11 +153,14 @@ async function compareReplicaTracers(
 ): Promise<void> {
   const options = {
     tracer: 'muxTracer',
-    // Beside reth, logs have their index in the transaction instead of the block.
-    tracerConfig: { erc7562Tracer: { withLog: client === 'geth' }, keccak256PreimageTracer: {} },
+    tracerConfig: { erc7562Tracer: { withLog: true }, keccak256PreimageTracer: {} },
   }
-  // Without a gas limit, the trace would show the gas cap, which replicas take from their node.
-  const call = { ...READ_NUMBER, gas: '0x100000' }
+  // Beside reth, replicas take its gas cap, and count a log's index in its transaction instead of its block.
+  const call = client === 'geth' ? READ_NUMBER : { ...READ_NUMBER, gas: '0x100000' }
+  const comparable = (trace: unknown): unknown =>
+    client === 'geth'
+      ? trace
+      : JSON.parse(JSON.stringify(trace), (key, value) => (key === 'index' ? 'any' : value))
   const calls: Call[] = [
     ['debug_traceCall', call, head.number, options],
     ['debug_traceCall', call, head.number, { ...options, txIndex: '0x1' }],
@@ -166,8 +169,8 @@ async function compareReplicaTracers(
   ]
   for (const [method, ...params] of calls)
     assert.deepEqual(
-      await result(cluster.url, method, params),
-      await result(rig.twin, method, params),
+      comparable(await result(cluster.url, method, params)),
+      comparable(await result(rig.twin, method, params)),
       method,
     )
 }
