@@ -44,6 +44,11 @@ test('Endpoint treats a result that is nested too deeply as a failure', async ()
   assert.equal(await responseTo(`{"result":${'['.repeat(100_000)}${']'.repeat(100_000)}}`), undefined)
 })
 
+test('Endpoint accepts a call trace of the greatest depth that the EVM allows', async () => {
+  const json = `${'{"calls":['.repeat(1_024)}{"logs":[{"topics":[]}]}${']}'.repeat(1_024)}`
+  assert.deepEqual(await responseTo(`{"result":${json}}`), { kind: 'result', json })
+})
+
 test('an upstream serves eth_getAccountInfo through three other methods, or not at all', async () => {
   const results = new Map(
     Object.entries({
