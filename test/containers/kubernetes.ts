@@ -16,6 +16,7 @@ import { type Chain, startChain } from './chain.ts'
 import { S3_ENDPOINT, startNode, startS3, watchCrashes } from './kubernetes-node.ts'
 import { sh } from './namespaces.ts'
 import {
+  expectLowRetention,
   GUIDE,
   healthy,
   metricOf,
@@ -46,7 +47,6 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
     await healthy()
   },
 
-  // This precedes `trim`, after which the status warns of the feed's low retention for a while.
   async secret() {
     const old = await sh('kubectl get secret drover -o jsonpath={.data.secret} | base64 -d')
     const next = randomBytes(32).toString('hex')
@@ -74,6 +74,7 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
     await upgrade('replica.count=3')
     assert.match(await sh('cat logs/*drover-replica-2_*'), /feed has been trimmed past the stored position/)
     await upgrade('replica.count=2')
+    await expectLowRetention()
   },
 
   async roll({ callers }) {

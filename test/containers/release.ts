@@ -7,8 +7,21 @@ import { commandOf, until } from './steps.ts'
 export const GUIDE = new DocsPage('production/containers.md', 'Helm')
 export const WORKLOADS = 'statefulset/drover-{master,replica,gateway,retain} deployment/drover-on-demand'
 
+/** The first line of the status while nothing has failed. */
+let headline = /^Healthy/
+
+/** Waits until the status reports no problem, apart from the warning of `expectLowRetention`. */
 export async function healthy(): Promise<void> {
-  await until(printed('drover status'), /^Healthy/)
+  await until(printed('drover status'), headline)
+}
+
+/**
+ * Waits until the status warns that the feed's retention is low, and expects that warning from now on.
+ * It lasts until the feed holds an hour of records again, which is longer than a trial.
+ */
+export async function expectLowRetention(): Promise<void> {
+  headline = /^.*: feed retention is low\./
+  await healthy()
 }
 
 export function printed(words: string): string {
