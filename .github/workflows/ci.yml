@@ -28,8 +28,12 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 26
-      - name: Install Java and Maven for Kafka
-        run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven procps
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - name: Install Maven for Kafka
+        run: apt-get update && apt-get install -y --no-install-recommends maven procps
       - uses: actions/cache@v4
         with:
           path: .peers

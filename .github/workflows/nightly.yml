@@ -34,11 +34,15 @@ jobs:
           python-version: |
             3.11
             3.15
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the tools that build the peers
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends default-jdk-headless maven procps rustup
+          apt-get install -y --no-install-recommends maven procps rustup
           rustup default stable
           git config --global --add safe.directory "$PWD"
       - uses: actions/cache@v4
