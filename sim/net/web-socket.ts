@@ -15,7 +15,10 @@ const GRACE_MS = 2_000
 /** A call stands in for the ping, so that a paused node does not respond. */
 const PING = '{"jsonrpc":"2.0","id":0,"method":"eth_chainId","params":[]}'
 
-/** Creates a client that, like the real one, gives up a silent connection if a new one gets a response. */
+/**
+ * Creates a client that, like the real one, gives up a silent connection if a new one gets a response, or if the
+ * host does not complete a handshake.
+ */
 export function createWebSocketClient(incarnation: Incarnation, network: Network): WebSocketClient {
   return {
     async connect(url, { timeoutMs }) {
@@ -32,7 +35,10 @@ export function createWebSocketClient(incarnation: Incarnation, network: Network
         const wasSending = end.queuedBytes() > 0
         return incarnation.after(COMPARE_MS, () => {
           const isSilent = (): boolean => received === before
-          if (wasSending && isSilent()) compare(isSilent).catch(() => {}) // unreachable: the next one may succeed
+          const onUnreachable = (error: unknown): void => {
+            if (hasTimedOut(error) && isSilent()) end.close()
+          }
+          if (wasSending && isSilent()) compare(isSilent).catch(onUnreachable)
           timer = watch()
         })
       }
@@ -52,6 +58,11 @@ export function createWebSocketClient(incarnation: Incarnation, network: Network
       }
     },
   }
+}
+
+/** Returns true if a host has not responded to a handshake. One that refuses it may be finishing its requests. */
+function hasTimedOut(error: unknown): boolean {
+  return (error as { readonly cause?: { readonly code?: string } }).cause?.code === 'ETIMEDOUT'
 }
 
 /**
