@@ -41,8 +41,8 @@ export function createSubscriptionChecker(
     current = subscriber
     const { events } = gateway.sockets
     const id = `subscriber ${++subscribers}`
-    const lost = (reason: string): void => {
-      const isUnavoidable = (reason === 'jumped' || reason === 'unreadable') && isGone(subscriber.lastHead())
+    const lost = (reason: string, needed: readonly BuiltBlock[]): void => {
+      const isUnavoidable = (reason === 'jumped' || reason === 'unreadable') && needed.some(isGone)
       if (!isUnavoidable) world.violate('live', `a subscription was closed as ${reason}`)
       if (current === subscriber) current = undefined
       events.close(`${id}, logs`)
@@ -62,8 +62,16 @@ export function createSubscriptionChecker(
       const block = consensus.block((JSON.parse(fromUtf8(result)) as { hash: BlockHash }).hash) as BuiltBlock
       check(block, subscriber.receiveHead(block))
     }
-    events.open(`${id}, logs`, { kind: 'logs', addresses: [], topics: [] }, { notify: onLog, onLost: lost })
-    events.open(`${id}, heads`, { kind: 'headers' }, { notify: onHead, onLost: lost })
+    // The heads may already have moved on while the logs still need the receipts of a removed block.
+    const onHeadsLost = (reason: string): void => lost(reason, [subscriber.lastHead()])
+    const onLogsLost = (reason: string): void =>
+      lost(reason, [subscriber.lastHead(), ...subscriber.awaitingRemoval(subscriber.lastHead())])
+    events.open(
+      `${id}, logs`,
+      { kind: 'logs', addresses: [], topics: [] },
+      { notify: onLog, onLost: onLogsLost },
+    )
+    events.open(`${id}, heads`, { kind: 'headers' }, { notify: onHead, onLost: onHeadsLost })
   }
   const missing = (): string | undefined => {
     const head = headOf(current?.gateway)
@@ -166,6 +174,12 @@ class Subscriber {
         return `a subscriber never received the logs of ${describe(block)}`
       if (isOnChain(this.#from, block)) break
     }
+    const [reorged] = this.awaitingRemoval(head)
+    return reorged && `a subscriber was never notified that the logs of ${describe(reorged)} were removed`
+  }
+
+  /** Returns the blocks that are not on the chain of `head`, but whose logs have not been reported as removed. */
+  awaitingRemoval(head: BuiltBlock): BuiltBlock[] {
     const known = [...this.#notified.keys()]
     for (
       let block: BuiltBlock | undefined = this.#from;
@@ -173,8 +187,7 @@ class Subscriber {
       block = block.parent
     )
       if (logCount(block) > 0) known.push(block)
-    const reorged = known.find((block) => this.#has(block) && !isOnChain(head, block))
-    return reorged && `a subscriber was never notified that the logs of ${describe(reorged)} were removed`
+    return known.filter((block) => this.#has(block) && !isOnChain(head, block))
   }
 
   #has(block: BuiltBlock): boolean {

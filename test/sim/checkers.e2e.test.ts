@@ -325,6 +325,10 @@ testChecker('user/subscriber', /^live: a subscription was closed/, ({ world }, i
   subscribe(world, 'headers', (consumer) => (isWrong ? { notify: () => consumer.onLost('jumped') } : {})),
 )
 
+testChecker('user/subscriber', /^live: a subscription was closed as unreadable/, ({ world }, isWrong) =>
+  subscribe(world, 'logs', (consumer) => (isWrong ? { notify: () => consumer.onLost('unreadable') } : {})),
+)
+
 testChecker('user/state-subscriber', /^P5: the state changes of .* followed/, ({ world }, isWrong) =>
   subscribe(world, 'state', (consumer) => repeat(consumer, isWrong ? 2 : 1)),
 )
