@@ -192,7 +192,9 @@ export function commandLine(args: readonly string[], project = PROJECT): string[
   const source = join(project, 'src', 'cli', 'main.ts')
   // A clone of another release runs from its sources, because its bundle may be stale.
   const isBundled = process.env['TEST_DROVER_MAIN'] === bundle || !existsSync(source)
-  return ['--disable-warning=ExperimentalWarning', isBundled ? bundle : source, ...args]
+  // Fail on a deprecation warning, which Node would print as plain text among the lines of the log.
+  const deprecations = project === PROJECT ? ['--throw-deprecation'] : []
+  return ['--disable-warning=ExperimentalWarning', ...deprecations, isBundled ? bundle : source, ...args]
 }
 
 function exitCodeOf(

@@ -10,6 +10,7 @@ import { once } from 'node:events'
 import { connect, isIP, type Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import * as kafka from '@platformatic/kafka'
+import * as codecs from '@platformatic/kafka/apis'
 import { lookupOptions, type Resolve } from '#base/io/node/net/resolver.ts'
 import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import type { KafkaSecurity } from './address.ts'
@@ -35,15 +36,15 @@ const LIBRARY_TIMEOUT_MS = 600_000
 
 /** The requests that a feed needs. In the library, all versions of a request have the same signature. */
 interface Apis {
-  Metadata: typeof kafka.metadataV12.api
-  Produce: typeof kafka.produceV11.api
-  Fetch: typeof kafka.fetchV17.api
-  ListOffsets: typeof kafka.listOffsetsV9.api
-  CreateTopics: typeof kafka.createTopicsV7.api
-  DeleteTopics: typeof kafka.deleteTopicsV6.api
-  DeleteRecords: typeof kafka.deleteRecordsV2.api
-  DescribeConfigs: typeof kafka.describeConfigsV4.api
-  DescribeLogDirs: typeof kafka.describeLogDirsV4.api
+  Metadata: typeof codecs.metadataV12.api
+  Produce: typeof codecs.produceV11.api
+  Fetch: typeof codecs.fetchV17.api
+  ListOffsets: typeof codecs.listOffsetsV9.api
+  CreateTopics: typeof codecs.createTopicsV7.api
+  DeleteTopics: typeof codecs.deleteTopicsV6.api
+  DeleteRecords: typeof codecs.deleteRecordsV2.api
+  DescribeConfigs: typeof codecs.describeConfigsV4.api
+  DescribeLogDirs: typeof codecs.describeLogDirsV4.api
 }
 type Arguments<Name extends keyof Apis> =
   Parameters<Apis[Name]['async']> extends [unknown, ...infer Rest] ? Rest : never
@@ -65,7 +66,7 @@ interface Pending {
 export class BrokerConnection {
   readonly roundTrip: RoundTripView
   readonly #connection: kafka.Connection
-  readonly #versions: Promise<kafka.apiVersionsV1.ApiVersionsResponse>
+  readonly #versions: Promise<codecs.apiVersionsV1.ApiVersionsResponse>
   readonly #pending = new Set<Pending>()
   /** The timer that checks for silence. */
   readonly #checks: NodeJS.Timeout
@@ -164,14 +165,14 @@ export class BrokerConnection {
     host: string,
     port: number,
     resolver: Resolve,
-  ): Promise<kafka.apiVersionsV1.ApiVersionsResponse> {
+  ): Promise<codecs.apiVersionsV1.ApiVersionsResponse> {
     const ip = isIP(host) ? host : await this.#findAddress(host, port, resolver)
     if (this.#failure !== undefined) throw this.#failure
 
     const connected = this.#connection.connect(ip, port)
     this.#socket = this.#connection.socket
     await connected
-    return kafka.apiVersionsV1.api.async(this.#connection, 'drover', '1')
+    return codecs.apiVersionsV1.api.async(this.#connection, 'drover', '1')
   }
 
   /**
@@ -197,7 +198,7 @@ export class BrokerConnection {
     if (this.#failure !== undefined) throw this.#failure
 
     // Look for the newest version that the library exports too, under a name such as `fetchV17`.
-    const modules = kafka as unknown as Record<string, { api: AnyApi } | undefined>
+    const modules = codecs as unknown as Record<string, { api: AnyApi } | undefined>
     for (let version = offered?.maxVersion ?? -1; version >= (offered?.minVersion ?? 0); version--) {
       const api = modules[`${name.charAt(0).toLowerCase()}${name.slice(1)}V${version}`]?.api
       if (api !== undefined) return api.async(this.#connection, ...argumentsFor(version))
