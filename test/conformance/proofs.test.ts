@@ -135,7 +135,7 @@ test(
     )
     assert.equal(
       await rejection(ABSENT, [7], 'latest'),
-      '-32602 invalid argument 1: json: cannot unmarshal number into Go value of type string',
+      '-32602 invalid argument 1: json: cannot unmarshal number into .0 of type string',
     )
     assert.equal(await rejection(ABSENT, ['0xzz'], 'latest'), '-32602 invalid hex in storage key: "0xzz"')
     assert.equal(

@@ -134,7 +134,7 @@ const twice = (key: string, first: unknown, last: unknown) =>
 const overrides = (...accounts: string[]) =>
   call('eth_simulateV1', fields({ stateOverrides: new Fields(accounts.map((at) => [at, {}])) }))
 const invalidAccount = (length: number) =>
-  failure(`invalid argument 0: hex string has length ${length}, want 40`)
+  failure(`invalid argument 0: hex string has length ${length}, want 40 for Address`)
 
 type Change = Partial<ResponsePair>
 /** For each excuse: a difference that it covers, and changes that each put that difference outside it. */
@@ -197,8 +197,9 @@ const CASES: Record<Exclude<keyof typeof DEVIATIONS, 'unbounded-call'>, readonly
     { request: traceCall({}) },
   ],
   'override-order': [
-    { request: overrides('0x1', '0x12'), geth: invalidAccount(1), ours: invalidAccount(2) },
-    { request: overrides('0x1') },
+    { request: overrides('0x1234', '0x12'), geth: invalidAccount(2), ours: invalidAccount(4) },
+    { request: overrides('0x12') },
+    { geth: invalidAccount(6) },
   ],
   'too-long': [
     { ours: failure('request timed out') },

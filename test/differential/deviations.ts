@@ -2,6 +2,8 @@
  * Intended differences between Drover and geth, by name. docs/reference/differences-from-geth.md describes each. Any other difference
  * is a defect.
  */
+import '#test/support/wasm.ts'
+import { paramsErrorOf } from '#ethereum/rpc/methods/check-params.ts'
 import { KNOWN_DIFFERENCES, type RpcReply } from '#ethereum/rpc/dialect/known-differences.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import type { Request } from './requests.ts'
@@ -50,9 +52,6 @@ const REPLICA_TRACER = /^(call|flatCall|prestate|4byte|erc7562|keccak256Preimage
 const REQUEST_CONTRACT =
   /^0x(00000961ef480eb55e80d19ad83579a64c007002|0000bbddc7ce488642fb579f8b00f3a590007251)$/i
 const DECODING_ERROR = /invalid argument \d|cannot unmarshal/
-
-const INVALID_ACCOUNT =
-  /^invalid argument 0: .*( in state override for |BlockStateCalls(\.(nonce|code|balance|state|move)| of type override\.OverrideAccount)|has length \d+, want)/
 
 export const DEVIATIONS = {
   ...KNOWN_DIFFERENCES,
@@ -105,12 +104,12 @@ export const DEVIATIONS = {
   /** Several accounts have invalid overrides. geth reports a random one of them, and Drover the first. */
   'override-order': ({ request, geth, ours }) =>
     request.method === 'eth_simulateV1' &&
-    [geth, ours].every(({ error }) => INVALID_ACCOUNT.test(error?.message ?? '')) &&
     someFields(request.params, ({ entries }) =>
-      entries.some(
-        ([key, value]) =>
-          /^stateOverrides$/i.test(key) && value instanceof Fields && value.entries.length > 1,
-      ),
+      entries.some(([key, value]) => {
+        if (!/^stateOverrides$/i.test(key) || !(value instanceof Fields)) return false
+        const errors = value.entries.flatMap((account) => overrideErrorOf(account) ?? [])
+        return errors.length > 1 && [geth, ours].every(({ error }) => errors.includes(error?.message ?? ''))
+      }),
     ),
   /** One side exceeds its time limit, or geth takes longer than a minute (its estimates have no limit). */
   'too-long': ({ request, geth, ours }) => {
@@ -131,7 +130,7 @@ export const DEVIATIONS = {
 
       // Drover accepts the limit of a trace, and may then find that the transaction or the block is unknown.
       const isAccepted = ours.error === undefined || / not found$/.test(ours.error.message ?? '')
-      if (isAccepted && /Tracer?Config/.test(message)) return true
+      if (isAccepted && /field (\.limit|erc7562TracerConfig\.\w+) of type int$/i.test(message)) return true
     }
 
     // Both reject a number of many digits, which Drover prints with an exponent.
@@ -207,6 +206,12 @@ function needsNode(request: Request): boolean {
     accounts.some(([at, account]) => REQUEST_CONTRACT.test(at) && field(account, 'code') !== undefined) ||
     calls.some((call) => listOf(field(call, 'blobVersionedHashes')).length > 0)
   )
+}
+
+/** Returns the error of a simulation that has only this account's override. */
+function overrideErrorOf([address, override]: readonly [string, unknown]): string | undefined {
+  const stateOverrides = { [address]: JSON.parse(jsonText(override)) }
+  return paramsErrorOf('eth_simulateV1', [{ blockStateCalls: [{ stateOverrides }] }])?.message
 }
 
 function isLargeOverride([name, value]: readonly [string, unknown]): boolean {

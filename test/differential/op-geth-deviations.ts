@@ -59,7 +59,7 @@ export const OP_GETH_DEVIATIONS = {
       errorMatches(ours, /^invalid argument 0: (unknown field|keys) "/)) ||
     (request.method === 'eth_simulateV1' &&
       errorMatches(geth, /^invalid argument 0: /) &&
-      errorMatches(ours, /^invalid argument 0: .* simOpts\.BlockStateCalls/)),
+      errorMatches(ours, /^invalid argument 0: json: cannot unmarshal (?!.*simOpts)/)),
   'override-code': ({ geth, ours }) =>
     errorMatches(ours, /^block override "\w+" is not supported|has both 'state' and 'stateDiff'$/) &&
     geth.error?.message === ours.error?.message,

@@ -33,6 +33,9 @@ const AMENDMENTS: Readonly<Record<string, Amendment>> = {
   'simulate-overrides 2': (response) => response.replace('-32000', '-32602'),
   // An opcode used to have one name in all forks.
   'trace-struct-logs 14': (response) => response.replace('DIFFICULTY', 'PREVRANDAO'),
+  // Before Go 1.27, an error named a field as its struct does, and not as the request does.
+  'trace-struct-logs 10': (response) => response.replace('TraceConfig.Timeout', '.timeout'),
+  'trace-tracer-config 16': (response) => response.replace('TraceConfig.Tracer', '.tracer'),
   // The nonce used to wrap around to 0.
   'eth_simulateV1/ethSimulate-overflow-nonce.io': failsWith(
     -32_603,

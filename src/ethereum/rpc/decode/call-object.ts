@@ -6,26 +6,17 @@ import type { AccessListItem, Authorization } from '#ethereum/chain/transaction/
 import { shortLived } from '#base/lib/bytes.ts'
 import type { CallInput } from '#ethereum/chain/call-input.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
+import { anyBytes, cannotUnmarshal, fixedBytes, goKind, invalidArgument, quantity } from './geth-hex.ts'
 import {
-  anyBytes,
-  cannotUnmarshal,
-  fixedBytes,
-  goKind,
-  type DecodeTarget,
-  invalidArgument,
-  quantity,
-} from './geth-hex.ts'
-import {
-  fieldName,
   fieldNames,
+  inside,
   isPlainObject,
   listOf,
+  type Location,
   nameOf,
   objectOf,
-  unmarshal,
-  type DecodeState,
+  rootOf,
   structFields,
-  type StructLocation,
 } from './go-struct.ts'
 
 export interface CallObject extends CallInput {
@@ -35,17 +26,18 @@ export interface CallObject extends CallInput {
   readonly blobs?: true
 }
 
-/**
- * Decodes the value of one field.
- *
- * @param into returns the field's location for an error message, given its Go type
- */
-type Read = (value: unknown, into: (type: string) => DecodeTarget, state: DecodeState) => unknown
+/** Decodes the value of one field. */
+type Read = (value: unknown, at: Location) => unknown
 
-const bytes20: Read = (value, into) => fixedBytes(value, 20, into('common.Address'))
-const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
-const uint64: Read = (value, into) => quantity(value, 64, into('hexutil.Uint64'))
-const bytes: Read = (value, into) => anyBytes(value, into('hexutil.Bytes'), shortLived)
+const bytes20: Read = (value, { index }) => fixedBytes(value, 20, { index, type: 'common.Address' })
+const big: Read = (value, { index }) => quantity(value, 256, { index, type: '*hexutil.Big' })
+const uint256: Read = (value, { index }) => quantity(value, 256, { index, type: '*uint256.Int' })
+const uint64: Read = (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint64' })
+const bytes: Read = (value, { index }) => anyBytes(value, { index, type: 'hexutil.Bytes' }, shortLived)
+const hashes: Read = (value, at) =>
+  listOf(value, at, '[]common.Hash').map((hash) =>
+    fixedBytes(hash, 32, { index: at.index, type: 'common.Hash' }),
+  )
 
 /**
  * Returns the decoder for one list of a blob sidecar, which only validates its items. geth also decodes these
@@ -55,8 +47,8 @@ const bytes: Read = (value, into) => anyBytes(value, into('hexutil.Bytes'), shor
  */
 const sidecar =
   (size: number, type: string, result?: true): Read =>
-  (value, into, state) => {
-    for (const one of listOf(value, into(`[]${type}`), state) ?? []) fixedBytes(one, size, into(type))
+  (value, at) => {
+    for (const one of listOf(value, at, `[]${type}`)) fixedBytes(one, size, { index: at.index, type })
     return result
   }
 
@@ -71,17 +63,15 @@ const FIELDS = {
   nonce: uint64,
   data: bytes,
   input: bytes,
-  accessList: (value, into, state) =>
-    listOf(value, into('types.AccessList'), state)?.map((one) => accessTuple(one, into)),
+  accessList: (value, at) => listOf(value, at, 'types.AccessList').map((one) => accessTuple(one, at.index)),
   chainId: big,
   maxFeePerBlobGas: big,
-  blobVersionedHashes: (value, into, state) =>
-    listOf(value, into('[]common.Hash'), state)?.map((hash) => fixedBytes(hash, 32, into('common.Hash'))),
+  blobVersionedHashes: hashes,
   blobs: sidecar(131_072, 'kzg4844.Blob', true),
   commitments: sidecar(48, 'kzg4844.Commitment'),
   proofs: sidecar(48, 'kzg4844.Proof'),
-  authorizationList: (value, into, state) =>
-    listOf(value, into('[]types.SetCodeAuthorization'), state)?.map((one) => authorization(one, into)),
+  authorizationList: (value, at) =>
+    listOf(value, at, '[]types.SetCodeAuthorization').map((one) => authorization(one, at.index)),
 } satisfies Record<string, Read>
 const NAMES = fieldNames(...(Object.keys(FIELDS) as (keyof typeof FIELDS)[]))
 
@@ -92,15 +82,13 @@ const NAMES = fieldNames(...(Object.keys(FIELDS) as (keyof typeof FIELDS)[]))
  */
 export function callObject(value: unknown, index: number): CallObject {
   if (!isPlainObject(value)) throw cannotUnmarshal(goKind(value), { index, type: 'ethapi.TransactionArgs' })
-  return unmarshal((state) => transactionArgs(value, { index }, state))
+  return transactionArgs(value, rootOf(index, 'TransactionArgs'))
 }
 
-/** Decodes a call object that may be nested in another object, at `location`. */
-export function transactionArgs(value: object, location: StructLocation, state: DecodeState): CallObject {
-  const { index } = location
+/** Decodes a call object that may be nested in another object. */
+export function transactionArgs(value: object, at: Location): CallObject {
   const json = value as Readonly<Record<string, unknown>>
   const out: Record<string, unknown> = {}
-  const struct = fieldName('TransactionArgs', '', location)
 
   let data: unknown
   for (const key of Object.keys(json)) {
@@ -108,10 +96,7 @@ export function transactionArgs(value: object, location: StructLocation, state: 
     if (name === undefined) continue
 
     const given = json[key]
-    const read =
-      given === null
-        ? undefined
-        : FIELDS[name](given, (type) => ({ index, type, field: struct + name }), state)
+    const read = given === null ? undefined : FIELDS[name](given, inside(at, key))
     if (name === 'data') data = read
     else if (read !== undefined) out[name] = read
     else delete out[name]
@@ -133,67 +118,38 @@ export function checkBlobFeeCap({ maxFeePerBlobGas, blobVersionedHashes }: CallI
     throw failed('server', 'maxFeePerBlobGas specified without blobVersionedHashes')
 }
 
-const ACCESS_TUPLE = fieldNames('address', 'storageKeys')
+const accessTuple = requiredFields<AccessListItem>('AccessTuple', { address: bytes20, storageKeys: hashes })
 
-function accessTuple(value: unknown, into: (type: string) => DecodeTarget): AccessListItem {
-  const fields = requiredFields(value, ACCESS_TUPLE, into('types.AccessTuple'), {
-    address: (one) => fixedBytes(one, 20, inside(into('common.Address'), 'address')),
-    storageKeys: (one, state) =>
-      listOf(one, inside(into('[]common.Hash'), 'storageKeys'), state)?.map((key) =>
-        fixedBytes(key, 32, inside(into('common.Hash'), 'storageKeys')),
-      ),
-  })
-  return fields as unknown as AccessListItem
-}
+const authorization = requiredFields<Authorization>('SetCodeAuthorization', {
+  chainId: uint256,
+  address: bytes20,
+  nonce: uint64,
+  yParity(value, at) {
+    const parity = uint64(value, at) as bigint
+    if (parity > 0xffn) throw invalidArgument(at.index, "'yParity' field must fit in uint8")
+    return Number(parity)
+  },
+  r: uint256,
+  s: uint256,
+})
 
-const AUTHORIZATION = fieldNames('chainId', 'address', 'nonce', 'yParity', 'r', 's')
+/** Returns the decoder of a struct whose own UnmarshalJSON requires all fields. The error names the first missing one. */
+function requiredFields<T>(
+  struct: string,
+  fields: Readonly<Record<keyof T & string, Read>>,
+): (value: unknown, index: number) => T {
+  const required = Object.keys(fields) as (keyof T & string)[]
+  const names = fieldNames(...required)
 
-function authorization(value: unknown, into: (type: string) => DecodeTarget): Authorization {
-  const read =
-    (name: string, type: string, bits: number) =>
-    (one: unknown): bigint =>
-      quantity(one, bits, inside(into(type), name))
+  return (value, index) => {
+    const at = rootOf(index, struct)
+    const out: Record<string, unknown> = {}
+    for (const [name, given, key] of structFields(objectOf(value, at, `types.${struct}`), names))
+      out[name] = given === null ? undefined : fields[name](given, inside(at, key))
 
-  const fields = requiredFields(value, AUTHORIZATION, into('types.SetCodeAuthorization'), {
-    chainId: read('chainId', '*uint256.Int', 256),
-    address: (one) => fixedBytes(one, 20, inside(into('common.Address'), 'address')),
-    nonce: read('nonce', 'hexutil.Uint64', 64),
-    yParity(one) {
-      const parity = read('yParity', 'hexutil.Uint64', 64)(one)
-      if (parity > 0xffn) throw invalidArgument(into('').index, "'yParity' field must fit in uint8")
-      return Number(parity)
-    },
-    r: read('r', '*uint256.Int', 256),
-    s: read('s', '*uint256.Int', 256),
-  })
-  return fields as unknown as Authorization
-}
-
-/** Decodes a struct whose own UnmarshalJSON requires all fields. The error names the first missing field. */
-function requiredFields<Name extends string>(
-  value: unknown,
-  names: ReadonlyMap<string, Name>,
-  into: DecodeTarget,
-  read: Readonly<Record<Name, (value: unknown, state: DecodeState) => unknown>>,
-): Readonly<Record<Name, unknown>> {
-  return unmarshal((state) => {
-    const out: Partial<Record<Name, unknown>> = {}
-    // As in Go, decode null as a struct without fields.
-    const json = value === null ? {} : objectOf(value, into, state)
-    for (const [name, given] of structFields(json ?? {}, names))
-      out[name] = given === null ? undefined : read[name](given, state)
-    if (state.error !== undefined) throw state.error
-
-    const missing = (Object.keys(read) as Name[]).find((name) => out[name] === undefined)
-    if (missing === undefined) return out as Record<Name, unknown>
-    throw invalidArgument(
-      into.index,
-      `missing required field '${missing}' for ${into.type.replace('types.', '')}`,
-    )
-  })
-}
-
-/** Returns the location of the field `name` within `into`. */
-function inside(into: DecodeTarget, name: string): DecodeTarget {
-  return { ...into, field: `${into.field}.${name}` }
+    const missing = required.find((name) => out[name] === undefined)
+    if (missing !== undefined)
+      throw invalidArgument(index, `missing required field '${missing}' for ${struct}`)
+    return out as T
+  }
 }

@@ -1,7 +1,7 @@
 /** Decodes the parameters of eth_feeHistory. */
 import { failed } from '#ethereum/rpc/server/errors.ts'
-import { cannotUnmarshal, goKind, invalidArgument } from './geth-hex.ts'
-import { listOf, unmarshal } from './go-struct.ts'
+import { goKind, invalidArgument } from './geth-hex.ts'
+import { inside, listOf, rootOf, typeMismatch } from './go-struct.ts'
 import { numberSelector, readParams, required } from './params.ts'
 
 const PERCENTILES_MAX = 100
@@ -47,13 +47,11 @@ function bigintOf(text: string): bigint | undefined {
 
 /** Decodes a list of numbers. As in Go, null becomes 0. */
 function floats(value: unknown, index: number): readonly number[] {
-  return unmarshal((state) =>
-    (listOf(value, { index, type: '[]float64' }, state) ?? []).map((one) => {
-      if (typeof one === 'number') return one
-      if (one !== null) state.error ??= cannotUnmarshal(goKind(one), { index, type: 'float64' })
-      return 0
-    }),
-  )
+  const at = rootOf(index)
+  return listOf(value, at, '[]float64').map((one, i) => {
+    if (one === null || typeof one === 'number') return one ?? 0
+    throw typeMismatch(goKind(one), inside(at, i), 'float64')
+  })
 }
 
 function checkPercentiles(percentiles: readonly number[]): void {

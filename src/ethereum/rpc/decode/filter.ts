@@ -2,9 +2,9 @@
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { bloomMayContain } from '#ethereum/chain/transaction/bloom.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
-import { decodeBytes, fixedBytes, invalidArgument } from './geth-hex.ts'
-import { fieldNames, listOf, objectOf, unmarshal, type DecodeState, structFields } from './go-struct.ts'
-import { type NumberSelector, numberSelector } from './params.ts'
+import { decodeBytes, invalidArgument } from './geth-hex.ts'
+import { fieldNames, inside, listOf, type Location, objectOf, rootOf, structFields } from './go-struct.ts'
+import { blockHash, type NumberSelector, numberSelector } from './params.ts'
 import { exceeds } from '#ethereum/chain/client-settings.ts'
 import type { RawLog } from '#ethereum/rpc/encode/receipt-bytes.ts'
 
@@ -78,26 +78,22 @@ interface FilterFields {
 }
 
 function fieldsOf(value: unknown, index: number): FilterFields {
-  return unmarshal((state) => {
-    const out: Record<string, unknown> = {}
-    const json = objectOf(value, { index, type: 'filters.input' }, state)
-    for (const [name, given] of structFields(json ?? {}, NAMES))
-      out[name] = given === null ? undefined : fieldOf(name, given, index, state)
-    return out
-  })
+  const at = rootOf(index, 'input')
+  const out: Record<string, unknown> = {}
+  for (const [name, given, key] of structFields(objectOf(value, at, 'filters.input'), NAMES))
+    out[name] = given === null ? undefined : fieldOf(name, given, inside(at, key))
+  return out
 }
 
-function fieldOf(name: string, given: unknown, index: number, state: DecodeState): unknown {
-  const field = `input.${name}`
+function fieldOf(name: string, given: unknown, at: Location): unknown {
   switch (name) {
     case 'blockHash':
-      fixedBytes(given, 32, { index, type: 'common.Hash', field })
-      return (given as string).toLowerCase()
+      return blockHash(given, at.index)
     case 'fromBlock':
     case 'toBlock':
-      return numberSelector(given, index)
+      return numberSelector(given, at.index)
     case 'topics':
-      return listOf(given, { index, type: '[]interface {}', field }, state)
+      return listOf(given, at, '[]interface {}')
     default:
       return given
   }

@@ -6,15 +6,10 @@
 import { tryFromHex, utf8 } from '#base/lib/bytes.ts'
 import { failed, type RpcFailure } from '#ethereum/rpc/server/errors.ts'
 
-/**
- * The Go destination of a decoded value, for error messages: the parameter index, geth's type, and the struct
- * field.
- */
+/** The Go destination of a decoded value, for error messages: the parameter index and geth's type. */
 export interface DecodeTarget {
   readonly index: number
   readonly type: string
-  /** `Struct.field`. */
-  readonly field?: string
 }
 
 /** Creates geth's -32602 error `invalid argument <index>: <why>`. */
@@ -22,10 +17,12 @@ export function invalidArgument(index: number, reason: string): RpcFailure {
   return failed('invalidParams', `invalid argument ${index}: ${reason}`)
 }
 
-/** Creates the `cannot unmarshal` error that Go's encoding/json reports for a value of the wrong type. */
-export function cannotUnmarshal(what: string, { index, type, field }: DecodeTarget): RpcFailure {
-  const target = field === undefined ? `Go value of type ${type}` : `Go struct field ${field} of type ${type}`
-  return invalidArgument(index, `json: cannot unmarshal ${what} into ${target}`)
+/**
+ * Creates Go's `cannot unmarshal` error for a whole parameter, or for a type that decodes itself. Neither names
+ * a field.
+ */
+export function cannotUnmarshal(what: string, { index, type }: DecodeTarget): RpcFailure {
+  return invalidArgument(index, `json: cannot unmarshal ${what} into Go value of type ${type}`)
 }
 
 /** Returns Go's name for the kind of a JSON value, as used in error messages. */
@@ -53,6 +50,26 @@ export function fixedBytes(value: unknown, length: number, into: DecodeTarget): 
     throw invalidArgument(into.index, `hex string has length ${digits}, want ${2 * length} for ${into.type}`)
   throw cannotUnmarshal('invalid hex string', into)
 }
+
+/**
+ * Decodes the key of a map from addresses or hashes, as `hexutil.UnmarshalFixedText` does. Its errors are worded
+ * differently from those of a value.
+ *
+ * @throws RpcFailure
+ */
+export function fixedKey(key: string, type: keyof typeof KEY_BYTES, index: number): Uint8Array {
+  const length = KEY_BYTES[type]
+  const text = withLowerCasePrefix(key)
+  const bytes = text.length === 2 + 2 * length ? tryFromHex(text) : undefined
+  if (bytes !== undefined) return bytes
+
+  if (key !== '' && !text.startsWith('0x')) throw invalidArgument(index, 'hex string without 0x prefix')
+  const digits = Math.max(utf8(text).length - 2, 0)
+  if (digits % 2 !== 0) throw invalidArgument(index, 'hex string of odd length')
+  if (digits === 2 * length) throw invalidArgument(index, SYNTAX)
+  throw invalidArgument(index, `hex string has length ${digits}, want ${2 * length} for ${type}`)
+}
+const KEY_BYTES = { Address: 20, Hash: 32 } as const
 
 /**
  * Decodes hex bytes of any length, as `hexutil.Bytes` does.

@@ -5,9 +5,9 @@
  */
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { type CallObject, callObject } from './call-object.ts'
-import { cannotUnmarshal, fixedBytes, goKind, invalidArgument, quantity } from './geth-hex.ts'
-import { fieldNames, isPlainObject, listOf, nameOf, unmarshal } from './go-struct.ts'
-import { blockHash, LATEST, numberSelector, string, strings } from './params.ts'
+import { cannotUnmarshal, goKind, invalidArgument, quantity } from './geth-hex.ts'
+import { fieldNames, inside, isPlainObject, listOf, nameOf, rootOf, typeMismatch } from './go-struct.ts'
+import { address, blockHash, LATEST, numberSelector, string, strings } from './params.ts'
 import { TRACE_TYPES, type TraceFilter, type TraceType } from './trace-filter.ts'
 
 const CALL_FIELDS = [
@@ -65,7 +65,7 @@ export function gethCall(value: unknown, index: number): CallObject {
 /** Decodes a list of trace types, which may have no duplicates. */
 export function gethTypes(value: unknown, index: number): readonly TraceType[] {
   if (value === null) throw invalidArgument(index, 'trace types must be an array')
-  return strings(list(value, index), index).map((name, i, names) => {
+  return strings(list(value, index), index, 'plain').map((name, i, names) => {
     const type = TRACE_TYPES.find((known) => known === name)
     if (type !== undefined && names.indexOf(name) === i) return type
     throw invalidArgument(index, `${type ? 'duplicate' : 'unknown'} trace type ${JSON.stringify(name)}`)
@@ -75,7 +75,7 @@ export function gethTypes(value: unknown, index: number): readonly TraceType[] {
 /** Decodes the calls of `trace_callMany`. `raw` has each call as JSON. */
 export function gethCalls(value: unknown, index: number) {
   return list(value, index).map((entry) => {
-    const pair = list(entry ?? [], index, '[]json.RawMessage')
+    const pair = list(entry ?? [], index, '[]jsontext.Value')
     if (pair.length !== 2) throw invalidArgument(index, 'expected [call, traceTypes]')
     return {
       call: gethCall(pair[0], index),
@@ -101,41 +101,37 @@ export function gethFilter(value: unknown, index: number): TraceFilter {
     count: Infinity,
   }
 
-  unmarshal((state) => {
-    for (const [name, given] of filterEntries(object(value, index))) {
-      const into = (type: string) => ({ index, type, field: `plain.${name}` })
-      switch (name) {
-        case 'blockHash':
-          fixedBytes(given, 32, into('common.Hash'))
-          filter.blockHash = blockHash(given, index)
-          break
-        case 'fromBlock':
-        case 'toBlock':
-          filter[name === 'toBlock' ? 'to' : 'from'] = numberSelector(given, index)
-          break
-        case 'fromAddress':
-        case 'toAddress':
-          filter[`${name}es`] = (listOf(given, into('[]common.Address'), state) ?? []).map((one) =>
-            fixedBytes(one, 20, into('common.Address')),
-          )
-          break
-        case 'mode':
-          if (typeof given !== 'string') throw invalidArgument(index, 'mode must be a string')
-          if (given !== 'union' && given !== 'intersection')
-            throw invalidArgument(index, `unknown filter mode ${JSON.stringify(given)}`)
-          filter.mode = given
-          break
-        case 'after':
-        case 'count':
-          if (typeof given !== 'number') state.error ??= cannotUnmarshal(goKind(given), into('uint64'))
-          else if (Number.isInteger(given) && given >= 0 && given <= 2 ** 64) filter[name] = given
-          else state.error ??= cannotUnmarshal(`number ${given}`, into('uint64'))
-          break
-        default:
-          state.error ??= invalidArgument(index, `json: unknown field ${JSON.stringify(name)}`)
-      }
+  for (const [name, given, key] of filterEntries(object(value, index))) {
+    const at = inside(rootOf(index, 'plain'), key)
+    switch (name) {
+      case 'blockHash':
+        filter.blockHash = blockHash(given, index)
+        break
+      case 'fromBlock':
+      case 'toBlock':
+        filter[name === 'toBlock' ? 'to' : 'from'] = numberSelector(given, index)
+        break
+      case 'fromAddress':
+      case 'toAddress':
+        filter[`${name}es`] = listOf(given, at, '[]common.Address').map((one) => address(one, index))
+        break
+      case 'mode':
+        if (typeof given !== 'string') throw invalidArgument(index, 'mode must be a string')
+        if (given !== 'union' && given !== 'intersection')
+          throw invalidArgument(index, `unknown filter mode ${JSON.stringify(given)}`)
+        filter.mode = given
+        break
+      case 'after':
+      case 'count':
+        if (typeof given !== 'number') throw typeMismatch(goKind(given), at, 'uint64')
+        if (!Number.isInteger(given) || given < 0 || given > 2 ** 64)
+          throw typeMismatch(`number ${given}`, at, 'uint64')
+        filter[name] = given
+        break
+      default:
+        throw invalidArgument(index, `json: unknown field ${JSON.stringify(name)}`)
     }
-  })
+  }
   return filter
 }
 
@@ -148,21 +144,24 @@ export function checkOneSelector({ blockHash: hash, from, to }: TraceFilter): vo
     throw failed('invalidParams', 'blockHash is mutually exclusive with fromBlock and toBlock')
 }
 
-/** Returns a filter's entries sorted by key, under their canonical names. Known fields that are null are left out. */
-function filterEntries(filter: object): (readonly [string, unknown])[] {
-  const entries: (readonly [string, unknown])[] = []
+/**
+ * Returns a filter's entries sorted by key: the canonical name, the value, and the key as the request spells it.
+ * Known fields that are null are left out.
+ */
+function filterEntries(filter: object): (readonly [string, unknown, string])[] {
+  const entries: (readonly [string, unknown, string])[] = []
   for (const key of Object.keys(filter).sort()) {
     const name = nameOf(FILTER_FIELDS, key)
     const value = (filter as Fields)[key]
     if (name !== undefined && value === null) continue
-    entries.push([name ?? key, value])
+    entries.push([name ?? key, value, key])
   }
   return entries
 }
 
 function object(value: unknown, index: number): object {
   if (isPlainObject(value)) return value
-  throw cannotUnmarshal(goKind(value), { index, type: 'map[string]json.RawMessage' })
+  throw cannotUnmarshal(goKind(value), { index, type: 'map[string]jsontext.Value' })
 }
 
 function list(value: unknown, index: number, type = 'traceapi.plain'): readonly unknown[] {

@@ -1,63 +1,61 @@
 /**
- * Decodes JSON objects as Go's encoding/json decodes structs, so that errors match geth's.
+ * Decodes JSON objects as the encoding/json of Go 1.27 decodes structs, so that errors match geth's.
  *
- * Fields are read in source order, names match case-insensitively, and unknown fields are ignored. A type
- * mismatch is reported only after the whole object has been read, whereas an error from a type's own
- * UnmarshalJSON stops decoding immediately.
+ * Fields are read in source order, names match case-insensitively, and unknown fields are ignored. The first
+ * invalid value is reported.
  */
 import type { RpcFailure } from '#ethereum/rpc/server/errors.ts'
-import { cannotUnmarshal, goKind, type DecodeTarget } from './geth-hex.ts'
+import { goKind, invalidArgument } from './geth-hex.ts'
 
-/** Holds the first type mismatch of one json.Unmarshal, which is reported when decoding ends. */
-export interface DecodeState {
-  error?: RpcFailure
+/** Where a value is within one json.Unmarshal. A type that decodes itself starts another, with a root of its own. */
+export interface Location {
+  /** The index of the parameter. */
+  readonly index: number
+  /** The name of the outermost type. It is empty for a pointer, such as an optional parameter, and for an unnamed type. */
+  readonly root: string
+  /** The keys and list indexes that lead to the value, as the request spells them, each after a dot. */
+  readonly path: string
 }
 
-/** Location of a struct: a parameter itself or, with `field`, a field of another struct. */
-export interface StructLocation extends Omit<DecodeTarget, 'type'> {
-  /**
-   * True if the struct is decoded inside a type's own UnmarshalJSON. Errors then name the struct around that
-   * type.
-   */
-  readonly isInUnmarshaler?: boolean
+/** Returns the location of an outermost value. */
+export function rootOf(index: number, root = ''): Location {
+  return { index, root, path: '' }
 }
 
-/** Returns Go's name for a field in errors: its struct, followed by the path of fields that leads to it. */
-export function fieldName(
-  struct: string,
-  name: string,
-  { field: outer, isInUnmarshaler }: StructLocation,
-): string {
-  if (outer === undefined) return `${struct}.${name}`
-
-  const path = isInUnmarshaler === true ? outer : struct + outer.slice(outer.indexOf('.'))
-  return `${path}.${name}`
+/** Returns the location of a field, a map's entry or a list's item. */
+export function inside({ index, root, path }: Location, key: string | number): Location {
+  return { index, root, path: `${path}.${key}` }
 }
 
 /**
- * Runs `read` as one json.Unmarshal, then throws the first type mismatch that it recorded.
+ * Creates geth's -32602 error for a value that does not fit its Go type.
  *
- * @throws RpcFailure
+ * @param what describes the value, usually by its {@link goKind}
  */
-export function unmarshal<T>(read: (state: DecodeState) => T): T {
-  const state: DecodeState = {}
-  const out = read(state)
-  if (state.error !== undefined) throw state.error
-  return out
+export function typeMismatch(what: string, at: Location, type: string): RpcFailure {
+  return invalidArgument(at.index, mismatchMessage(what, at, type))
+}
+
+/** Returns the message of Go's `json.UnmarshalTypeError`. */
+export function mismatchMessage(what: string, { root, path }: Omit<Location, 'index'>, type: string): string {
+  if (path === '') return `json: cannot unmarshal ${what} into Go value of type ${type}`
+
+  const isListItem = /\.\d+$/.test(path)
+  return `json: cannot unmarshal ${what} into ${isListItem ? '' : 'Go struct field '}${root}${path} of type ${type}`
 }
 
 /**
- * Returns the fields of `json` that are in `names`, in source order and under their canonical names. Null
- * values are included.
+ * Returns the fields of `json` that are in `names`, in source order. Each has its canonical name, its value, which
+ * may be null, and its key as the request spells it.
  */
 export function structFields<Name extends string>(
   json: object,
   names: ReadonlyMap<string, Name>,
-): (readonly [name: Name, value: unknown])[] {
-  const fields: [Name, unknown][] = []
+): (readonly [name: Name, value: unknown, key: string])[] {
+  const fields: [Name, unknown, string][] = []
   for (const key of Object.keys(json)) {
     const name = nameOf(names, key)
-    if (name !== undefined) fields.push([name, (json as Readonly<Record<string, unknown>>)[key]])
+    if (name !== undefined) fields.push([name, (json as Readonly<Record<string, unknown>>)[key], key])
   }
   return fields
 }
@@ -91,20 +89,24 @@ export function isPlainObject(value: unknown): value is object {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-/** Returns the value if it is an object. Otherwise records a type mismatch and returns undefined. */
-export function objectOf(value: unknown, into: DecodeTarget, state: DecodeState): object | undefined {
+/**
+ * Returns the value of a struct or map of this Go type. As in Go, null has no fields.
+ *
+ * @throws RpcFailure if it is no object
+ */
+export function objectOf(value: unknown, at: Location, type: string): object {
+  if (value === null) return {}
   if (isPlainObject(value)) return value
-  state.error ??= cannotUnmarshal(goKind(value), into)
-  return undefined
+  throw typeMismatch(goKind(value), at, type)
 }
 
-/** Returns the value if it is an array. Otherwise records a type mismatch and returns undefined. */
-export function listOf(
-  value: unknown,
-  into: DecodeTarget,
-  state: DecodeState,
-): readonly unknown[] | undefined {
+/**
+ * Returns the value of a list of this Go type. As in Go, null has no items.
+ *
+ * @throws RpcFailure if it is no array
+ */
+export function listOf(value: unknown, at: Location, type: string): readonly unknown[] {
+  if (value === null) return []
   if (Array.isArray(value)) return value
-  state.error ??= cannotUnmarshal(goKind(value), into)
-  return undefined
+  throw typeMismatch(goKind(value), at, type)
 }

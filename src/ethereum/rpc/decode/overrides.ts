@@ -7,27 +7,26 @@ import { checksumAddress } from '#ethereum/chain/codec/checksum.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { CODE, OVERRIDE_TOO_LARGE, UnsupportedInput } from '#ethereum/rpc/server/errors.ts'
 import type { AccountOverride, HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
-import { anyBytes, fixedBytes, type DecodeTarget, invalidArgument, quantity } from './geth-hex.ts'
+import { anyBytes, fixedBytes, fixedKey, invalidArgument, quantity } from './geth-hex.ts'
 import {
-  fieldName,
   fieldNames,
+  inside,
   isPlainObject,
   listOf,
+  type Location,
   nameOf,
   objectOf,
-  unmarshal,
-  type DecodeState,
+  rootOf,
   structFields,
-  type StructLocation,
 } from './go-struct.ts'
 
-/** Decodes the value of one field. `into` returns the field's location for an error message, given its Go type. */
-type Read = (value: unknown, into: (type: string) => DecodeTarget, state: DecodeState) => unknown
+/** Decodes the value of one field. */
+type Read = (value: unknown, at: Location) => unknown
 
-const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
-const uint64: Read = (value, into) => quantity(value, 64, into('hexutil.Uint64'))
-const address: Read = (value, into) => fixedBytes(value, 20, into('common.Address'))
-const hash: Read = (value, into) => fixedBytes(value, 32, into('common.Hash'))
+const big: Read = (value, { index }) => quantity(value, 256, { index, type: '*hexutil.Big' })
+const uint64: Read = (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint64' })
+const address: Read = (value, { index }) => fixedBytes(value, 20, { index, type: 'common.Address' })
+const hash: Read = (value, { index }) => fixedBytes(value, 32, { index, type: 'common.Hash' })
 
 interface Field {
   /** The name of the field in Drover. */
@@ -36,25 +35,21 @@ interface Field {
 }
 
 interface Struct {
-  /** Name of the struct in geth. */
-  readonly name: string
+  /** The struct's Go type. */
+  readonly type: string
   readonly fields: Readonly<Record<string, Field>>
   readonly names: ReadonlyMap<string, string>
 }
 
-const ACCOUNT = struct('OverrideAccount', {
+const ACCOUNT = struct('override.OverrideAccount', {
   nonce: { ours: 'nonce', read: uint64 },
-  code: { ours: 'code', read: (value, into) => anyBytes(value, into('hexutil.Bytes')) },
+  code: { ours: 'code', read: (value, { index }) => anyBytes(value, { index, type: 'hexutil.Bytes' }) },
   balance: { ours: 'balance', read: big },
   state: { ours: 'state', read: slots },
   stateDiff: { ours: 'stateDiff', read: slots },
   movePrecompileToAddress: { ours: 'movePrecompileTo', read: address },
 })
-/**
- * The fields of block overrides. The keys are spelt as in geth's struct, because geth's error messages
- * contain them.
- */
-const BLOCK = struct('BlockOverrides', {
+const BLOCK = struct('override.BlockOverrides', {
   Number: { ours: 'number', read: big },
   Difficulty: { ours: 'difficulty', read: big },
   Time: { ours: 'timestamp', read: uint64 },
@@ -66,13 +61,12 @@ const BLOCK = struct('BlockOverrides', {
   BeaconRoot: { ours: 'beaconRoot', read: hash },
   Withdrawals: {
     ours: 'withdrawals',
-    read: (value, into, state) =>
-      listOf(value, into('types.Withdrawals'), state)?.map((one) => withdrawal(one, into, state)),
+    read: (value, at) => listOf(value, at, 'types.Withdrawals').map((one) => withdrawal(one, at.index)),
   },
 })
 
-function struct(name: string, fields: Readonly<Record<string, Field>>): Struct {
-  return { name, fields, names: fieldNames(...Object.keys(fields)) }
+function struct(type: string, fields: Readonly<Record<string, Field>>): Struct {
+  return { type, fields, names: fieldNames(...Object.keys(fields)) }
 }
 
 /**
@@ -82,27 +76,15 @@ function struct(name: string, fields: Readonly<Record<string, Field>>): Struct {
  * @throws RpcFailure
  */
 export function stateOverrides(value: unknown, index: number): StateOverrides {
-  return unmarshal((state) => accountOverrides(value, { index }, state))
+  return accountOverrides(value, rootOf(index))
 }
 
-/** Decodes state overrides that may be nested in another object, at `location`. */
-export function accountOverrides(
-  value: unknown,
-  location: StructLocation,
-  state: DecodeState,
-): StateOverrides {
+/** Decodes state overrides that may be nested in another object. */
+export function accountOverrides(value: unknown, at: Location): StateOverrides {
   const out = new Map<Hex, AccountOverride>()
-  const json = objectOf(value, { ...location, type: 'override.StateOverride' }, state)
-  for (const [key, account] of Object.entries(json ?? {})) {
-    const override = accountOverride(account, location, state)
-    out.set(toHex(fixedBytes(key, 20, { ...location, type: 'common.Address' })), override)
-  }
+  for (const [key, account] of Object.entries(objectOf(value, at, 'override.StateOverride')))
+    out.set(toHex(fixedKey(key, 'Address', at.index)), readFields(account, ACCOUNT, inside(at, key)))
   return out
-}
-
-function accountOverride(value: unknown, location: StructLocation, state: DecodeState): AccountOverride {
-  const json = value === null ? {} : objectOf(value, { ...location, type: 'override.OverrideAccount' }, state)
-  return readFields(json ?? {}, ACCOUNT, location, state)
 }
 
 /**
@@ -110,13 +92,9 @@ function accountOverride(value: unknown, location: StructLocation, state: Decode
  *
  * @throws RpcFailure
  */
-export function strictAccountOverride(
-  value: unknown,
-  address: Uint8Array,
-  location: StructLocation,
-): AccountOverride {
-  checkKeys(value, ACCOUNT, { ...location, what: () => `state override for ${checksumAddress(address)}` })
-  return unmarshal((state) => accountOverride(value, location, state))
+export function strictAccountOverride(value: unknown, address: Uint8Array, index: number): AccountOverride {
+  checkKeys(value, ACCOUNT, { index, what: () => `state override for ${checksumAddress(address)}` })
+  return readFields(value, ACCOUNT, rootOf(index, 'OverrideAccount'))
 }
 
 /**
@@ -124,15 +102,15 @@ export function strictAccountOverride(
  *
  * @throws RpcFailure
  */
-export function strictHeaderOverrides(value: unknown, location: StructLocation): RawBlockOverrides {
-  checkKeys(value, BLOCK, { ...location, what: () => 'block override' })
-  const overrides = unmarshal((state) => headerOverrides(value, location, state))
+export function strictHeaderOverrides(value: unknown, index: number): RawBlockOverrides {
+  checkKeys(value, BLOCK, { index, what: () => 'block override' })
+  const overrides = headerOverrides(value, rootOf(index))
 
   // Reject a null withdrawal, which `headerOverrides` decodes as zeros.
   const [, withdrawals] =
     structFields(value ?? {}, BLOCK.names).find(([name]) => name === 'Withdrawals') ?? []
   const at = Array.isArray(withdrawals) ? withdrawals.indexOf(null) : -1
-  if (at >= 0) throw invalidArgument(location.index, `block override withdrawals[${at}] is null`)
+  if (at >= 0) throw invalidArgument(index, `block override withdrawals[${at}] is null`)
   return overrides
 }
 
@@ -161,7 +139,7 @@ function checkKeys(
  * @throws RpcFailure if they are invalid or a number exceeds {@link BITS}
  */
 export function blockOverrides(value: unknown, index: number): HeaderOverrides {
-  return checkBlockOverrides(unmarshal((state) => headerOverrides(value, { index }, state)))
+  return checkBlockOverrides(headerOverrides(value, rootOf(index)))
 }
 
 /** Block overrides before their numbers are range-checked. */
@@ -174,13 +152,8 @@ export type RawBlockOverrides = Omit<HeaderOverrides, 'number' | 'timestamp'> & 
  * Decodes block overrides that may be nested in another object. Pass the result to {@link
  * checkBlockOverrides}.
  */
-export function headerOverrides(
-  value: unknown,
-  location: StructLocation,
-  state: DecodeState,
-): RawBlockOverrides {
-  const json = objectOf(value, { ...location, type: 'override.BlockOverrides' }, state)
-  return readFields(json ?? {}, BLOCK, location, state)
+export function headerOverrides(value: unknown, at: Location): RawBlockOverrides {
+  return readFields(value, BLOCK, at)
 }
 
 /**
@@ -202,56 +175,38 @@ export function checkBlockOverrides(given: RawBlockOverrides): HeaderOverrides {
   }
 }
 
-const WITHDRAWAL = fieldNames('index', 'validatorIndex', 'address', 'amount')
+const WITHDRAWAL = struct('types.Withdrawal', {
+  index: { ours: 'index', read: uint64 },
+  validatorIndex: { ours: 'validatorIndex', read: uint64 },
+  address: { ours: 'address', read: address },
+  amount: { ours: 'amount', read: uint64 },
+})
 
 /** Decodes geth's `types.Withdrawal`. Missing fields are zero. */
-function withdrawal(value: unknown, into: (type: string) => DecodeTarget, state: DecodeState): Withdrawal {
-  const out: { -readonly [Name in keyof Withdrawal]: Withdrawal[Name] } = {
-    index: 0n,
-    validatorIndex: 0n,
-    address: new Uint8Array(20),
-    amount: 0n,
-  }
-
-  const json = value === null ? {} : objectOf(value, into('types.Withdrawal'), state)
-  for (const [name, given] of structFields(json ?? {}, WITHDRAWAL)) {
-    const at = (type: string): DecodeTarget => ({ ...into(type), field: `${into(type).field}.${name}` })
-    if (given === null) continue
-    if (name === 'address') out.address = fixedBytes(given, 20, at('common.Address'))
-    else out[name] = quantity(given, 64, at('hexutil.Uint64'))
-  }
-  return out
+function withdrawal(value: unknown, index: number): Withdrawal {
+  const zero = { index: 0n, validatorIndex: 0n, address: new Uint8Array(20), amount: 0n }
+  return { ...zero, ...readFields(value, WITHDRAWAL, rootOf(index, 'Withdrawal')) }
 }
 
-/** Decodes a struct's fields into an object with Drover's names. As in Go, null unsets a field. */
-function readFields(json: object, struct: Struct, location: StructLocation, state: DecodeState): object {
+/** Decodes a struct into an object with Drover's names. As in Go, null unsets a field. */
+function readFields(value: unknown, { type, fields, names }: Struct, at: Location): object {
   const out: Record<string, unknown> = {}
-  for (const [name, given] of structFields(json, struct.names)) {
-    const { ours, read } = struct.fields[name] as Field
-    const into = (type: string): DecodeTarget => ({
-      index: location.index,
-      type,
-      field: fieldName(struct.name, name, location),
-    })
+  for (const [name, given, key] of structFields(objectOf(value, at, type), names)) {
+    const { ours, read } = fields[name] as Field
     if (given === null) delete out[ours]
-    else out[ours] = read(given, into, state)
+    else out[ours] = read(given, inside(at, key))
   }
   return out
 }
 
 /** Decodes a map from storage keys to values. */
-function slots(
-  value: unknown,
-  into: (type: string) => DecodeTarget,
-  state: DecodeState,
-): ReadonlyMap<Hex, Uint8Array> {
-  const target = into('common.Hash')
-  const json = objectOf(value, into('map[common.Hash]common.Hash'), state)
+function slots(value: unknown, at: Location): ReadonlyMap<Hex, Uint8Array> {
+  const { index } = at
   return new Map(
-    Object.entries(json ?? {}).map(([key, slot]) => {
-      const bytes = fixedBytes(slot, 32, target)
-      return [toHex(fixedBytes(key, 32, target)), bytes]
-    }),
+    Object.entries(objectOf(value, at, 'map[common.Hash]common.Hash')).map(([key, slot]) => [
+      toHex(fixedKey(key, 'Hash', index)),
+      fixedBytes(slot, 32, { index, type: 'common.Hash' }),
+    ]),
   )
 }
 

@@ -96,7 +96,7 @@ const rejections: readonly [what: string, read: () => unknown, message: string][
   [
     'call: bad quantity',
     one(callObject, { value: 'x' }),
-    'invalid argument 0: json: cannot unmarshal hex string without 0x prefix into Go struct field TransactionArgs.value of type *hexutil.Big',
+    into('hex string without 0x prefix', '*hexutil.Big'),
   ],
   // geth counts the bytes of the JSON text, and reads numbers from left to right.
   [
@@ -123,16 +123,11 @@ const rejections: readonly [what: string, read: () => unknown, message: string][
   [
     'call: the first invalid field in the text is reported',
     one(callObject, { gas: 'x', from: '0x00' }),
-    'invalid argument 0: json: cannot unmarshal hex string without 0x prefix into Go struct field TransactionArgs.gas of type hexutil.Uint64',
+    into('hex string without 0x prefix', 'hexutil.Uint64'),
   ],
   [
-    'call: an invalid text is reported before a wrong kind',
+    'call: a wrong kind is reported before a later invalid text',
     one(callObject, { accessList: 5, to: '0x00' }),
-    'invalid argument 0: hex string has length 2, want 40 for common.Address',
-  ],
-  [
-    'call: a wrong kind is reported at the end',
-    one(callObject, { accessList: 5, to: A }),
     'invalid argument 0: json: cannot unmarshal number into Go struct field TransactionArgs.accessList of type types.AccessList',
   ],
   [
@@ -146,14 +141,9 @@ const rejections: readonly [what: string, read: () => unknown, message: string][
     'invalid argument 0: hex string has length 2, want 96 for kzg4844.Proof',
   ],
   [
-    'overrides: an invalid value is reported before its key',
+    'overrides: an invalid key is reported before its value',
     one(stateOverrides, { x: { balance: 'y' } }),
-    'invalid argument 0: json: cannot unmarshal hex string without 0x prefix into Go struct field OverrideAccount.balance of type *hexutil.Big',
-  ],
-  [
-    'overrides: a wrong key',
-    one(stateOverrides, { x: 5 }),
-    into('hex string without 0x prefix', 'common.Address'),
+    'invalid argument 0: hex string without 0x prefix',
   ],
   [
     'filter: alternatives after a null are not checked',
@@ -162,23 +152,23 @@ const rejections: readonly [what: string, read: () => unknown, message: string][
   ],
   [
     'slots: an invalid key is reported before a wrong kind',
-    one(slotsByAddress, { x: 5 }),
-    into('hex string without 0x prefix', 'common.Address'),
+    one(slotsByAddress, { '0x11': 5 }),
+    'invalid argument 0: hex string has length 2, want 40 for Address',
   ],
   [
-    'simulation: a field inside of a call is named with all that leads to it',
-    one(simulationRequest, { blockStateCalls: [{ calls: [{ from: 1 }] }] }),
-    'invalid argument 0: json: cannot unmarshal non-string into Go struct field simOpts.BlockStateCalls.Calls.from of type common.Address',
+    'simulation: a field of a call is named with its path in the block, as the request spells it',
+    one(simulationRequest, { blockStateCalls: [{ Calls: [{}, { accessList: 1 }] }] }),
+    'invalid argument 0: json: cannot unmarshal number into Go struct field .Calls.1.accessList of type types.AccessList',
   ],
   [
-    'simulation: so is one of a withdrawal',
+    'simulation: a quantity decodes itself, so its field is not named',
     one(simulationRequest, { blockStateCalls: [{ blockOverrides: { withdrawals: [{ index: 1 }] } }] }),
-    'invalid argument 0: json: cannot unmarshal non-string into Go struct field simOpts.BlockStateCalls.Withdrawals.index of type hexutil.Uint64',
+    into('non-string', 'hexutil.Uint64'),
   ],
   [
     'simulation: a block that is no object',
     one(simulationRequest, { blockStateCalls: ['x'] }),
-    'invalid argument 0: json: cannot unmarshal string into Go struct field simOpts.BlockStateCalls of type struct { BlockOverrides json.RawMessage; StateOverrides map[common.Address]json.RawMessage; Calls []ethapi.TransactionArgs }',
+    'invalid argument 0: json: cannot unmarshal string into Go value of type struct { BlockOverrides jsontext.Value; StateOverrides map[common.Address]jsontext.Value; Calls []ethapi.TransactionArgs }',
   ],
   ['call: no object', one(callObject, 'x'), into('string', 'ethapi.TransactionArgs')],
   ['overrides: no object', one(stateOverrides, 5), into('number', 'override.StateOverride')],

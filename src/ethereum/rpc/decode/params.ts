@@ -5,8 +5,16 @@
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { fromHex, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
 import { failed, UnsupportedInput } from '#ethereum/rpc/server/errors.ts'
-import { cannotUnmarshal, decodeNumber, fixedBytes, goKind, invalidArgument, quantity } from './geth-hex.ts'
-import { fieldNames, listOf, objectOf, unmarshal, structFields } from './go-struct.ts'
+import {
+  cannotUnmarshal,
+  decodeNumber,
+  fixedBytes,
+  fixedKey,
+  goKind,
+  invalidArgument,
+  quantity,
+} from './geth-hex.ts'
+import { fieldNames, inside, listOf, objectOf, rootOf, structFields, typeMismatch } from './go-struct.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 
 /** The decoder of one positional parameter. */
@@ -184,14 +192,11 @@ export function slotsByAddress(
   value: unknown,
   index: number,
 ): readonly (readonly [address: Uint8Array, keys: readonly Uint8Array[]])[] {
-  return unmarshal((state) => {
-    const json = objectOf(value, { index, type: 'map[common.Address][]common.Hash' }, state)
-    return Object.entries(json ?? {}).map(([name, given]) => {
-      const keys = given === null ? [] : listOf(given, { index, type: '[]common.Hash' }, state)
-      const read = keys?.map((key) => hash32(key, index)) ?? []
-      return [address(name, index), read] as const
-    })
-  })
+  const at = rootOf(index)
+  return Object.entries(objectOf(value, at, 'map[common.Address][]common.Hash')).map(([name, given]) => [
+    fixedKey(name, 'Address', index),
+    listOf(given, inside(at, name), '[]common.Hash').map((key) => hash32(key, index)),
+  ])
 }
 
 /** Rejects a call of `eth_getStorageValues` that has no storage keys, or too many. */
@@ -232,15 +237,15 @@ export interface ProofKey {
 
 /**
  * Decodes an array of strings, such as the keys of `eth_getProof`. As in Go, null becomes the empty string.
+ *
+ * @param root the name of the array's Go type, if it has one
  */
-export function strings(value: unknown, index: number): readonly string[] {
-  return unmarshal((state) =>
-    (listOf(value, { index, type: '[]string' }, state) ?? []).map((each) => {
-      if (typeof each === 'string') return each
-      if (each !== null) state.error ??= cannotUnmarshal(goKind(each), { index, type: 'string' })
-      return ''
-    }),
-  )
+export function strings(value: unknown, index: number, root?: string): readonly string[] {
+  const at = rootOf(index, root)
+  return listOf(value, at, '[]string').map((each, i) => {
+    if (each === null || typeof each === 'string') return each ?? ''
+    throw typeMismatch(goKind(each), inside(at, i), 'string')
+  })
 }
 
 /**

@@ -10,16 +10,16 @@ import {
 } from './overrides.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { type CallObject, transactionArgs } from './call-object.ts'
-import { cannotUnmarshal, type DecodeTarget, fixedBytes, goKind } from './geth-hex.ts'
+import { fixedKey, goKind } from './geth-hex.ts'
 import {
-  fieldName,
   fieldNames,
+  inside,
   listOf,
+  type Location,
   objectOf,
-  unmarshal,
-  type DecodeState,
+  rootOf,
   structFields,
-  type StructLocation,
+  typeMismatch,
 } from './go-struct.ts'
 
 export interface SimulationRequest {
@@ -46,7 +46,7 @@ const BLOCK = fieldNames('BlockOverrides', 'StateOverrides', 'Calls')
  * @throws RpcFailure
  */
 export function simulationRequest(value: unknown, index: number): SimulationRequest {
-  const raw = unmarshal((state) => requestFields(value, index, state))
+  const raw = requestFields(value, index)
   try {
     return { ...raw, blocks: raw.blocks.map((each) => ({ ...each, block: supportedBlock(each.block) })) }
   } catch (unsupported) {
@@ -72,22 +72,17 @@ function supportedBlock(block: RawBlockOverrides): HeaderOverrides {
 function requestFields(
   value: unknown,
   index: number,
-  state: DecodeState,
 ): Omit<SimulationRequest, 'blocks'> & { readonly blocks: readonly RawBlockOfCalls[] } {
   let blocks: readonly RawBlockOfCalls[] = []
   const flags = { TraceTransfers: false, Validation: false, ReturnFullTransactions: false }
 
-  const json = objectOf(value, { index, type: 'ethapi.simOpts' }, state)
-  for (const [name, given] of structFields(json ?? {}, REQUEST)) {
-    const location = { index, field: fieldName('simOpts', name, { index }) }
-    if (name === 'BlockStateCalls') {
-      const items = itemsOf(given, { ...location, type: '[]ethapi.simBlock' }, state)
-      blocks = items.map((one) => blockOfCalls(one, { ...location, isInUnmarshaler: true }))
-    } else if (typeof given === 'boolean') {
-      flags[name] = given
-    } else if (given !== null) {
-      state.error ??= cannotUnmarshal(goKind(given), { ...location, type: 'bool' })
-    }
+  const root = rootOf(index, 'simOpts')
+  for (const [name, given, key] of structFields(objectOf(value, root, 'ethapi.simOpts'), REQUEST)) {
+    const at = inside(root, key)
+    if (name === 'BlockStateCalls')
+      blocks = listOf(given, at, '[]ethapi.simBlock').map((one) => blockOfCalls(one, index))
+    else if (typeof given === 'boolean') flags[name] = given
+    else if (given !== null) throw typeMismatch(goKind(given), at, 'bool')
   }
 
   return {
@@ -99,58 +94,46 @@ function requestFields(
 }
 
 /** Go's names, in error messages, for the types that geth first decodes a block into. */
-const RAW_ACCOUNTS = 'map[common.Address]json.RawMessage'
-const RAW_BLOCK = `struct { BlockOverrides json.RawMessage; StateOverrides ${RAW_ACCOUNTS}; Calls []ethapi.TransactionArgs }`
+const RAW_ACCOUNTS = 'map[common.Address]jsontext.Value'
+const RAW_BLOCK = `struct { BlockOverrides jsontext.Value; StateOverrides ${RAW_ACCOUNTS}; Calls []ethapi.TransactionArgs }`
 
 /** Decodes geth's `simBlock`: first its calls and overridden addresses, and then the overrides themselves. */
-function blockOfCalls(value: unknown, outer: StructLocation): RawBlockOfCalls {
+function blockOfCalls(value: unknown, index: number): RawBlockOfCalls {
   let block: unknown = null
   let calls: readonly CallObject[] = []
   const accounts = new Map<Hex, { readonly address: Uint8Array; readonly json: unknown }>()
 
-  unmarshal((state) => {
-    for (const [name, given] of structFields(fieldsOf(value, { ...outer, type: RAW_BLOCK }, state), BLOCK)) {
-      const location = { ...outer, field: fieldName('simBlock', name, outer) }
-      if (name === 'BlockOverrides') {
-        block = given
-      } else if (name === 'Calls') {
-        calls = callsOf(given, location, state)
-      } else if (given === null) {
-        accounts.clear()
-      } else {
-        const overrides = fieldsOf(given, { ...location, type: RAW_ACCOUNTS }, state)
-        for (const [key, json] of Object.entries(overrides)) {
-          const address = fixedBytes(key, 20, { ...location, type: 'common.Address' })
-          accounts.set(toHex(address), { address, json })
-        }
+  const root = rootOf(index)
+  for (const [name, given, key] of structFields(objectOf(value, root, RAW_BLOCK), BLOCK)) {
+    const at = inside(root, key)
+    if (name === 'BlockOverrides') {
+      block = given
+    } else if (name === 'Calls') {
+      calls = callsOf(given, at)
+    } else if (given === null) {
+      accounts.clear()
+    } else {
+      for (const [account, json] of Object.entries(objectOf(given, at, RAW_ACCOUNTS))) {
+        const address = fixedKey(account, 'Address', index)
+        accounts.set(toHex(address), { address, json })
       }
     }
-  })
+  }
 
   return {
     calls,
-    block: block === null ? {} : strictHeaderOverrides(block, outer),
+    block: block === null ? {} : strictHeaderOverrides(block, index),
     state: new Map(
-      [...accounts].map(([key, { address, json }]) => [key, strictAccountOverride(json, address, outer)]),
+      [...accounts].map(([key, { address, json }]) => [key, strictAccountOverride(json, address, index)]),
     ),
   }
 }
 
-function callsOf(value: unknown, location: StructLocation, state: DecodeState): CallObject[] {
-  return itemsOf(value, { ...location, type: '[]ethapi.TransactionArgs' }, state).map((call) => {
-    const fields = fieldsOf(call, { ...location, type: 'ethapi.TransactionArgs' }, state)
-    return transactionArgs(fields, location, state)
+function callsOf(value: unknown, list: Location): CallObject[] {
+  return listOf(value, list, '[]ethapi.TransactionArgs').map((call, i) => {
+    const at = inside(list, i)
+    return transactionArgs(objectOf(call, at, 'ethapi.TransactionArgs'), at)
   })
-}
-
-/** Returns the items of a list. As in Go, null is an empty list. */
-function itemsOf(value: unknown, into: DecodeTarget, state: DecodeState): readonly unknown[] {
-  return (value === null ? undefined : listOf(value, into, state)) ?? []
-}
-
-/** Returns the fields of a struct or map. As in Go, null has none. */
-function fieldsOf(value: unknown, into: DecodeTarget, state: DecodeState): object {
-  return (value === null ? undefined : objectOf(value, into, state)) ?? {}
 }
 
 /** Enforces the request size limits before any state is read, as geth does. */

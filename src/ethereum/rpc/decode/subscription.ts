@@ -5,7 +5,7 @@ import { CODE, failed, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { checkAlternatives, type LogFilter, logFilter } from './filter.ts'
 import { cannotUnmarshal, goKind, invalidArgument } from './geth-hex.ts'
-import { fieldNames, listOf, objectOf, unmarshal, structFields } from './go-struct.ts'
+import { fieldNames, inside, listOf, objectOf, rootOf, structFields } from './go-struct.ts'
 import {
   blockHash,
   boolean,
@@ -197,14 +197,9 @@ function isTag(selector: NumberSelector, tag: string): boolean {
 const RECEIPTS = fieldNames('transactionHashes')
 
 function transactionHashes(value: unknown, index: number): readonly BlockHash[] {
-  return unmarshal((state) => {
-    const json = objectOf(value, { index, type: 'filters.input' }, state)
-    let hashes: readonly BlockHash[] = []
-    for (const [name, given] of structFields(json ?? {}, RECEIPTS)) {
-      const into = { index, type: '[]common.Hash', field: `input.${name}` }
-      const list = given === null ? [] : listOf(given, into, state)
-      hashes = (list ?? []).map((hash) => blockHash(hash, index))
-    }
-    return hashes
-  })
+  const at = rootOf(index, 'input')
+  let hashes: readonly BlockHash[] = []
+  for (const [, given, key] of structFields(objectOf(value, at, 'filters.input'), RECEIPTS))
+    hashes = listOf(given, inside(at, key), '[]common.Hash').map((hash) => blockHash(hash, index))
+  return hashes
 }

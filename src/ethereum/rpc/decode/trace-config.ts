@@ -3,8 +3,16 @@
  * (eth/tracers/api.go).
  */
 import { failed } from '#ethereum/rpc/server/errors.ts'
-import { cannotUnmarshal, goKind, type DecodeTarget, quantity } from './geth-hex.ts'
-import { fieldNames, objectOf, unmarshal, type DecodeState, structFields } from './go-struct.ts'
+import { type DecodeTarget, goKind, quantity } from './geth-hex.ts'
+import {
+  fieldNames,
+  inside,
+  type Location,
+  objectOf,
+  rootOf,
+  structFields,
+  typeMismatch,
+} from './go-struct.ts'
 import type { HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { accountOverrides, headerOverrides, checkBlockOverrides } from './overrides.ts'
 
@@ -32,35 +40,24 @@ export interface TraceCallConfig extends TraceConfig {
   readonly txIndex?: bigint
 }
 
-type Read = (value: unknown, into: DecodeTarget, state: DecodeState) => unknown
+type Read = (value: unknown, at: Location) => unknown
 
-/** This table and the next two map each field of geth's struct to Drover's name for it and to its decoder. */
-const STEP_FIELDS = {
+/** This table and the next map each field of geth's struct to Drover's name for it and to its decoder. */
+const FIELDS = {
   EnableMemory: ['enableMemory', kind('boolean', 'bool')],
   DisableStack: ['disableStack', kind('boolean', 'bool')],
   DisableStorage: ['disableStorage', kind('boolean', 'bool')],
   EnableReturnData: ['enableReturnData', kind('boolean', 'bool')],
   Limit: ['limit', kind('number', 'int')],
-} as const satisfies Record<string, readonly [ours: string, read: Read]>
-const FIELDS = {
-  ...STEP_FIELDS,
   Tracer: ['tracer', kind('string', 'string')],
   Timeout: ['timeout', kind('string', 'string')],
   TracerConfig: ['tracerConfig', (value) => value],
 } as const satisfies Record<string, readonly [ours: string, read: Read]>
 const CALL_FIELDS = {
   ...FIELDS,
-  StateOverrides: [
-    'stateOverrides',
-    (value, { index }, state) =>
-      accountOverrides(value, { index, field: 'TraceCallConfig.StateOverrides' }, state),
-  ],
-  BlockOverrides: [
-    'blockOverrides',
-    (value, { index }, state) =>
-      checkBlockOverrides(headerOverrides(value, { index, field: 'TraceCallConfig.BlockOverrides' }, state)),
-  ],
-  TxIndex: ['txIndex', (value, into) => quantity(value, 64, { ...into, type: 'hexutil.Uint' })],
+  StateOverrides: ['stateOverrides', accountOverrides],
+  BlockOverrides: ['blockOverrides', (value, at) => checkBlockOverrides(headerOverrides(value, at))],
+  TxIndex: ['txIndex', (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint' })],
 } as const satisfies Record<string, readonly [ours: string, read: Read]>
 
 /**
@@ -81,47 +78,31 @@ export function traceCallConfig(value: unknown, index: number): TraceCallConfig 
   return read(value, { index, type: 'tracers.TraceCallConfig' }, CALL_FIELDS)
 }
 
-/**
- * Returns a field's path as Go prints it in errors, including the embedded structs that contain the field.
- */
-function pathOf(name: string, struct: string): string {
-  const within = name in STEP_FIELDS ? `Config.${name}` : name
-  return struct === 'TraceCallConfig' && name in FIELDS
-    ? `${struct}.TraceConfig.${within}`
-    : `${struct}.${within}`
-}
-
-/**
- * Decodes the `fields` of a JSON object into an object with Drover's names. As in Go, null unsets a field, and
- * the first type mismatch is kept in `state` and reported when decoding ends.
- */
+/** Decodes the `fields` of a JSON object into an object with Drover's names. As in Go, null unsets a field. */
 function read(
   value: unknown,
-  into: DecodeTarget,
+  { index, type }: DecodeTarget,
   fields: Readonly<Record<string, readonly [string, Read]>>,
 ): object {
-  const struct = into.type.replace('tracers.', '')
-  return unmarshal((state) => {
-    const out: Record<string, unknown> = {}
-    const json = objectOf(value, into, state) ?? {}
-    for (const [name, given] of structFields(json, fieldNames(...Object.keys(fields)))) {
-      const [ours, readField] = fields[name] as readonly [string, Read]
-      const found =
-        given === null ? undefined : readField(given, { ...into, field: pathOf(name, struct) }, state)
-      if (found === undefined) delete out[ours]
-      else out[ours] = found
-    }
-    return out
-  })
+  const at = rootOf(index)
+  const out: Record<string, unknown> = {}
+  for (const [name, given, key] of structFields(
+    objectOf(value, at, type),
+    fieldNames(...Object.keys(fields)),
+  )) {
+    const [ours, readField] = fields[name] as readonly [string, Read]
+    if (given === null) delete out[ours]
+    else out[ours] = readField(given, inside(at, key))
+  }
+  return out
 }
 
 /** Returns the decoder for a primitive, given its JavaScript and Go types. A number must be an integer. */
 function kind(js: 'boolean' | 'number' | 'string', go: string): Read {
-  return (value, into, state) => {
+  return (value, at) => {
     if (typeof value === js && (js !== 'number' || Number.isSafeInteger(value))) return value
     const what = typeof value === 'number' && js === 'number' ? `number ${value}` : goKind(value)
-    state.error ??= cannotUnmarshal(what, { ...into, type: go })
-    return undefined
+    throw typeMismatch(what, at, go)
   }
 }
 

@@ -2,7 +2,7 @@
 import { callObject } from './call-object.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { cannotUnmarshal, goKind } from './geth-hex.ts'
-import { objectOf, listOf, unmarshal } from './go-struct.ts'
+import { inside, listOf, objectOf, rootOf } from './go-struct.ts'
 import {
   address,
   type BlockSelector,
@@ -49,28 +49,24 @@ export interface TraceFilter {
  * @throws RpcFailure
  */
 export function traceFilter(value: unknown, index: number): TraceFilter {
-  return unmarshal((state) => {
-    const into = { index, type: 'TraceFilter' }
-    const json = (objectOf(value, into, state) ?? {}) as Readonly<Record<string, unknown>>
-    const addresses = (name: string): Uint8Array[] =>
-      (listOf(json[name] ?? [], { ...into, field: `TraceFilter.${name}` }, state) ?? []).map((one) =>
-        address(one, index),
-      )
+  const at = rootOf(index, 'TraceFilter')
+  const json = objectOf(value, at, 'TraceFilter') as Readonly<Record<string, unknown>>
+  const addresses = (name: string): Uint8Array[] =>
+    listOf(json[name] ?? [], inside(at, name), '[]common.Address').map((one) => address(one, index))
 
-    const { mode = 'union' } = json
-    if (mode !== 'union' && mode !== 'intersection')
-      throw failed('invalidParams', `invalid argument ${index}: mode must be union or intersection`)
+  const { mode = 'union' } = json
+  if (mode !== 'union' && mode !== 'intersection')
+    throw failed('invalidParams', `invalid argument ${index}: mode must be union or intersection`)
 
-    return {
-      from: numberSelector(toBlockQuantity(json['fromBlock']) ?? '0x0', index),
-      to: numberSelector(toBlockQuantity(json['toBlock']) ?? LATEST.tag, index),
-      fromAddresses: addresses('fromAddress'),
-      toAddresses: addresses('toAddress'),
-      mode,
-      after: nonNegativeInteger(json['after'] ?? 0, index),
-      count: nonNegativeInteger(json['count'] ?? Number.MAX_SAFE_INTEGER, index),
-    }
-  })
+  return {
+    from: numberSelector(toBlockQuantity(json['fromBlock']) ?? '0x0', index),
+    to: numberSelector(toBlockQuantity(json['toBlock']) ?? LATEST.tag, index),
+    fromAddresses: addresses('fromAddress'),
+    toAddresses: addresses('toAddress'),
+    mode,
+    after: nonNegativeInteger(json['after'] ?? 0, index),
+    count: nonNegativeInteger(json['count'] ?? Number.MAX_SAFE_INTEGER, index),
+  }
 }
 
 export const TRACE_TYPES = ['trace', 'stateDiff', 'vmTrace'] as const

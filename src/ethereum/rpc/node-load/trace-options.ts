@@ -25,7 +25,9 @@ export function traceOptionsOf({ method, params }: NodeCall): TraceOptions | und
   const index = TRACER_OPTIONS.get(method)
   const given: unknown = index !== undefined && Array.isArray(params) && (params[index] ?? {})
   if (!isPlainObject(given)) return undefined
-  return Object.fromEntries([...new Map(structFields(given, FIELDS))].filter(([, value]) => value !== null))
+
+  const options = new Map(structFields(given, FIELDS).map(([name, value]) => [name, value]))
+  return Object.fromEntries([...options].filter(([, value]) => value !== null))
 }
 
 /** Returns the parameters of a trace call, with `changes` merged into its options. */

@@ -8,7 +8,13 @@ import { CLIENT_TRACERS, REPLICA_TRACERS } from '#ethereum/rpc/pass-through/tabl
 import { unknownTracerError } from '#ethereum/rpc/pass-through/tracers.ts'
 import type { TraceConfig } from '#ethereum/rpc/decode/trace-config.ts'
 import { goKind, tryQuantity } from '#ethereum/rpc/decode/geth-hex.ts'
-import { fieldNames, isPlainObject, structFields } from '#ethereum/rpc/decode/go-struct.ts'
+import {
+  fieldNames,
+  isPlainObject,
+  type Location,
+  mismatchMessage,
+  structFields,
+} from '#ethereum/rpc/decode/go-struct.ts'
 import { createCallTracer } from './call-tracer.ts'
 import { createErc7562Tracer, type Erc7562TracerConfig } from './erc7562-tracer.ts'
 import { createFlatCallTracer } from './flat-call-tracer.ts'
@@ -60,7 +66,7 @@ const TRACERS: Readonly<Record<(typeof REPLICA_TRACERS)[number], Create>> = {
   },
   noopTracer: (_, deps) => createNoopTracer(deps),
   muxTracer: (config, deps) => {
-    if (config !== null && !isPlainObject(config)) throw wrongKind(config, 'map[string]json.RawMessage')
+    if (config !== null && !isPlainObject(config)) throw wrongKind(config, 'map[string]jsontext.Value')
     const tracers = Object.entries(config ?? {}).map(
       ([name, own]) => [name, createNamed(name, own, { ...deps, isNested: true })] as const,
     )
@@ -123,13 +129,10 @@ function flags<const N extends string>(
   if (Object.keys(value).length === 0) return {} // fast path: this runs for each transaction of a block
 
   const read: { [K in N]?: boolean } = {}
-  let error: RpcFailure | undefined
-  for (const [name, given] of structFields(value, fieldNames(...names))) {
+  for (const [name, given, key] of structFields(value, fieldNames(...names))) {
     if (typeof given === 'boolean') read[name] = given
-    else if (given !== null) error ??= wrongField(goKind(given), `${struct}.${name}`, 'bool')
+    else if (given !== null) throw wrongField(goKind(given), { root: struct, path: `.${key}` }, 'bool')
   }
-
-  if (error !== undefined) throw error
   return read
 }
 
@@ -145,48 +148,46 @@ function erc7562Config(value: unknown): Erc7562TracerConfig {
 
   let ignoredOpcodes: readonly number[] | undefined
   let withLog = false
-  let error: RpcFailure | undefined
-  for (const [name, given] of structFields(value, ERC7562_FIELDS)) {
-    const field = `erc7562TracerConfig.${name}`
+  for (const [name, given, key] of structFields(value, ERC7562_FIELDS)) {
+    const at = { root: 'erc7562TracerConfig', path: `.${key}` }
     switch (name) {
       case 'ignoredOpcodes':
-        ignoredOpcodes = Array.isArray(given) ? given.map((each) => opcodeOf(each, field)) : undefined
-        if (given !== null && !Array.isArray(given))
-          error ??= wrongField(goKind(given), field, '[]hexutil.Uint64')
+        if (given !== null && !Array.isArray(given)) throw wrongField(goKind(given), at, '[]hexutil.Uint64')
+        ignoredOpcodes = given?.map(opcodeOf)
         break
       case 'withLog':
         if (typeof given === 'boolean') withLog = given
-        else if (given !== null) error ??= wrongField(goKind(given), field, 'bool')
+        else if (given !== null) throw wrongField(goKind(given), at, 'bool')
         break
       default:
-        error ??= intFieldError(given, field)
+        checkInt(given, at)
     }
   }
-
-  if (error !== undefined) throw error
   return { ignoredOpcodes, withLog }
 }
 
-/** Returns Go's error if a value is neither null nor a valid `int`. */
-function intFieldError(value: unknown, field: string): RpcFailure | undefined {
-  if (value === null) return undefined
-  if (typeof value !== 'number') return wrongField(goKind(value), field, 'int')
-  if (!Number.isInteger(value) || Math.abs(value) > 2 ** 63)
-    return wrongField(`number ${value}`, field, 'int')
-  return undefined
+/** Throws Go's error if a value is neither null nor a valid `int`. */
+function checkInt(value: unknown, at: Field): void {
+  if (value === null) return
+  if (typeof value !== 'number') throw wrongField(goKind(value), at, 'int')
+  if (!Number.isInteger(value) || Math.abs(value) > 2 ** 63) throw wrongField(`number ${value}`, at, 'int')
 }
 
 /** Parses an opcode. As in geth, any 64-bit quantity is accepted, and only its lowest byte is used. */
-function opcodeOf(value: unknown, field: string): number {
+function opcodeOf(value: unknown): number {
   const read = tryQuantity(value, 64)
-  if (typeof read === 'string') throw wrongField(read, field, 'hexutil.Uint64')
+  if (typeof read === 'string') throw wrongField(read, WHOLE, 'hexutil.Uint64')
   return Number(read & 0xffn)
 }
 
+/** The location of a value within a configuration. */
+type Field = Omit<Location, 'index'>
+const WHOLE: Field = { root: '', path: '' }
+
 function wrongKind(value: unknown, type: string): RpcFailure {
-  return failed('server', `json: cannot unmarshal ${goKind(value)} into Go value of type ${type}`)
+  return wrongField(goKind(value), WHOLE, type)
 }
 
-function wrongField(what: string, field: string, type: string): RpcFailure {
-  return failed('server', `json: cannot unmarshal ${what} into Go struct field ${field} of type ${type}`)
+function wrongField(what: string, at: Field, type: string): RpcFailure {
+  return failed('server', mismatchMessage(what, at, type))
 }
