@@ -183,7 +183,8 @@ const REQUESTS: Record<string, string> = {
   expect: post('Expect: 100-continue\r\n'),
   'offer of h2c': post('Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: \r\n'),
   'long header': post(`Cookie: ${'a'.repeat(60_000)}\r\n`),
-  'many headers': post('X-A: b\r\n'.repeat(500)),
+  '500 headers': post('X-A: b\r\n'.repeat(496)),
+  '501 headers': post('X-A: b\r\n'.repeat(497)),
   'basic authentication': post('Authorization: Basic YTpi\r\n'),
 }
 

@@ -34,7 +34,7 @@ export const httpLimits = {
     over: 'rejected with 431',
   },
   headersMax: {
-    value: 1_000,
+    value: 500, // as in geth, from Go 1.27 on
     unit: 'headers',
     what: 'headers in a request',
     over: 'rejected with 431',
