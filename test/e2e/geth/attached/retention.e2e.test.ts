@@ -24,7 +24,7 @@ import { localStorePath } from '#service/master/local-store-path.ts'
 import { openControl } from '#service/control/open.ts'
 import { defaultSettings } from '#cluster/control/server/settings.ts'
 import { silent } from '#base/io/logger.ts'
-import { reading } from '#base/io/storage/key-value.ts'
+import { reading, TABLES } from '#base/io/storage/key-value.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { prunedBelow, readStatus } from '#store/meta.ts'
 import { subscribe } from '#test/support/subscriber.ts'
@@ -143,29 +143,41 @@ test('disk use levels off, and reads across the boundary equal geth', {
   const store = openControl({ control, controlTimeoutMs: WAIT_MS, controlCachePath: path('client') }, silent)
   stack.defer(() => store.close())
   // The run is too short for the control store to compact its journal, so that is checked separately below.
-  const sizeOf = async (name: string): Promise<number> =>
-    name === 'control keys' ? JSON.stringify(await store.list('')).length : diskBytes(path(name))
-  const peaks = new Map(
-    ['r1', 'r2', 'm1', 'feed', 'control keys', 'g1', 'snapshots'].map((name) => [name, [0, 0, 0, 0, 0]]),
-  )
+  const sizes = {
+    ...Object.fromEntries(
+      ['r1', 'r2', 'm1', 'feed', 'g1', 'snapshots'].map((name) => [name, () => diskBytes(path(name))]),
+    ),
+    'control keys': async () => JSON.stringify(await store.list('')).length,
+    // Most of so small a store is free pages, in which its rows could grow unnoticed.
+    'rows of r1': () => rowBytes(path('r1', 'store')),
+  }
+  const peaks = Object.entries(sizes).map(([name, sizeOf]) => ({ name, sizeOf, bytes: [0, 0, 0, 0, 0] }))
   await untilAtHead(gateway)
   const subscriber = await subscribe(gateway, 'cursors')
   await waitFor('a cursor', WAIT_MS, () => subscriber.cursors.logs)
   subscriber.close()
   const common = [...snapshots, '--feed', pool.feed]
+  let slowestRoundMs = 0
   for (let window = 0; window < 5; window++) {
     const measure = async (): Promise<void> => {
-      for (const [name, bytes] of peaks) bytes[window] = Math.max(bytes[window] ?? 0, await sizeOf(name))
+      for (const { sizeOf, bytes } of peaks) bytes[window] = Math.max(bytes[window] ?? 0, await sizeOf())
     }
-    for (let round = 0; chain.length < (window + 1) * WINDOW; round++) {
+    // Keep the last two windows as slow as the slowest before them. A store cannot reuse the pages that were
+    // replaced since its last checkpoint, so its file also grows with the number of blocks per second.
+    const roundMsMin = window < 3 ? 0 : slowestRoundMs
+    const startMs = performance.now()
+    let round = 0
+    for (; chain.length < (window + 1) * WINDOW; round++) {
       const near = chain.length - WINDOW - 4 + (round % 7)
       const grow = async (): Promise<void> => {
         for (let i = 0; i < 8; i++) await mine()
       }
-      await Promise.all([grow(), near > 0 && compare(gateway, near)])
+      await Promise.all([grow(), near > 0 && compare(gateway, near), sleep(roundMsMin)])
       await untilAtHead(gateway)
       await measure()
     }
+    if (window < 3) slowestRoundMs = Math.max(slowestRoundMs, (performance.now() - startMs) / round)
+
     await untilAtHead(r1.url)
     const created = drover('snapshot', 'create', `--datadir=${r1.dataPath}`, '--duty-cycle=100', ...common)
     while ((await Promise.race([created, sleep(1_000)])) === undefined) await mine()
@@ -181,10 +193,12 @@ test('disk use levels off, and reads across the boundary equal geth', {
       `--trim-secret=${TRIM_SECRET}`,
     )
   }
-  for (const [name, bytes] of peaks)
+  for (const { name, bytes } of peaks)
     t.diagnostic(`${name}: ${bytes.map((one) => Math.round(one / 1_024)).join(', ')} KiB`)
-  for (const [name, [, , third = 0, , fifth = 0]] of peaks)
+  for (const { name, bytes } of peaks) {
+    const [, , third = 0, , fifth = 0] = bytes
     assert.ok(third > 0 && fifth <= GROWTH_MAX * third, `${name} has grown from ${third} to ${fifth} bytes`)
+  }
 
   const journalBytesMax = defaultSettings.snapshotAfterBytes + 2 * defaultSettings.segmentBytesMax
   const value = 'x'.repeat(60_000)
@@ -252,6 +266,14 @@ test('disk use levels off, and reads across the boundary equal geth', {
     ] as const)
       assert.equal((await rpcCall(url, method, [param])).error?.code, 4444, method)
 })
+
+/** Sums the pages that a store's tables occupy. */
+async function rowBytes(path: string): Promise<number> {
+  const kv = openLmdb({ path, mode: 'reader', durable: false })
+  const bytes = TABLES.reduce((sum, table) => sum + kv.bytes(table), 0)
+  await kv.close()
+  return bytes
+}
 
 /** Sums the allocated bytes, because a store's file is sparse. */
 function diskBytes(path: string): number {
