@@ -66,9 +66,11 @@ test('an on-demand replica traces blocks on the keys of its peer, and uses the n
 
   await peer.process.kill('SIGKILL')
   const keysFromNode = await fetchedKeys(replica, 'node')
-  const request = balance()
   await waitFor('a key from the node', WAIT_MS, async () => {
-    assert.equal(await result(url, ...request), await result(rig.twin, ...request))
+    // Take a new holder each time, because the replica has those that a block has paid. The second read fetches it.
+    const request = balance()
+    const expected = await result(rig.twin, ...request)
+    for (let read = 0; read < 2; read++) assert.equal(await result(url, ...request), expected)
     return (await fetchedKeys(replica, 'node')) > keysFromNode || undefined
   })
   assert.ok((await nodeCalls()) > before)
