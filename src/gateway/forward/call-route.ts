@@ -181,6 +181,8 @@ export class CallRoute {
   readonly #isSuspect: boolean
   /** Set once it is known that no replica, not even an unavailable one, can do better than a node. */
   #isBeyondReplicas = false
+  /** Set if a node that refuses the call has its block, which is unknown to the replicas. */
+  #isBlockAtNode = false
   /** Set if the response is too large for a replica's batch, so that the call must be sent on its own. */
   #needsOwnRequest = false
   /** A replica's response that `rerouteTogether` or `#fromEarlierHead` has already obtained. */
@@ -634,6 +636,14 @@ export class CallRoute {
       send({ ...one, mayStream: mayStream && one.method === call.method }),
     )
 
+    // Look up the block of a refused call, because "not found" would be wrong for a side block that only the node has.
+    const mayHideBlock = reply.value?.errorKind === 'unbounded' && lack?.reason === 'unknown_block'
+    const named = mayHideBlock ? needOf(call).named : undefined
+    if (named?.by === 'block') {
+      const found = await request('eth_getBlockByHash', [named.hash, false])
+      if (found?.kind === 'result' && found.json !== 'null') this.#isBlockAtNode = true
+    }
+
     const error = limitError({ given: call, sent: limited }, reply.value, settings)
     return error === undefined ? reply : { kind: 'answer', value: error }
   }
@@ -703,11 +713,12 @@ export class CallRoute {
 
   /**
    * Returns true if the replica's own response is acceptable when no node responds. That is so if the
-   * response is a result, or says that a block is unknown. It is never so for a lookup, because a replica
-   * searches only its own blocks.
+   * response is a result, or says that a block is unknown which no node has shown. It is never so for a lookup,
+   * because a replica searches only its own blocks.
    */
   #isOptional(): boolean {
-    const isAbsent = this.lack?.reason === 'unknown_block' || this.fallback?.kind === 'result'
+    const isUnknown = this.lack?.reason === 'unknown_block' && !this.#isBlockAtNode
+    const isAbsent = isUnknown || this.fallback?.kind === 'result'
     return isAbsent && !hasTrait(this.call.method, 'lookup')
   }
 

@@ -132,6 +132,35 @@ test('a trace that nodes refuse is to be retried only if a node can supply the s
   }
 })
 
+test('a trace that nodes refuse is "not found" only if the node lacks its block too', async () => {
+  const side = block(104, 1)
+  const refused = { code: -32000, message: 'the node cannot limit this trace' }
+  const notFound = { code: -32000, message: `block ${side.hash} not found` }
+  for (const [atNode, expected] of [
+    [null, notFound],
+    [{ number: '0x68', hash: side.hash }, refused],
+  ] as const) {
+    await using stage = await withColdReplica(() => undefined)
+    const master = stage.masters[0] as StubMaster
+    master.forward = async (body) => {
+      const json = fromUtf8(body).includes('debug_traceCall')
+        ? writeMasterResponse({ kind: 'error', json: JSON.stringify(refused), errorKind: 'unbounded' })
+        : writeMasterResponse({ kind: 'result', json: JSON.stringify(atNode) })
+      return { batch: false, items: [{ kind: 'responded', json }] }
+    }
+    const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, error: notFound })
+    stage.replica.respond = async (_, { head }) => ({
+      batch: false,
+      items: [{ kind: 'forward', reason: 'unknown_block', blocks: [], otherwise }],
+      block: head.head,
+    })
+    await stage.clock.advance(5_000)
+
+    const { json } = await stage.post(rpc('debug_traceCall', [{}, side.hash, { tracer: 'muxTracer' }]))
+    assert.deepEqual(json.error, expected)
+  }
+})
+
 test('a held read fails as retryable before its deadline, and is not held if no new head can help', async () => {
   await using stage = await withColdReplica(() => failure('header for hash not found'))
   const read = async (at: string) => {
