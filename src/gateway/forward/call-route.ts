@@ -181,8 +181,8 @@ export class CallRoute {
   readonly #isSuspect: boolean
   /** Set once it is known that no replica, not even an unavailable one, can do better than a node. */
   #isBeyondReplicas = false
-  /** Set if a node that refuses the call has its block, which is unknown to the replicas. */
-  #isBlockAtNode = false
+  /** Set if a node that refuses the call may have its block, which is unknown to the replicas. */
+  #mayNodeHaveBlock = false
   /** Set if the response is too large for a replica's batch, so that the call must be sent on its own. */
   #needsOwnRequest = false
   /** A replica's response that `rerouteTogether` or `#fromEarlierHead` has already obtained. */
@@ -641,7 +641,7 @@ export class CallRoute {
     const named = mayHideBlock ? needOf(call).named : undefined
     if (named?.by === 'block') {
       const found = await request('eth_getBlockByHash', [named.hash, false])
-      if (found?.kind === 'result' && found.json !== 'null') this.#isBlockAtNode = true
+      if (found?.json !== 'null') this.#mayNodeHaveBlock = true
     }
 
     const error = limitError({ given: call, sent: limited }, reply.value, settings)
@@ -713,11 +713,11 @@ export class CallRoute {
 
   /**
    * Returns true if the replica's own response is acceptable when no node responds. That is so if the
-   * response is a result, or says that a block is unknown which no node has shown. It is never so for a lookup,
+   * response is a result, or says that a block is unknown, unless a node may have it. It is never so for a lookup,
    * because a replica searches only its own blocks.
    */
   #isOptional(): boolean {
-    const isUnknown = this.lack?.reason === 'unknown_block' && !this.#isBlockAtNode
+    const isUnknown = this.lack?.reason === 'unknown_block' && !this.#mayNodeHaveBlock
     const isAbsent = isUnknown || this.fallback?.kind === 'result'
     return isAbsent && !hasTrait(this.call.method, 'lookup')
   }

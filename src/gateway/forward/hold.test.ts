@@ -136,16 +136,17 @@ test('a trace that nodes refuse is "not found" only if the node lacks its block 
   const side = block(104, 1)
   const refused = { code: -32000, message: 'the node cannot limit this trace' }
   const notFound = { code: -32000, message: `block ${side.hash} not found` }
-  for (const [atNode, expected] of [
-    [null, notFound],
-    [{ number: '0x68', hash: side.hash }, refused],
+  for (const [lookup, expected] of [
+    [{ kind: 'result', json: 'null' }, notFound],
+    [{ kind: 'result', json: JSON.stringify({ number: '0x68', hash: side.hash }) }, refused],
+    [{ kind: 'error', json: JSON.stringify({ code: -32603, message: 'internal error' }) }, refused],
   ] as const) {
     await using stage = await withColdReplica(() => undefined)
     const master = stage.masters[0] as StubMaster
     master.forward = async (body) => {
       const json = fromUtf8(body).includes('debug_traceCall')
         ? writeMasterResponse({ kind: 'error', json: JSON.stringify(refused), errorKind: 'unbounded' })
-        : writeMasterResponse({ kind: 'result', json: JSON.stringify(atNode) })
+        : writeMasterResponse(lookup)
       return { batch: false, items: [{ kind: 'responded', json }] }
     }
     const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, error: notFound })

@@ -23,7 +23,9 @@ const CALL = {
 }
 const ACCOUNTS = { [ADDRESS]: { state: { [HASH]: HASH }, nonce: '0x1', code: '0x00', balance: '0x1' } }
 const BLOCK = { withdrawals: [{ index: '0x0', address: ADDRESS }], time: '0xffffffff', prevRandao: HASH }
-const TRACE = { limit: 1, enableMemory: true, timeout: '1s' }
+/** Valid, but out of a replica's range, which must not hide a later error. */
+const DISTANT_BLOCK = { ...BLOCK, time: `0x${'f'.repeat(16)}` }
+const TRACE = { limit: 2 ** 60, enableMemory: true, timeout: '1s' }
 
 const VALID: Readonly<Record<string, readonly unknown[]>> = {
   eth_call: [CALL, { blockNumber: 'latest' }, ACCOUNTS, BLOCK],
@@ -42,7 +44,7 @@ const VALID: Readonly<Record<string, readonly unknown[]>> = {
   debug_traceCall: [
     {},
     'latest',
-    { ...TRACE, stateOverrides: ACCOUNTS, blockOverrides: BLOCK, txIndex: '0x0' },
+    { ...TRACE, blockOverrides: DISTANT_BLOCK, stateOverrides: ACCOUNTS, txIndex: '0x0' },
   ],
   debug_traceTransaction: [HASH, TRACE],
   trace_call: [CALL, ['trace', 'vmTrace'], 'latest', ACCOUNTS, BLOCK],
@@ -67,6 +69,7 @@ test('invalid parameters get the same errors as from geth', needs('geth'), async
       for (const params of variantsOfChildren(valid) as Iterable<unknown[]>) {
         const expected = decodingError((await rpcCall(geth.http, method, params)).error)
         const actual = decodingError(paramsErrorOf(method, params, 'geth'))
+        assert.doesNotThrow(() => paramsErrorOf(method, withOverflows(params), 'geth'))
         if (expected !== undefined) rejected++
         if (actual !== expected) differences.push({ params: JSON.stringify(params), expected, actual })
       }
@@ -99,6 +102,11 @@ function* variantsOfChildren(parent: object): Generator {
     const keys = [key.toUpperCase(), ...(key.startsWith('0x') ? WRONG_KEYS : [])]
     for (const other of keys) yield build(entries.with(i, [other, 1.5]))
   }
+}
+
+/** Replaces each wrong number with one that is too large for a float, and so is parsed as infinity. */
+function withOverflows(params: unknown): unknown {
+  return JSON.parse(JSON.stringify(params).replaceAll('1.5', '1e999'))
 }
 
 /** Returns the message of an error about a parameter's form. Any other error may depend on the chain. */

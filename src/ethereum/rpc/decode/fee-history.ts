@@ -49,8 +49,10 @@ function bigintOf(text: string): bigint | undefined {
 function floats(value: unknown, index: number): readonly number[] {
   const at = rootOf(index)
   return listOf(value, at, '[]float64').map((one, i) => {
-    if (one === null || typeof one === 'number') return one ?? 0
-    throw typeMismatch(goKind(one), inside(at, i), 'float64')
+    if (one === null) return 0
+    if (typeof one !== 'number') throw typeMismatch(goKind(one), inside(at, i), 'float64')
+    if (!Number.isFinite(one)) throw typeMismatch(`number ${one}`, inside(at, i), 'float64')
+    return one
   })
 }
 

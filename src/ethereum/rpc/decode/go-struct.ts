@@ -84,6 +84,11 @@ function foldCase(key: string): string {
   return key.toLowerCase().replaceAll('\u017f', 's')
 }
 
+/** Returns true if a number fits Go's `int`, whose largest value rounds to 2^63 here. */
+export function isInt(value: number): boolean {
+  return Number.isInteger(value) && Math.abs(value) <= 2 ** 63
+}
+
 /** Returns true for a JSON object, and false for null, arrays and primitives. */
 export function isPlainObject(value: unknown): value is object {
   return typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -7,6 +7,7 @@ import { type DecodeTarget, goKind, quantity } from './geth-hex.ts'
 import {
   fieldNames,
   inside,
+  isInt,
   type Location,
   objectOf,
   rootOf,
@@ -14,7 +15,12 @@ import {
   typeMismatch,
 } from './go-struct.ts'
 import type { HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
-import { accountOverrides, headerOverrides, checkBlockOverrides } from './overrides.ts'
+import {
+  accountOverrides,
+  checkBlockOverrides,
+  headerOverrides,
+  type RawBlockOverrides,
+} from './overrides.ts'
 
 /** Options of the default tracer (the struct logger), which reports every opcode. */
 export interface StepOptions {
@@ -56,7 +62,7 @@ const FIELDS = {
 const CALL_FIELDS = {
   ...FIELDS,
   StateOverrides: ['stateOverrides', accountOverrides],
-  BlockOverrides: ['blockOverrides', (value, at) => checkBlockOverrides(headerOverrides(value, at))],
+  BlockOverrides: ['blockOverrides', headerOverrides],
   TxIndex: ['txIndex', (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint' })],
 } as const satisfies Record<string, readonly [ours: string, read: Read]>
 
@@ -75,7 +81,13 @@ export function traceConfig(value: unknown, index: number): TraceConfig {
  * @throws RpcFailure
  */
 export function traceCallConfig(value: unknown, index: number): TraceCallConfig {
-  return read(value, { index, type: 'tracers.TraceCallConfig' }, CALL_FIELDS)
+  const config = read(value, { index, type: 'tracers.TraceCallConfig' }, CALL_FIELDS)
+
+  // Check the range of the block overrides last, because an invalid field takes precedence.
+  const { blockOverrides } = config as { readonly blockOverrides?: RawBlockOverrides }
+  return blockOverrides === undefined
+    ? config
+    : { ...config, blockOverrides: checkBlockOverrides(blockOverrides) }
 }
 
 /** Decodes the `fields` of a JSON object into an object with Drover's names. As in Go, null unsets a field. */
@@ -100,7 +112,7 @@ function read(
 /** Returns the decoder for a primitive, given its JavaScript and Go types. A number must be an integer. */
 function kind(js: 'boolean' | 'number' | 'string', go: string): Read {
   return (value, at) => {
-    if (typeof value === js && (js !== 'number' || Number.isSafeInteger(value))) return value
+    if (typeof value === js && (typeof value !== 'number' || isInt(value))) return value
     const what = typeof value === 'number' && js === 'number' ? `number ${value}` : goKind(value)
     throw typeMismatch(what, at, go)
   }

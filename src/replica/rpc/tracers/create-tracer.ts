@@ -10,6 +10,7 @@ import type { TraceConfig } from '#ethereum/rpc/decode/trace-config.ts'
 import { goKind, tryQuantity } from '#ethereum/rpc/decode/geth-hex.ts'
 import {
   fieldNames,
+  isInt,
   isPlainObject,
   type Location,
   mismatchMessage,
@@ -170,7 +171,7 @@ function erc7562Config(value: unknown): Erc7562TracerConfig {
 function checkInt(value: unknown, at: Field): void {
   if (value === null) return
   if (typeof value !== 'number') throw wrongField(goKind(value), at, 'int')
-  if (!Number.isInteger(value) || Math.abs(value) > 2 ** 63) throw wrongField(`number ${value}`, at, 'int')
+  if (!isInt(value)) throw wrongField(`number ${value}`, at, 'int')
 }
 
 /** Parses an opcode. As in geth, any 64-bit quantity is accepted, and only its lowest byte is used. */
