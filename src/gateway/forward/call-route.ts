@@ -635,17 +635,25 @@ export class CallRoute {
     const reply = await this.#sendPinned(limited, (one) =>
       send({ ...one, mayStream: mayStream && one.method === call.method }),
     )
-
-    // Look up the block of a refused call, because "not found" would be wrong for a side block that only the node has.
-    const mayHideBlock = reply.value?.errorKind === 'unbounded' && lack?.reason === 'unknown_block'
-    const named = mayHideBlock ? needOf(call).named : undefined
-    if (named?.by === 'block') {
-      const found = await request('eth_getBlockByHash', [named.hash, false])
-      if (found?.json !== 'null') this.#mayNodeHaveBlock = true
-    }
+    if (reply.value?.errorKind === 'unbounded') await this.#lookUpBlock(request)
 
     const error = limitError({ given: call, sent: limited }, reply.value, settings)
     return error === undefined ? reply : { kind: 'answer', value: error }
+  }
+
+  /**
+   * Asks a node that has refused the call whether it has the block that the replicas lack. Their "not found"
+   * would be wrong for a side block that only the node has.
+   */
+  async #lookUpBlock(
+    request: (method: string, params: unknown) => Promise<ForwardResponse | undefined>,
+  ): Promise<void> {
+    if (this.lack?.reason !== 'unknown_block') return
+    const { named } = needOf(this.call)
+    if (named?.by !== 'block') return
+
+    const found = await request('eth_getBlockByHash', [named.hash, false])
+    if (found?.json !== 'null') this.#mayNodeHaveBlock = true
   }
 
   /** Pins a call to the served chain and sends it. An unchecked call goes through the stand-in's checks. */
