@@ -63,8 +63,7 @@ export function isSubmission(method: string): boolean {
 /** Returns why a call is not sent, or undefined if it is. Only methods that are known to be reads are sent. */
 export function whyNotSent({ method, params }: Call, allowed: Mode): string | undefined {
   if (allowed.untrustedRules && !runsWithNearestRules(method)) return '--untrusted-rules compares only calls'
-  if (isSubmission(method))
-    return allowed.sendsTransactions ? undefined : 'it needs --file and --send-transactions'
+  if (isSubmission(method)) return allowed.sendsTransactions ? undefined : 'it would submit a transaction'
 
   const known = methodOf(method)
   if (known?.where === 'filter' || /_(un)?subscribe$/.test(method)) return 'it keeps state in the server'
