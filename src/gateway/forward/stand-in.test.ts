@@ -229,7 +229,7 @@ test('a stand-in rejects an invalid call as geth does, before it pins the call o
   for (const [call, message] of [
     [rpc('eth_getBalance', [1, 1]), /^invalid argument 0: /],
     [rpc('eth_getBlockByNumber', ['0x6a']), /^missing value for required argument 1$/],
-    [rpc('eth_call', [{ input: '0x', data: 1 }]), /TransactionArgs\.data/],
+    [rpc('eth_call', [{ input: '0x', data: 1 }]), /non-string into .* hexutil\.Bytes$/],
     [rpc('eth_getLogs', [{ toBlock: '0x69' }]), /^invalid block range params$/],
     [rpc('eth_sendTransaction', [{}]), /^unknown account$/],
     [rpc('debug_traceBlock', ['0x']), /^could not decode block/],
