@@ -6,7 +6,7 @@
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { delimiter, join, resolve } from 'node:path'
 
 const OUT = 'src/cluster/feed/codec/gen'
 /** A compiled schema rather than a git revision, so that the check works in a shallow clone or a tarball. */
@@ -14,7 +14,9 @@ const RELEASED = 'test/formats/released-schema.binpb'
 
 /** Runs buf on proto/, which prints its own errors, and returns true if it succeeds. */
 function buf(command: string, ...args: readonly string[]): boolean {
-  const { status, error } = spawnSync('buf', [command, 'proto', ...args], { stdio: 'inherit' })
+  // buf and its plugin are npm packages, which are on the PATH only within an npm script.
+  const env = { ...process.env, PATH: `${resolve('node_modules/.bin')}${delimiter}${process.env['PATH']}` }
+  const { status, error } = spawnSync('buf', [command, 'proto', ...args], { stdio: 'inherit', env })
   if (error !== undefined) throw error
   return status === 0
 }
