@@ -409,7 +409,7 @@ async function badRequests(url: string): Promise<void> {
       -32602,
       /extends beyond current head/,
     ],
-    [call('eth_call', [{ to: 'x' }, 'latest']), -32602, /TransactionArgs.to/],
+    [call('eth_call', [{ to: 'x' }, 'latest']), -32602, /without 0x prefix .* common.Address/],
     [`${'['.repeat(200)}${']'.repeat(200)}`, -32600, /nested deeper/],
   ]
   for (const [body, code, message] of bodies) {
