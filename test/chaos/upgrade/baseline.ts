@@ -4,8 +4,8 @@ import { mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '#tools/release/bundle.ts'
 
-/** The commit of the latest release, 0.3.0 (docs/internals/releasing.md#the-baseline). */
-export const BASELINE = '0ce3472521270680df08a7124e2fe229f2d3b255'
+/** The commit of the latest release, 0.4.0 (docs/internals/releasing.md#the-baseline). */
+export const BASELINE = '0b1e4470a36d4bcc9a4bedc7ed5d1b22dc37084f'
 
 /** Returns the reason why a commit cannot be built here, or undefined if it can. */
 export function whyMissing(commit: string): string | undefined {
