@@ -18,6 +18,7 @@ import {
   rootOf,
   structFields,
 } from './go-struct.ts'
+import { big, bytes20, type Read, uint64 } from './struct-fields.ts'
 
 export interface CallObject extends CallInput {
   /** The legacy name of `input`, set only if the request has both. Calls ignore it. */
@@ -26,13 +27,7 @@ export interface CallObject extends CallInput {
   readonly blobs?: true
 }
 
-/** Decodes the value of one field. */
-type Read = (value: unknown, at: Location) => unknown
-
-const bytes20: Read = (value, { index }) => fixedBytes(value, 20, { index, type: 'common.Address' })
-const big: Read = (value, { index }) => quantity(value, 256, { index, type: '*hexutil.Big' })
 const uint256: Read = (value, { index }) => quantity(value, 256, { index, type: '*uint256.Int' })
-const uint64: Read = (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint64' })
 const bytes: Read = (value, { index }) => anyBytes(value, { index, type: 'hexutil.Bytes' }, shortLived)
 const hashes: Read = (value, at) =>
   listOf(value, at, '[]common.Hash').map((hash) =>

@@ -7,9 +7,8 @@ import { checksumAddress } from '#ethereum/chain/codec/checksum.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { CODE, OVERRIDE_TOO_LARGE, UnsupportedInput } from '#ethereum/rpc/server/errors.ts'
 import type { AccountOverride, HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
-import { anyBytes, fixedBytes, fixedKey, invalidArgument, quantity } from './geth-hex.ts'
+import { anyBytes, fixedBytes, fixedKey, invalidArgument } from './geth-hex.ts'
 import {
-  fieldNames,
   inside,
   isPlainObject,
   listOf,
@@ -19,27 +18,9 @@ import {
   rootOf,
   structFields,
 } from './go-struct.ts'
+import { big, bytes20, type Read, readFields, type Struct, struct, uint64 } from './struct-fields.ts'
 
-/** Decodes the value of one field. */
-type Read = (value: unknown, at: Location) => unknown
-
-const big: Read = (value, { index }) => quantity(value, 256, { index, type: '*hexutil.Big' })
-const uint64: Read = (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint64' })
-const address: Read = (value, { index }) => fixedBytes(value, 20, { index, type: 'common.Address' })
 const hash: Read = (value, { index }) => fixedBytes(value, 32, { index, type: 'common.Hash' })
-
-interface Field {
-  /** The name of the field in Drover. */
-  readonly ours: string
-  readonly read: Read
-}
-
-interface Struct {
-  /** The struct's Go type. */
-  readonly type: string
-  readonly fields: Readonly<Record<string, Field>>
-  readonly names: ReadonlyMap<string, string>
-}
 
 const ACCOUNT = struct('override.OverrideAccount', {
   nonce: { ours: 'nonce', read: uint64 },
@@ -47,14 +28,14 @@ const ACCOUNT = struct('override.OverrideAccount', {
   balance: { ours: 'balance', read: big },
   state: { ours: 'state', read: slots },
   stateDiff: { ours: 'stateDiff', read: slots },
-  movePrecompileToAddress: { ours: 'movePrecompileTo', read: address },
+  movePrecompileToAddress: { ours: 'movePrecompileTo', read: bytes20 },
 })
 const BLOCK = struct('override.BlockOverrides', {
   Number: { ours: 'number', read: big },
   Difficulty: { ours: 'difficulty', read: big },
   Time: { ours: 'timestamp', read: uint64 },
   GasLimit: { ours: 'gasLimit', read: uint64 },
-  FeeRecipient: { ours: 'beneficiary', read: address },
+  FeeRecipient: { ours: 'beneficiary', read: bytes20 },
   PrevRandao: { ours: 'prevRandao', read: hash },
   BaseFeePerGas: { ours: 'baseFee', read: big },
   BlobBaseFee: { ours: 'blobBaseFee', read: big },
@@ -64,10 +45,6 @@ const BLOCK = struct('override.BlockOverrides', {
     read: (value, at) => listOf(value, at, 'types.Withdrawals').map((one) => withdrawal(one, at.index)),
   },
 })
-
-function struct(type: string, fields: Readonly<Record<string, Field>>): Struct {
-  return { type, fields, names: fieldNames(...Object.keys(fields)) }
-}
 
 /**
  * Decodes parameter `index` as state overrides, keyed by lower-case address. If an address appears twice in
@@ -178,7 +155,7 @@ export function checkBlockOverrides(given: RawBlockOverrides): HeaderOverrides {
 const WITHDRAWAL = struct('types.Withdrawal', {
   index: { ours: 'index', read: uint64 },
   validatorIndex: { ours: 'validatorIndex', read: uint64 },
-  address: { ours: 'address', read: address },
+  address: { ours: 'address', read: bytes20 },
   amount: { ours: 'amount', read: uint64 },
 })
 
@@ -186,17 +163,6 @@ const WITHDRAWAL = struct('types.Withdrawal', {
 function withdrawal(value: unknown, index: number): Withdrawal {
   const zero = { index: 0n, validatorIndex: 0n, address: new Uint8Array(20), amount: 0n }
   return { ...zero, ...readFields(value, WITHDRAWAL, rootOf(index, 'Withdrawal')) }
-}
-
-/** Decodes a struct into an object with Drover's names. As in Go, null unsets a field. */
-function readFields(value: unknown, { type, fields, names }: Struct, at: Location): object {
-  const out: Record<string, unknown> = {}
-  for (const [name, given, key] of structFields(objectOf(value, at, type), names)) {
-    const { ours, read } = fields[name] as Field
-    if (given === null) delete out[ours]
-    else out[ours] = read(given, inside(at, key))
-  }
-  return out
 }
 
 /** Decodes a map from storage keys to values. */

@@ -3,17 +3,9 @@
  * (eth/tracers/api.go).
  */
 import { failed } from '#ethereum/rpc/server/errors.ts'
-import { type DecodeTarget, goKind, quantity } from './geth-hex.ts'
-import {
-  fieldNames,
-  inside,
-  isInt,
-  type Location,
-  objectOf,
-  rootOf,
-  structFields,
-  typeMismatch,
-} from './go-struct.ts'
+import { goKind, quantity } from './geth-hex.ts'
+import { isInt, rootOf, typeMismatch } from './go-struct.ts'
+import { type Read, readFields, struct } from './struct-fields.ts'
 import type { HeaderOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
 import {
   accountOverrides,
@@ -46,25 +38,25 @@ export interface TraceCallConfig extends TraceConfig {
   readonly txIndex?: bigint
 }
 
-type Read = (value: unknown, at: Location) => unknown
-
-/** This table and the next map each field of geth's struct to Drover's name for it and to its decoder. */
-const FIELDS = {
-  EnableMemory: ['enableMemory', kind('boolean', 'bool')],
-  DisableStack: ['disableStack', kind('boolean', 'bool')],
-  DisableStorage: ['disableStorage', kind('boolean', 'bool')],
-  EnableReturnData: ['enableReturnData', kind('boolean', 'bool')],
-  Limit: ['limit', kind('number', 'int')],
-  Tracer: ['tracer', kind('string', 'string')],
-  Timeout: ['timeout', kind('string', 'string')],
-  TracerConfig: ['tracerConfig', (value) => value],
-} as const satisfies Record<string, readonly [ours: string, read: Read]>
-const CALL_FIELDS = {
-  ...FIELDS,
-  StateOverrides: ['stateOverrides', accountOverrides],
-  BlockOverrides: ['blockOverrides', headerOverrides],
-  TxIndex: ['txIndex', (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint' })],
-} as const satisfies Record<string, readonly [ours: string, read: Read]>
+const CONFIG = struct('tracers.TraceConfig', {
+  EnableMemory: { ours: 'enableMemory', read: kind('boolean', 'bool') },
+  DisableStack: { ours: 'disableStack', read: kind('boolean', 'bool') },
+  DisableStorage: { ours: 'disableStorage', read: kind('boolean', 'bool') },
+  EnableReturnData: { ours: 'enableReturnData', read: kind('boolean', 'bool') },
+  Limit: { ours: 'limit', read: kind('number', 'int') },
+  Tracer: { ours: 'tracer', read: kind('string', 'string') },
+  Timeout: { ours: 'timeout', read: kind('string', 'string') },
+  TracerConfig: { ours: 'tracerConfig', read: (value) => value },
+})
+const CALL_CONFIG = struct('tracers.TraceCallConfig', {
+  ...CONFIG.fields,
+  StateOverrides: { ours: 'stateOverrides', read: accountOverrides },
+  BlockOverrides: { ours: 'blockOverrides', read: headerOverrides },
+  TxIndex: {
+    ours: 'txIndex',
+    read: (value, { index }) => quantity(value, 64, { index, type: 'hexutil.Uint' }),
+  },
+})
 
 /**
  * Decodes parameter `index` as geth's `TraceConfig`.
@@ -72,7 +64,7 @@ const CALL_FIELDS = {
  * @throws RpcFailure
  */
 export function traceConfig(value: unknown, index: number): TraceConfig {
-  return read(value, { index, type: 'tracers.TraceConfig' }, FIELDS)
+  return readFields(value, CONFIG, rootOf(index))
 }
 
 /**
@@ -81,32 +73,13 @@ export function traceConfig(value: unknown, index: number): TraceConfig {
  * @throws RpcFailure
  */
 export function traceCallConfig(value: unknown, index: number): TraceCallConfig {
-  const config = read(value, { index, type: 'tracers.TraceCallConfig' }, CALL_FIELDS)
+  const config = readFields(value, CALL_CONFIG, rootOf(index))
 
   // Check the range of the block overrides last, because an invalid field takes precedence.
   const { blockOverrides } = config as { readonly blockOverrides?: RawBlockOverrides }
   return blockOverrides === undefined
     ? config
     : { ...config, blockOverrides: checkBlockOverrides(blockOverrides) }
-}
-
-/** Decodes the `fields` of a JSON object into an object with Drover's names. As in Go, null unsets a field. */
-function read(
-  value: unknown,
-  { index, type }: DecodeTarget,
-  fields: Readonly<Record<string, readonly [string, Read]>>,
-): object {
-  const at = rootOf(index)
-  const out: Record<string, unknown> = {}
-  for (const [name, given, key] of structFields(
-    objectOf(value, at, type),
-    fieldNames(...Object.keys(fields)),
-  )) {
-    const [ours, readField] = fields[name] as readonly [string, Read]
-    if (given === null) delete out[ours]
-    else out[ours] = readField(given, inside(at, key))
-  }
-  return out
 }
 
 /** Returns the decoder for a primitive, given its JavaScript and Go types. A number must be an integer. */
