@@ -452,6 +452,7 @@ const STATE: Format = {
         { name: 'chunks/a', offset: 1, callerName: 'r1' },
         { piece: bytesOf(2), isLast: true, isBusy: false },
       ],
+      accuse: ['accuse', { reason: 'r' }, {}],
       enode: ['enode', {}, { enode: 'enode://a' }],
       admit: ['admit', { id: bytesOf(1) }, {}],
     }),

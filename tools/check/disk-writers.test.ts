@@ -19,6 +19,7 @@ const DIRECT = {
     'base/telemetry/node/line-file.ts',
   ],
   'they write a marker or a hint, which may be lost': [
+    'service/repair/accusation.ts',
     'service/repair/scrub.ts',
     'service/repair/wrong-state.ts',
     'service/snapshot/locations.ts',

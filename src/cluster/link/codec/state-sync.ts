@@ -138,6 +138,8 @@ const MESSAGES = {
     request: { name: text, offset: number, callerName: text },
     response: { piece: bytes, isLast: flag, isBusy: flag },
   },
+  /** Served by a replica: makes it check its own state root (cluster/link/accuse.ts). */
+  accuse: { request: { reason: text }, response: {} },
   /** Served by a master: the enode of its node, or an empty text if the node does not report it. */
   enode: { request: {}, response: { enode: text } },
   /** Served by a master: makes its node accept the peer with this public key even at its peer limit. */

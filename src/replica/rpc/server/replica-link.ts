@@ -7,7 +7,7 @@ import type { Transport } from '#base/io/net/transport.ts'
 import type { Random } from '#base/io/random.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { toJsonInteger } from '#base/lib/json-integer.ts'
-import { createStateResponder } from '#cluster/link/codec/state-sync.ts'
+import { createStateResponder, type StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { createFilterStore } from '#cluster/link/filter-store.ts'
 import type { LinkServerDeps, LinkServerOptions } from '#cluster/link/server-deps.ts'
 import { startLinkServer } from '#cluster/link/server.ts'
@@ -34,6 +34,8 @@ export interface ReplicaLinkOptions extends RpcHandlerOptions {
 export interface ReplicaLinkDeps {
   /** Serves state sync requests from other members. Undefined if this replica has no state sync thread. */
   readonly serveState?: LinkServerDeps['state']
+  /** Called when another member reports a mismatch in state from this replica. */
+  readonly onAccused?: (reason: string) => void
   readonly sharedStatus: SharedStatus
   readonly transport: Transport
   readonly clock: Clock
@@ -111,6 +113,11 @@ export async function openLink(
   // happen in a cluster that began at genesis.
   const joinPoints = deps.serveState ? {} : { headPoint: () => withView(store, headPoint) }
 
+  const accuse: StateHandlers['accuse'] = ({ reason }) => {
+    deps.onAccused?.(reason)
+    return {}
+  }
+
   return startLinkServer(
     { address: options.link, member, secret: options.secret },
     {
@@ -118,7 +125,7 @@ export async function openLink(
       handle: (body, context) => rpcHandler.handle(body, context),
       forward: createFilterStore(clock),
       state: createStateResponder(
-        { values: createKeyServer(store, sharedStatus), ...joinPoints },
+        { values: createKeyServer(store, sharedStatus), accuse, ...joinPoints },
         deps.serveState,
       ),
       status,

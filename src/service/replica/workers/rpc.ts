@@ -34,6 +34,7 @@ import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import type { RepositoryOptions } from '#cluster/snapshot/options.ts'
+import { recordAccusation } from '#service/repair/accusation.ts'
 import { storeOpener } from '#service/replica/reader-store.ts'
 
 export interface RpcThreadData {
@@ -143,6 +144,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
       missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
       evidence: new Evidence(createMailbox(data.evidencePort), { clock, random }),
       serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
+      onAccused: (reason) => recordAccusation(options.dataPath, reason),
       config: genesisSource(options)?.config,
       sharedStatus,
       applier: createMailbox(applier),
