@@ -16,6 +16,7 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import { type KeyValue, reading, TABLES, type WriteTx } from '#base/io/storage/key-value.ts'
 import { REPAIR_KEY } from './base-state/repair-marker.ts'
+import { VERIFIED_KEY } from './base-state/verified.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
 import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
 import { putBlock, putHash, putHeader, readHeader, sinkInto } from './rows/chain-rows.ts'
@@ -169,7 +170,7 @@ export function replaceWith(tx: WriteTx, status: Status, start: StoreStartBlock)
 
 /**
  * Removes what depends on the state tables: the recent blocks' unmerged changes (diff layers), and the rows
- * that name the base snapshot and record repairs. It then changes `status` to `next`, and increments the
+ * that name the base snapshot and record repairs and root checks. It then changes `status` to `next`, and increments the
  * count of undone blocks, which invalidates the caches of readers.
  */
 function forgetState(tx: WriteTx, status: Status, next: Status): void {
@@ -179,6 +180,7 @@ function forgetState(tx: WriteTx, status: Status, next: Status): void {
 
   tx.remove('meta', BASE_KEY)
   tx.remove('meta', REPAIR_KEY)
+  tx.remove('meta', VERIFIED_KEY)
 }
 
 /**

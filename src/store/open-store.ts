@@ -32,6 +32,7 @@ import {
 import { isInGap, readGroup, readGroups, readProvenance } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
 import { readRepairMarker } from './base-state/repair-marker.ts'
+import { isVerified } from './base-state/verified.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
 import { readLocalRows } from './base-state/local-layer.ts'
 import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
@@ -412,6 +413,8 @@ function bindView(
     first,
     baseMarker,
     repairMarker: () => readRepairMarker(tx),
+    isVerified: () =>
+      isVerified(tx, { hasPartialState, baseMarker, stateSyncMarker: () => baseLayers().syncMarker }),
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows: (number, wanted) => readLocalRows(tx, positionOf(number), wanted),

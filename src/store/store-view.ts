@@ -96,6 +96,8 @@ export interface StoreView {
   stateSyncMarker(): StateSyncMarker | undefined
   /** Reports whether the base state has been found to be wrong, and whether it has been repaired. */
   repairMarker(): RepairMarker
+  /** Reports whether the store has the full state, and that state has matched a root (base-state/verified.ts). */
+  isVerified(): boolean
   /**
    * Reads one page of the keys that blocks have changed, from a tagged key on, with their values after block
    * `number`.

@@ -14,6 +14,8 @@ import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 import type { WriteSpace } from '#base/io/storage/key-value.ts'
 import type { RepairMarker } from './base-state/repair-marker.ts'
+import type { VerifiedMarker } from './base-state/verified.ts'
+import type { BaseSnapshot } from './chunks/base-marker.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { OlderRows } from './rows/older-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
@@ -177,7 +179,7 @@ export interface StoreWriter {
    * Makes a snapshot the base state of a partial-state store. Its block must be finalized and canonical
    * (chunks/sweep.ts).
    */
-  setBaseSnapshot(snapshot: { readonly id: string; readonly block: BlockRef }): void
+  setBaseSnapshot(snapshot: BaseSnapshot): void
   /**
    * Deletes local rows whose values the base snapshot also has, for as long as `shouldContinue` returns true.
    * `chunks` returns the function that reads a key from the snapshot with this id.
@@ -188,6 +190,8 @@ export interface StoreWriter {
    * (base-state/repair-marker.ts).
    */
   repair(change: Partial<RepairMarker>): void
+  /** Records that a root check has passed, or that the store needs one (base-state/verified.ts). */
+  setVerified(marker: VerifiedMarker): void
 
   /** Sets the safe, finalized and verified blocks (see `Heads`). Only `apply` and `undo` move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void

@@ -12,6 +12,7 @@ import { concatBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { WriteTx } from '#base/io/storage/key-value.ts'
 import { updateRepairMarker } from './base-state/repair-marker.ts'
+import { putVerifiedMarker } from './base-state/verified.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
 import { type OlderRows, olderRows } from './rows/older-rows.ts'
 import { writePacked } from './rows/packed-rows.ts'
@@ -120,6 +121,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
     sweep: (chunks, shouldContinue) => sweep(tx, { status, cache }, { chunks, shouldContinue }),
     repair: (change) => updateRepairMarker(tx, status, change),
+    setVerified: (marker) => putVerifiedMarker(tx, marker),
     setFinality(finality: Omit<Heads, 'head'>) {
       status.heads = { ...finality, head: status.heads.head }
     },

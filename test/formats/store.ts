@@ -22,6 +22,7 @@ import { decodeJoinPoint, encodeJoinPoint } from '#store/base-state/join-point.t
 import { readRepairMarker, updateRepairMarker } from '#store/base-state/repair-marker.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { addCodes, hasCode, readSyncedValue } from '#store/base-state/synced-state.ts'
+import { putVerifiedMarker, readVerifiedMarker } from '#store/base-state/verified.ts'
 import { putBaseMarker, readBaseMarker } from '#store/chunks/base-marker.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { epochsOf, LogSearch } from '#store/log-index/log-search.ts'
@@ -335,7 +336,15 @@ const MARKERS = [
   ...markers(
     'base',
     { put: putBaseMarker, read: readBaseMarker },
-    { full: { id: hashOf(1).slice(2), block: blockOf(2), sweptAt: 3, next: bytesOf(4) } },
+    {
+      full: { id: hashOf(1).slice(2), block: blockOf(2), sweptAt: 3, next: bytesOf(4) },
+      verified: { id: hashOf(1).slice(2), block: blockOf(2), sweptAt: 3, next: bytesOf(4), isVerified: true },
+    },
+  ),
+  ...markers(
+    'verified',
+    { put: putVerifiedMarker, read: readVerifiedMarker },
+    { verified: { kind: 'verified', baseId: 'none' }, unverified: { kind: 'unverified' } },
   ),
   ...markers<ReturnType<typeof readRepairMarker>>(
     'repair',

@@ -31,6 +31,8 @@ export interface StateSyncMarker {
   readonly joinFrom: number
   /** Counts the downloads of the state, so that a copy which was discarded as wrong is not used again. */
   readonly copyNumber: number
+  /** True if every range was proven, or was part of a state that had matched its root, before it was stored. */
+  readonly isVerified?: boolean
 }
 
 /** The canonical chain of a store, from its start block to its head. */
@@ -93,6 +95,7 @@ export function readSyncMarker(tx: Pick<ReadTx, 'get'>): StateSyncMarker | undef
     secondsLeft: from.u32(),
     joinFrom: Number(from.u64()),
     copyNumber: from.ended ? 0 : from.u32(),
+    ...(!from.ended && { isVerified: from.u8() === 1 }),
   }
 }
 
@@ -114,5 +117,6 @@ export function encodeSyncMarker(marker: StateSyncMarker): Uint8Array {
   out.u32(Math.min(0xffff_ffff, Math.ceil(marker.secondsLeft)))
   out.u64(BigInt(marker.joinFrom))
   out.u32(marker.copyNumber)
+  if (marker.isVerified) out.u8(1)
   return out.done()
 }

@@ -59,7 +59,7 @@ export function resetSyncedState(kv: KeyValue, since: BlockRef, copyNumber = 0):
 export function addRange(
   kv: KeyValue,
   { from, to, entries }: Range,
-  { readAt, secondsLeft }: Pick<StateSyncMarker, 'readAt' | 'secondsLeft'>,
+  { readAt, secondsLeft, isVerified = false }: Pick<StateSyncMarker, 'readAt' | 'secondsLeft' | 'isVerified'>,
 ): void {
   kv.write((tx) => {
     const marker = readSyncMarker(tx)
@@ -76,7 +76,14 @@ export function addRange(
     })
     indexPacks(tx, marker.packs, added)
 
-    putSyncMarker(tx, { ...marker, next: to, packs: marker.packs + added.length, secondsLeft })
+    const areEarlierVerified = marker.isVerified === true || equalBytes(from, FIRST_KEY)
+    putSyncMarker(tx, {
+      ...marker,
+      next: to,
+      packs: marker.packs + added.length,
+      secondsLeft,
+      isVerified: isVerified && areEarlierVerified,
+    })
     recordReadBlock(tx, readAt)
   })
 }

@@ -13,10 +13,15 @@ import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 
 export const BASE_KEY = utf8('base')
 
-export interface BaseMarker {
+export interface BaseSnapshot {
   /** The id of the snapshot's manifest. */
   readonly id: string
   readonly block: BlockRef
+  /** True if the snapshot has had the full check, which recomputes its state root. */
+  readonly isVerified?: boolean
+}
+
+export interface BaseMarker extends BaseSnapshot {
   /**
    * The oldest block whose snapshot may serve as the base. An older snapshot could lack changes whose rows
    * the sweep has deleted.
@@ -40,15 +45,17 @@ export function readBaseMarker(tx: Pick<ReadTx, 'get'>): BaseMarker | undefined 
     block: { number: from.u32(), hash: toHex(from.raw(32)) as BlockHash },
     sweptAt: from.u32(),
     next: from.sized().slice(),
+    ...(!from.ended && { isVerified: from.u8() === 1 }),
   }
 }
 
-export function putBaseMarker(tx: WriteTx, { id, block, sweptAt, next }: BaseMarker): void {
+export function putBaseMarker(tx: WriteTx, { id, block, isVerified, sweptAt, next }: BaseMarker): void {
   const out = new ByteWriter()
   out.raw(fromHex(`0x${id}`))
   out.u32(block.number)
   out.raw(fromHex(block.hash))
   out.u32(sweptAt)
   out.sized(next)
+  if (isVerified) out.u8(1)
   tx.put('meta', BASE_KEY, out.done())
 }

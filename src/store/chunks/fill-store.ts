@@ -23,6 +23,7 @@ import { PreimageWriter } from '#store/preimages.ts'
 import { putBlock, readHeader, sinkInto } from '#store/rows/chain-rows.ts'
 import { compareRoot } from '#store/trie/follow-blocks.ts'
 import { putTrie } from '#store/trie/trie-status.ts'
+import type { BaseSnapshot } from './base-marker.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { SortedRows } from './sorted-rows.ts'
 import { setBaseSnapshot } from './sweep.ts'
@@ -36,11 +37,11 @@ import { u32 } from '#store/codec/bytes.ts'
  */
 export function initialiseOnSnapshot(
   kv: KeyValue,
-  { id, compress }: { readonly id: string; readonly compress: Compressor },
+  { compress, ...snapshot }: Omit<BaseSnapshot, 'block'> & { readonly compress: Compressor },
   point: JoinPoint,
 ): void {
   const finish = (tx: WriteTx): void =>
-    setBaseSnapshot(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
+    setBaseSnapshot(tx, { ...snapshot, block: refOf(point.header) }, new Uint8Array(0))
   if (rejoinAt(kv, point, { compress, finish })) return
 
   emptyStore(kv)

@@ -19,7 +19,7 @@ import type { Status } from '#store/meta.ts'
 import { accountIn, tableOf, Tag, withTag } from '#store/rows/rows.ts'
 import { valueBeforeLayers, type DiffLayerCache } from '#store/diff-layers/diff-layers.ts'
 import { readTrie } from '#store/trie/trie-status.ts'
-import { type BaseMarker, putBaseMarker, readBaseMarker } from './base-marker.ts'
+import { type BaseSnapshot, putBaseMarker, readBaseMarker } from './base-marker.ts'
 import type { ReadKey } from './lookup.ts'
 
 export interface SweepOptions {
@@ -35,7 +35,7 @@ export interface SweepOptions {
  */
 export function setBaseSnapshot(
   tx: WriteTx,
-  { id, block }: Pick<BaseMarker, 'id' | 'block'>,
+  { id, block, isVerified = false }: BaseSnapshot,
   next = withTag(Tag.account, FIRST_KEY),
 ): void {
   assert(
@@ -45,7 +45,7 @@ export function setBaseSnapshot(
 
   // If the old base was found to be wrong, record that it has been replaced.
   trustNewBase(tx)
-  putBaseMarker(tx, { id, block, sweptAt: block.number, next })
+  putBaseMarker(tx, { id, block, isVerified, sweptAt: block.number, next })
 }
 
 /** Runs one step of the sweep, and records in the base marker where the next step resumes. */

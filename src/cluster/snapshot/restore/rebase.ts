@@ -14,7 +14,7 @@ import { type Logger, createProblemLog } from '#base/io/logger.ts'
 import { framesOf } from '#cluster/snapshot/repository/history.ts'
 import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { ReadKey } from '#store/chunks/lookup.ts'
-import type { Manifest } from '#store/chunks/manifest.ts'
+import { isChecked, type Manifest } from '#store/chunks/manifest.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
@@ -158,7 +158,7 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
   const next = withView(store, (view) => own.find((one) => canRebaseOnto(one, view)))
   const setBase = (manifest: Manifest): boolean =>
     commit((writer) => {
-      writer.setBaseSnapshot(manifest)
+      writer.setBaseSnapshot({ ...manifest, isVerified: isChecked(manifest) })
       // Report the new base as complete at once. Otherwise the replica would appear to have no state until
       // the task that downloads chunks (chunk-fetcher.ts) notices the switch.
       deps.sharedStatus.setBaseProgress({ permille: 1_000, secondsLeft: 0 })

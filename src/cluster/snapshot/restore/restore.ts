@@ -21,6 +21,7 @@ import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store
 import {
   blobsOf,
   bytesOf,
+  isChecked,
   localBlobsOf,
   type Manifest,
   manifestName,
@@ -70,7 +71,7 @@ export async function restoreStore(
 
   // Write the manifest only if it is missing, because a cloned volume already has it, and may be too full for a copy.
   if (!(await collectFault([], deps.base.manifest(manifest.id)))) await deps.base.publish(manifest)
-  initialiseOnSnapshot(kv, { id: manifest.id, compress }, point)
+  initialiseOnSnapshot(kv, { id: manifest.id, isVerified: isChecked(manifest), compress }, point)
 }
 
 /** Imports all rows and blocks of a snapshot into the store's tables, and reserves disk space for what is left. */

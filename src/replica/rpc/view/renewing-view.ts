@@ -178,6 +178,7 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
     retainedTo: () => underlying.current.retainedTo(),
     baseMarker: () => underlying.current.baseMarker(),
     repairMarker: () => underlying.current.repairMarker(),
+    isVerified: () => underlying.current.isVerified(),
     stateSyncMarker: () => underlying.current.stateSyncMarker(),
     localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),
     joinPoint: () => underlying.current.joinPoint(),
