@@ -18,6 +18,7 @@ import { createPrng } from '#base/lib/prng.ts'
 import { resolveId } from '#service/runtime/datadir/member-id.ts'
 import { openControlCache } from '#service/control/open.ts'
 import { type CachedGossip, openMemberCache } from '#service/gossip/member-cache.ts'
+import { readRetention, type Retention, writeRetention } from '#service/replica/retention.ts'
 import { holdReplica, readHold } from '#service/snapshot/hold.ts'
 import { GROUP_HEAD, PEER, TRANSFER } from './gateway.ts'
 import { assertSame, constantOf, files, type Format, hashOf } from './sample.ts'
@@ -138,6 +139,18 @@ const hold = files('hold', {
   check: async (dir) => assert.equal(await readHold(join(dir, 'kept.hold')), '258'),
 })
 
+const RETENTION: Retention = {
+  stateHistory: { kind: 'blocks', blocks: 10_000, bytes: 32e9 },
+  blockHistory: { kind: 'time', seconds: 86_400 },
+  backfills: true,
+  trie: true,
+}
+const retention = files('retention', {
+  rows: ['replica `retention`'],
+  write: (dataPath) => writeRetention({ dataPath, serve: 'all' }, RETENTION),
+  check: (dataPath) => assertSame(readRetention({ dataPath, serve: 'all' }, silent), RETENTION),
+})
+
 export const FILE_FORMATS: Format[] = [
   {
     name: 'file',
@@ -152,6 +165,7 @@ export const FILE_FORMATS: Format[] = [
       identity,
       lock,
       hold,
+      retention,
     ],
   },
 ]

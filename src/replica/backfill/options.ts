@@ -15,7 +15,7 @@ export const backfillOptions = {
     max: 1_000_000_000,
     value: 'limit',
     group: 'Storage',
-    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: 30d without backfill; all with --serve index or a store of 0.1.0)',
+    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: what the store was last given; for a new store 30d without backfill, or all with --serve index)',
   },
 } as const satisfies OptionTable
 
@@ -32,16 +32,11 @@ export function wantsBackfill({ history, serve }: Settings): boolean {
 }
 
 /**
- * Returns the block history window of a replica's store. Without `--block-history` it is 30 days, except that
- * two kinds of store keep all blocks: one with `--serve index`, which serves transactions, receipts and logs
- * but no state, and one from a release that never pruned.
+ * Returns the block history window of a store that was never given one. It is 30 days, except that two kinds of
+ * store keep all blocks: one with `--serve index`, which serves transactions, receipts and logs but no state, and
+ * one from a release that never pruned.
  */
-export function blockWindowOf(
-  { history, serve }: Settings,
-  store: Pick<Store, 'predatesRetention'>,
-): Horizon {
-  if (history !== undefined) return history
-
+export function defaultBlockWindow(serve: string, store: Pick<Store, 'predatesRetention'>): Horizon {
   const keepsAll = serve === 'index' || store.predatesRetention()
   return keepsAll ? { kind: 'all' } : DEFAULT_WINDOW
 }

@@ -102,7 +102,7 @@ export const replicaOptions = {
     flag: 'trie',
     type: 'switch',
     group: 'Verification',
-    help: 'Keep a state trie: verify every state root before serving a block, and serve eth_getProof and eth_simulateV1. It is built in the background once the store has the full state. Removing the option drops it',
+    help: 'Keep a state trie: verify every state root before serving a block, and serve eth_getProof and eth_simulateV1. It is built in the background once the store has the full state. The store keeps it until --no-trie',
   },
   ...floorOptions,
   ...responseSizeOptions,
@@ -114,7 +114,7 @@ export const replicaOptions = {
     max: 1_000_000_000,
     value: 'limit',
     group: 'Storage',
-    help: 'State history to keep: a number of blocks, a duration (30d), a size (20GB) or all. With a size after a comma, the first bound reached applies. Always reaches the finalized block',
+    help: 'State history to keep: a number of blocks, a duration (30d), a size (20GB) or all. With a size after a comma, the first bound reached applies. Always reaches the finalized block. The store remembers this value, so the default applies only to a new one',
   },
   verify: {
     flag: 'verify',

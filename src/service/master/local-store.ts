@@ -110,14 +110,19 @@ export function createLocalStoreHost(
 /** Returns the options of a replica that keeps only the state, with its trie. */
 function threadOptions(settings: Settings): ApplierThreadData['options'] {
   const table = { ...replicaOptions, ...stateSyncOptions, ...baseOptions, ...backfillOptions }
+  const defaults = resolveOptions(table, { args: [], environment: {} }).values
+
+  // Keep as little state history as possible, except with `--engine`. A catch-up through the Engine API
+  // executes the blocks that the node lacks, which needs a replica's usual state history.
+  const horizon = settings.engineUrl === undefined ? SHORTEST_WINDOW : defaults.horizon
+
   return {
-    ...resolveOptions(table, { args: [], environment: {} }).values,
+    ...defaults,
     ...settings,
     id: `${settings.id}/store`,
     dataPath: localStorePath(settings),
-    // Keep as little state history as possible, except with `--engine`. A catch-up through the Engine API
-    // executes the blocks that the node lacks, which needs a replica's usual state history.
-    ...(settings.engineUrl === undefined && { horizon: SHORTEST_WINDOW }),
+    horizon,
+    givenRetention: { stateHistory: horizon, blockHistory: SHORTEST_WINDOW, trie: true },
     serve: 'state',
     trie: true,
     isLocalStore: true,

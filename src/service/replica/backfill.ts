@@ -6,12 +6,13 @@
 import type { FeedSettings } from '#service/runtime/feed.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import type { GenesisSettings } from '#service/runtime/genesis-file.ts'
+import type { Horizon } from '#base/lib/options.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
 import { floorOf } from '#base/io/storage/disk-floor.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runBackfill, type BackfillDeps } from '#replica/backfill/backfill.ts'
-import { blockWindowOf, wantsBackfill, type BackfillOptions } from '#replica/backfill/options.ts'
+import { wantsBackfill, type BackfillOptions } from '#replica/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import { withView, type Store } from '#store/store.ts'
@@ -26,7 +27,11 @@ const POLL_INTERVAL_MS = 1_000
  * block keeps its old blocks, up to `retainedTo`, and lacks those in between.
  */
 export function startBackfill(
-  options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings & GenesisSettings,
+  options: ReplicaOptions &
+    BackfillOptions &
+    StateSyncOptions &
+    FeedSettings &
+    GenesisSettings & { readonly window: Horizon },
   deps: Omit<BackfillDeps, 'masters' | 'workers' | 'hasFreeSpace'> & {
     readonly store: Store
     readonly found: (() => DiscoveredPeers) | undefined
@@ -38,7 +43,6 @@ export function startBackfill(
   const hasGap = (): boolean =>
     sharedStatus.isReady() && withView(store, (view) => view.retainedTo() !== undefined)
 
-  const window = blockWindowOf(options, deps.store)
   const workers = createBackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
   const hasFreeSpace = (): boolean => freeDiskBytes(options.dataPath) > floorOf('backfill', options)
@@ -50,7 +54,7 @@ export function startBackfill(
     }
 
     await runBackfill(
-      { window, fillsOnlyGaps, loadPercent: options.syncDutyCyclePercent },
+      { window: options.window, fillsOnlyGaps, loadPercent: options.syncDutyCyclePercent },
       { ...deps, masters, workers, hasFreeSpace, commit },
       signal,
     )

@@ -9,6 +9,8 @@ import { privateTempDir } from '#base/io/node/disk/private-temp-dir.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 
+const WINDOW = { kind: 'bytes', bytes: syncLimits.onDemandWindowBytes.value } as const
+
 /**
  * The options that an on-demand replica always uses: no trie, no snapshots, and a `horizon` that limits its
  * state history by size. They override the configured values, because a cluster file shares those with the
@@ -20,7 +22,8 @@ export const ON_DEMAND_OPTIONS = {
   snapshots: [],
   basePath: undefined,
   history: undefined,
-  horizon: { kind: 'bytes', bytes: syncLimits.onDemandWindowBytes.value },
+  horizon: WINDOW,
+  givenRetention: { stateHistory: WINDOW, blockHistory: WINDOW, backfills: false, trie: false },
 } as const
 
 /**

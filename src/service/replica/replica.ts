@@ -17,6 +17,7 @@ import { listenForDrain } from './drain-request.ts'
 import { connectToMasters, startMissingStateFetcher } from './missing-state.ts'
 import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
 import { ON_DEMAND_OPTIONS, resolveDataPath } from './on-demand.ts'
+import { recallRetention } from './retention.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import { isStateSyncEnabled } from './synced-state.ts'
 import { serveReports } from '#service/reports.ts'
@@ -55,6 +56,7 @@ const HELPERS_NICE = 10
 /** Runs a replica until the process is stopped. */
 export async function runReplica({
   values: given,
+  origins,
   cluster,
 }: Invocation<typeof replicaCommandOptions>): Promise<void> {
   // With `--serve none`, the replica stores everything as usual, but gateways do not route to it.
@@ -62,11 +64,12 @@ export async function runReplica({
   checkServeMode(given)
   const dataPath = resolveDataPath(given)
   const id = await resolveId('replica', { ...given, dataPath })
-  const values = { ...given, serve: isUnlisted ? 'all' : given.serve, id, dataPath }
+  const configured = { ...given, serve: isUnlisted ? 'all' : given.serve, id, dataPath }
 
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
-  const runtime = createRuntime(values.id, values)
+  const runtime = createRuntime(id, configured)
   const { log, scope } = runtime
+  const values = { ...configured, ...recallRetention(configured, origins, log) }
   if (given.dataPath === undefined) log.info('using a temporary directory', { path: dataPath })
 
   // The supervisor, `drover run`, sends the outcomes of this machine's scheduled snapshot jobs. Record them,

@@ -17,7 +17,7 @@ import { openRenewingView } from '#replica/rpc/view/renewing-view.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { findDumpBlock } from '#replica/state-sync/import/dump-block.ts'
-import { blockWindowOf, wantsBackfill } from '#replica/backfill/options.ts'
+import { defaultBlockWindow, wantsBackfill } from '#replica/backfill/options.ts'
 import { oldestWanted } from '#replica/sync/follow/block-history.ts'
 import { Compactor } from '#replica/sync/follow/compaction.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
@@ -96,9 +96,10 @@ test('the default window is 30 days without backfill, except in an index replica
     ['7d', 'index', true, '7d', true],
     ['7d', 'state', false, '7d', false],
   ] as const) {
-    const options = { history: given && horizon(given), serve }
-    assert.deepEqual(blockWindowOf(options, { predatesRetention: () => isOld }), horizon(window))
-    assert.equal(wantsBackfill(options), backfills)
+    const history = given && horizon(given)
+    const byDefault = defaultBlockWindow(serve, { predatesRetention: () => isOld })
+    assert.deepEqual(history ?? byDefault, horizon(window))
+    assert.equal(wantsBackfill({ history, serve }), backfills)
   }
 })
 

@@ -37,10 +37,9 @@ import { connectBlockSource } from '#replica/backfill/block-source.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type CallDeps, type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
-import { type BackfillOptions, blockWindowOf } from '#replica/backfill/options.ts'
+import type { BackfillOptions } from '#replica/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
-import type { Store } from '#store/store.ts'
-import type { Horizon } from '#base/lib/options.ts'
+import { type GivenRetention, settleRetention } from '#service/replica/retention.ts'
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
@@ -57,6 +56,7 @@ export interface ApplierThreadData {
     StateSyncOptions &
     BaseOptions &
     BackfillOptions &
+    GivenRetention &
     LogSettings &
     GenesisSettings &
     FeedSettings & {
@@ -122,10 +122,18 @@ await runThread('applier', async ({ scope, onCommand }) => {
     flushUnderPressure(flush, { memory: processMemory, clock }, signal),
   )
 
+  // Decide what to keep. A store without a record may have more than the main thread has assumed.
+  const retention = await settleRetention(options, { store: openStore(kv, { compress }), log })
+  const { stateHistory: horizon, blockHistory: window, trie } = retention
+
   // Open the store on top of its base state.
   const peers = createThreadPeers(clock, scope)
   const status = createSharedStatus(sharedStatus)
-  const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
+  const trieOptions = {
+    ...options,
+    trie,
+    mayFindState: stateSyncPort !== undefined || usesSnapshots(options),
+  }
   const sources = await openBaseSources(trieOptions, { sharedStatus: status, clock }, scope)
   const holds = options.serve as Part
   const { isOnDemand } = options
@@ -133,16 +141,15 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const store = openStore(kv, {
     ...sources,
     compress,
-    trie: options.trie,
+    trie,
     holds,
     // The number of blocks that backfill stores. A store that starts over at a newer block keeps its old blocks
     // only if backfill will reach them.
     blockHistory: keepsNoBlockHistory ? 0 : blocksWithHistory(options.history ?? { kind: 'all' }) + 1,
   })
 
-  const window = chooseBlockWindow(store, log)
-  if (!options.trie && store.trieStatus().kind !== 'none') {
-    log.info('dropping the state trie, because --trie is not set')
+  if (!trie && store.trieStatus().kind !== 'none') {
+    log.warn('dropping the state trie, because it is turned off')
     store.dropTrie()
   }
 
@@ -156,12 +163,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const taskDeps = { store, commit, found, sharedStatus: status, clock, log }
 
   const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
-  if (!isOnDemand) startBackfill(options, { ...taskDeps, members, meter, condition }, scope)
+  if (!isOnDemand) startBackfill({ ...options, window }, { ...taskDeps, members, meter, condition }, scope)
 
   const held = watchHolds(options.dataPath, { store, sharedStatus: status, log }, scope)
   const restore = isOnDemand
     ? undefined
-    : startSnapshotSync({ ...options, window }, { ...taskDeps, kv, held }, scope)
+    : startSnapshotSync({ ...options, horizon, trie, window }, { ...taskDeps, kv, held }, scope)
 
   // If the store's own rows do not match the state root, a replica replaces the store. A master replaces the
   // whole directory of its local store instead, so these handlers do nothing for it.
@@ -182,7 +189,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
       {
         ...options,
         // The length of the state history. A replica with `--serve index` serves no state, so it keeps the minimum.
-        horizon: holds === 'index' ? SHORTEST_WINDOW : options.horizon,
+        horizon: holds === 'index' ? SHORTEST_WINDOW : horizon,
         feedRetentionMinMs: FEED_RETENTION_MIN_MS,
         verify: options.verify as 'digest' | 'strict',
       },
@@ -200,7 +207,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         onApplier(next) {
           applier = next
           // If this store has replaced a wrong one, serve no state until the trie has verified it.
-          if (options.trie) distrustReplacement(path, store, commit)
+          if (trie) distrustReplacement(path, store, commit)
         },
         restore,
         markDamaged: (reason) => markDamaged(path, reason),
@@ -227,15 +234,6 @@ await runThread('applier', async ({ scope, onCommand }) => {
     ),
   )
 })
-
-/** Returns the limit on the store's block history, and logs a hint if it is unlimited by default. */
-function chooseBlockWindow(store: Store, log: Logger): Horizon {
-  const configured = options.isOnDemand ? options.horizon : blockWindowOf(options, store)
-  const window = options.isLocalStore ? SHORTEST_WINDOW : configured
-  if (window.kind === 'all' && options.history === undefined)
-    log.info('this store keeps all blocks: set --block-history to limit its size')
-  return window
-}
 
 /**
  * Creates the function that fetches a join point from another member. Returns undefined if the replica neither syncs

@@ -1,0 +1,179 @@
+/**
+ * Remembers what a replica was told to keep: its state history, its block history and its trie. Pruned history
+ * may exist nowhere else, so only an explicit option narrows it. An absent option keeps the recorded value, and
+ * only a new store gets the default.
+ *
+ * The record is a file beside the store, so that it also holds for the store that replaces a damaged one. A store
+ * without a record, such as a restored one, keeps whatever it has beyond the defaults.
+ */
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import type { Logger } from '#base/io/logger.ts'
+import { createDisk } from '#base/io/node/disk/disk.ts'
+import { readCheckedFile } from '#base/io/node/disk/small-file.ts'
+import { encodeChecked } from '#base/io/storage/checked-file.ts'
+import { floorOf } from '#base/io/storage/disk-floor.ts'
+import type { Horizon } from '#base/lib/options.ts'
+import { parseHorizon } from '#base/lib/units.ts'
+import { type BackfillOptions, defaultBlockWindow } from '#replica/backfill/options.ts'
+import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
+import { blocksToPrune } from '#replica/sync/follow/block-history.ts'
+import { oldestRetained, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
+import { formatValue } from '#service/options/format.ts'
+import type { Origin } from '#service/options/parse.ts'
+import { type Store, withView } from '#store/store.ts'
+
+const RETENTION_FILE = 'retention'
+/** The share by which a store may exceed its window merely because pruning lags. */
+const PRUNING_LAG_SHARE = 0.02
+const ALL: Horizon = { kind: 'all' }
+const HISTORY_OPTIONS = [
+  ['stateHistory', '--state-history'],
+  ['blockHistory', '--block-history'],
+] as const
+
+/** What a replica keeps. This is also the content of the record. */
+export interface Retention {
+  readonly stateHistory: Horizon
+  readonly blockHistory: Horizon
+  /** True if `blockHistory` was set, and is therefore also backfilled. */
+  readonly backfills: boolean
+  readonly trie: boolean
+}
+
+/** The part of the retention that options have set. */
+export interface GivenRetention {
+  readonly givenRetention: Partial<Retention>
+}
+
+type History = (typeof HISTORY_OPTIONS)[number][0]
+type RetentionOptions = Pick<ReplicaOptions, 'horizon' | 'trie'> & BackfillOptions
+
+/** A data directory, and the kind of replica that runs in it. */
+interface Directory {
+  readonly dataPath: string
+  readonly serve: string
+  readonly isOnDemand?: true
+}
+
+/**
+ * Fills the absent options from the record. `givenRetention` is what the operator has set, which `settleRetention`
+ * needs once the store is open.
+ */
+export function recallRetention(
+  options: RetentionOptions & Directory,
+  origins: Readonly<Record<'horizon' | 'trie', Origin>>,
+  log: Logger,
+): RetentionOptions & GivenRetention {
+  const isGiven = (origin: Origin): boolean => origin !== 'default' && origin !== 'absent'
+  const given: Partial<Retention> = {
+    ...(isGiven(origins.horizon) && { stateHistory: options.horizon }),
+    ...(options.history && { blockHistory: options.history, backfills: true }),
+    ...(isGiven(origins.trie) && { trie: options.trie }),
+  }
+
+  const known = { ...readRetention(options, log), ...given }
+  return {
+    horizon: known.stateHistory ?? options.horizon,
+    history: known.backfills ? known.blockHistory : undefined,
+    trie: known.trie ?? options.trie,
+    givenRetention: given,
+  }
+}
+
+/**
+ * Decides what the open store keeps, records that, and logs every narrowing. Call it before anything is pruned.
+ *
+ * @throws Fault disk/not-writable, disk/full, disk/failed
+ */
+export async function settleRetention(
+  { givenRetention: given, ...directory }: Directory & GivenRetention,
+  { store, log }: { readonly store: Store; readonly log: Logger },
+): Promise<Retention> {
+  const recorded = readRetention(directory, log)
+  const retention = { ...(recorded ?? inferRetention(directory, store)), ...given }
+
+  for (const [history, option] of HISTORY_OPTIONS) {
+    const from = recorded?.[history]
+    const to = retention[history]
+    const isNarrowed = from ? mayPruneMore(from, to) : wouldShorten(store, history, to)
+    const fields = { option, from: from && describe(from), to: describe(to) }
+
+    if (isNarrowed) log.warn('narrowing the history: what lies outside it is deleted', fields)
+    if (to.kind === 'all' && given[history] === undefined)
+      log.info('this store keeps all of its history: set the option to limit its size', { option })
+  }
+
+  if (!isDeepStrictEqual(retention, recorded)) await writeRetention(directory, retention)
+  return retention
+}
+
+/** Reads the record. Returns undefined if it is missing, damaged, or was written for another kind of replica. */
+export function readRetention(directory: Directory, log: Logger): Retention | undefined {
+  const text = readCheckedFile(join(directory.dataPath, RETENTION_FILE), log)
+  if (text === undefined) return undefined
+
+  const { kind, ...retention } = JSON.parse(text) as Retention & { readonly kind: string }
+  return kind === kindOf(directory) ? retention : undefined
+}
+
+/** Replaces the record. @throws Fault disk/not-writable, disk/full, disk/failed */
+export function writeRetention(directory: Directory, retention: Retention): Promise<void> {
+  const text = JSON.stringify({ kind: kindOf(directory), ...retention })
+  return createDisk(directory.dataPath, floorOf('metadata')).replace(RETENTION_FILE, encodeChecked(text))
+}
+
+function kindOf({ serve, isOnDemand }: Directory): string {
+  return isOnDemand ? 'on-demand' : serve
+}
+
+/** Returns the defaults, except that a history which they would shorten is kept whole, and so is a trie. */
+function inferRetention({ serve }: Directory, store: Store): Retention {
+  const orAll = (history: History, window: Horizon): Horizon =>
+    wouldShorten(store, history, window) ? ALL : window
+
+  return {
+    stateHistory: orAll('stateHistory', parseHorizon(replicaOptions.horizon.default) as Horizon),
+    blockHistory: orAll('blockHistory', defaultBlockWindow(serve, store)),
+    backfills: false,
+    trie: store.trieStatus().kind !== 'none',
+  }
+}
+
+/** Checks whether the store has more of a history than `window` allows, and than lagging pruning explains. */
+function wouldShorten(store: Store, history: History, window: Horizon): boolean {
+  if (store.identity() === undefined) return false
+
+  return withView(store, (view) => {
+    const head = view.heads.head.number
+    // A store that is starting over has no blocks to measure.
+    if (view.chainFrom > head) return false
+
+    const isState = history === 'stateHistory'
+    const oldest = isState ? view.historyFrom : view.chainFrom
+    const kept = isState
+      ? oldestRetained(window, view, store.historyBytes)
+      : (blocksToPrune(window, view, store) ?? oldest)
+    const bytes = isState ? store.historyBytes() : store.blockBytes()
+    const bytesMax = sizeLimitOf(window) ?? Number.POSITIVE_INFINITY
+
+    return kept - oldest > PRUNING_LAG_SHARE * (head - oldest) || bytes > (1 + PRUNING_LAG_SHARE) * bytesMax
+  })
+}
+
+/** Checks whether `to` has a bound that `from` lacks, or a tighter one. */
+function mayPruneMore(from: Horizon, to: Horizon): boolean {
+  const bounds = (horizon: Horizon): readonly (number | undefined)[] => [
+    horizon.kind === 'blocks' ? horizon.blocks : undefined,
+    horizon.kind === 'time' ? horizon.seconds : undefined,
+    sizeLimitOf(horizon),
+  ]
+  const earlier = bounds(from)
+  return bounds(to).some(
+    (bound, i) => bound !== undefined && bound < (earlier[i] ?? Number.POSITIVE_INFINITY),
+  )
+}
+
+function describe(horizon: Horizon): string {
+  return formatValue(replicaOptions.horizon, horizon)
+}
