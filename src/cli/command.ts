@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import type { Invocation } from '#service/cluster-file/machine.ts'
 import { parseCommandLine, readsDefaultFile } from '#service/options/flags.ts'
 import type { CommandHelp } from './help.ts'
-import { nearest } from '#service/options/nearest.ts'
+import { nearest } from '#base/lib/nearest.ts'
 import {
   type Environment,
   environmentName,

@@ -681,7 +681,7 @@ for (const [how, method, isReleased] of [
 test('a large response from a master is delivered, alone and in a batch', async () => {
   const pool = { pending: 'ab'.repeat(1_500_000) }
   const { post, scope } = await rig({ masters: { 'm1:1': () => ({ result: pool }) } })
-  const call = '{"jsonrpc":"2.0","id":7,"method":"txpool_content","params":[]}'
+  const call = '{"jsonrpc":"2.0","id":7,"method":"txpool_status","params":[]}'
   const response = JSON.stringify({ jsonrpc: '2.0', id: 7, result: pool })
   assert.equal(textOf(await post(call, {}, 100)), response)
   assert.equal(textOf(await post(`[${call}]`, {}, 100)), `[${response}]`)

@@ -57,6 +57,7 @@ export async function startJudgedCluster(options: {
       client: node.webSocket,
       genesisFile: net.genesisFile,
       replicas: 1,
+      gatewayOptions: ['--forward-methods', 'txpool_*'],
       horizon: options.blocks + HORIZON_OVER,
     }
     if (options.isWithoutRules && net instanceof OpDevnet)

@@ -9,11 +9,13 @@ import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import {
   ANONYMOUS,
   addApiKey,
+  type ApiKeys,
   changeApiKey,
   type KeyPolicy,
   listApiKeys,
   removeApiKey,
 } from '#cluster/control/client/api-keys.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
 import { checkMethods } from '#service/options/key-file.ts'
@@ -126,8 +128,22 @@ export const apiKeyCommand = clientCommand({
       Object.entries(fields).flat().join(' '),
     ])
     printLines(formatColumns(rows))
+    for (const problem of ineffectiveRules(keys)) process.stderr.write(`warning: ${problem}\n`)
   },
 })
+
+/** Describes the stored keys that have a rule without effect. Gateways load such a key all the same. */
+export function ineffectiveRules(keys: ApiKeys): string[] {
+  return [...keys].flatMap(([name, key]) => {
+    try {
+      checkMethods(key)
+      return []
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      return [`API key ${name}: ${error.message}`]
+    }
+  })
+}
 
 /** Describes the gateways that ignore the control store's keys. Returns undefined if there are none. */
 export function unenforcedWarning({ machines, path }: ClusterFile): string | undefined {

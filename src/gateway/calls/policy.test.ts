@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import * as fc from 'fast-check'
 import { type ForwardLists, PASS_THROUGH, TRACER_OPTIONS } from '#ethereum/rpc/pass-through/table.ts'
+import { hasEffect } from '#ethereum/rpc/methods/effects.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { checkForwardLists, deniesServedMethod, forwardingError, isForwardedSubscription } from './policy.ts'
 
@@ -24,6 +25,54 @@ test('a listed method is on unless the table says otherwise, and then its error 
     assert.equal(errorOf(method, [], {}, { forwardMethods: [`${method.slice(0, 4)}*`] }), undefined)
     assert.equal(errorOf(method, [], { denyMethods: ['*'] }, { forwardMethods: [method] })?.code, -32601)
   }
+})
+
+test('a method that lists the whole pool is off until named, unless a default HTTP port of a node has it', () => {
+  const listing = [...Object.keys(METHODS), ...PASS_THROUGH.keys()].filter((name) =>
+    hasEffect(name, 'txpool_content'),
+  )
+  assert.deepEqual(
+    listing.filter((method) => errorOf(method, []) === undefined),
+    ['eth_pendingTransactions'],
+  )
+
+  for (const method of ['txpool_content', 'txpool_inspect', 'parity_pendingTransactions']) {
+    assert.match(
+      errorOf(method, [])?.message ?? '',
+      new RegExp(`enable it with --forward-methods ${method}$`),
+    )
+    checkForwardLists({ forwardMethods: [method] })
+    assert.equal(errorOf(method, [], {}, { forwardMethods: [method] }), undefined)
+  }
+  assert.equal(errorOf('txpool_content', [], { forwardMethods: ['txpool_*'] }), undefined)
+  for (const method of ['txpool_status', 'txpool_contentFrom']) assert.equal(errorOf(method, []), undefined)
+})
+
+test('checkForwardLists refuses a denial that matches nothing, with the nearest spelling', () => {
+  for (const [entry, meant] of [
+    ['txpool', 'txpool_*'],
+    ['txpool_', 'txpool_*'],
+    ['TxPool_*', 'txpool_*'],
+    ['txpool.*', 'txpool_*'],
+    ['debug', 'debug_*'],
+    ['txpool_Content', 'txpool_content'],
+    ['txpool.content', 'txpool_content'],
+    ['debug_tracecall', 'debug_traceCall'],
+    ['eth_newFiltr', 'eth_newFilter'],
+    ['eth_newBlocksFilter', 'eth_newBlockFilter'],
+    ['eth_subscribe:newHead', 'eth_subscribe:newHeads'],
+    ['jstracers', 'jsTracers'],
+  ] as const)
+    assert.throws(
+      () => checkForwardLists({ denyMethods: [entry] }),
+      (error: Error) => error.message.endsWith(`; did you mean "${meant}"?`),
+      entry,
+    )
+
+  for (const entry of ['admin', '', 'ots_* trace_*', 'eth_call;eth_getLogs', 'eth_subscribe:newMoons'])
+    assert.throws(() => checkForwardLists({ denyMethods: [entry] }), { code: 'options/invalid' }, entry)
+  checkForwardLists({ denyMethods: ['debug_setHead', 'personal_sign'] })
+  assert.throws(() => checkForwardLists({ forwardMethods: ['txpool'] }), /did you mean "txpool_\*"/)
 })
 
 test('a denial applies to every method, whoever serves it', () => {
@@ -147,7 +196,7 @@ test('checkForwardLists rejects an entry that is forbidden or would have no effe
     [{ forwardMethods: ['eth_subscribe:logs'] }, /Drover serves it/],
     [{ denyMethods: ['callTracer'] }, /Drover serves it/],
     [{ denyMethods: ['*_call'] }, /only at the end/],
-    [{ denyMethods: ['debug_dbget1'] }, /not in docs/],
+    [{ denyMethods: ['l2_a'] }, /matches nothing in docs\S+ or docs\S+\.md$/],
   ] as const)
     assert.throws(() => checkForwardLists(lists), message)
 })

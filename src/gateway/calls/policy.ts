@@ -12,6 +12,7 @@
  * bare `*`.
  */
 import { Fault } from '#base/lib/fault.ts'
+import { nearest } from '#base/lib/nearest.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { isOwnSubscription } from '#ethereum/rpc/decode/subscription.ts'
 import { methodNotFound } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -37,6 +38,8 @@ const DENIED = 'it is denied by --deny-methods'
 const SUBSCRIPTION = 'eth_subscribe:'
 /** Matches the name of a tracer that a node may have built in, as opposed to JavaScript source. */
 const TRACER_NAME = /^[a-z\d]{1,58}Tracer$/i
+/** The most edits by which a mistyped name differs. The names of two methods often differ by little more. */
+const TYPO_EDITS_MAX = 2
 
 /** The read-only methods that only a node serves. A wildcard in the lists can match these. */
 const SELECTABLE: ReadonlySet<string> = new Set([
@@ -86,7 +89,7 @@ function methodError(
 
   // Reject an unlisted method with exactly geth's error, because most such names do not exist at any node.
   if (isUnlisted) return isNamed(method, lists) ? undefined : methodNotFound(method)
-  if (PASS_THROUGH.get(method)?.off !== undefined && !isSelected(method, lists))
+  if (methodOf(method)?.off !== undefined && !isSelected(method, lists))
     return unavailable(method, `it is off by default, enable it with --forward-methods ${method}`)
 
   return paramsError(method, params)
@@ -213,26 +216,52 @@ function checkEntries(flag: string, entries: readonly string[], forwarded: reado
 /** Returns why an entry of a list is invalid, or undefined if it is valid. */
 function problemOf(entry: string, isDenial: boolean, forwarded: readonly string[]): string | undefined {
   const isMatch = (name: string) => (isDenial || entry.endsWith('*') ? matches(entry, name) : entry === name)
-  if (knownNames(isDenial, forwarded).some(isMatch)) return undefined
+  const known = knownNames(isDenial, forwarded)
+  if (known.some(isMatch)) return undefined
 
-  if (entry.startsWith(SUBSCRIPTION) && !entry.includes('*'))
+  if (!isDenial && entry.startsWith(SUBSCRIPTION) && !entry.includes('*'))
     return isOwnSubscription(entry.slice(SUBSCRIPTION.length)) ? 'Drover serves it by itself' : undefined
 
   const isOwnMethod = methodOf(entry) !== undefined && !hasTrait(entry, 'signs')
   if (isOwnMethod || (REPLICA_TRACERS as readonly string[]).includes(entry))
     return 'Drover serves it by itself'
 
-  if (entry.includes('*')) {
-    if (isDenial) return 'it matches no method or tracer. A wildcard is allowed only at the end'
-    return 'it matches nothing in docs/reference/forwarded-methods.md. Other methods are forwarded only by their exact name'
-  }
+  if (isDenial) return idleDenialProblem(entry, known)
+
+  if (entry.includes('*'))
+    return `it matches nothing in docs/reference/forwarded-methods.md. Other methods are forwarded only by their exact name${spellingHint(entry, known)}`
 
   const whyForbidden = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
-  if (!isDenial) return whyForbidden && `it ${whyForbidden}, so it is never forwarded`
+  return whyForbidden && `it ${whyForbidden}, so it is never forwarded${spellingHint(entry, known)}`
+}
 
-  // Accept the denial of a method that is forbidden anyway. Any other unknown name is probably a typo.
-  if (whyForbidden !== undefined) return undefined
-  return 'it is not in docs/reference/methods.md or docs/reference/forwarded-methods.md'
+/** Returns why a denial that matches none of the `known` names is invalid, or undefined if it is harmless. */
+function idleDenialProblem(entry: string, known: readonly string[]): string | undefined {
+  const hint = spellingHint(entry, known)
+  if (entry.slice(0, -1).includes('*')) return `a wildcard is allowed only at the end${hint}`
+
+  // Accept the name of a method that no caller can reach anyway, such as `debug_setHead`, unless it may be a typo.
+  const isUnreachable = /^[a-z][a-z\d]*_\w+$/.test(entry) && forbiddenBecause(entry) !== undefined
+  if (isUnreachable && hint === '') return undefined
+  return `it matches nothing in docs/reference/methods.md or docs/reference/forwarded-methods.md${hint}`
+}
+
+/**
+ * Suggests the right spelling of an entry that matches none of the `known` names: one of them, or the wildcard of
+ * a namespace, which a node's `--http.api` spells `txpool`.
+ *
+ * @returns the end of a message, which is empty if nothing is similar
+ */
+export function spellingHint(entry: string, known: readonly string[]): string {
+  const namespaces = known.flatMap((name) => /^[a-z\d]+(?=_)/.exec(name) ?? [])
+  const spellings = new Map([
+    ...namespaces.map((namespace) => [namespace, `${namespace}_*`] as const),
+    ...known.map((name) => [name.toLowerCase(), name] as const),
+  ])
+
+  const stem = entry.toLowerCase().replace(/[\W_]+$/, '')
+  const similar = nearest(stem, [...spellings.keys()], TYPO_EDITS_MAX)
+  return similar === undefined ? '' : `; did you mean "${spellings.get(similar)}"?`
 }
 
 /** Lists the names that an entry can match. A denial can also match what Drover serves, and what `forwarded` names. */

@@ -51,7 +51,7 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Also forward these methods of the node: patterns such as debug_* for those that are off by default, exact names for unlisted ones, jsTracers for JavaScript tracers, unboundedCalls for traces and bundles whose output the node cannot limit, and eth_subscribe:NAME for an unlisted subscription',
+    help: 'Also forward these methods of the node: names or patterns such as txpool_* for those that are off by default, exact names for unlisted ones, jsTracers for JavaScript tracers, unboundedCalls for traces and bundles whose output the node cannot limit, and eth_subscribe:NAME for an unlisted subscription',
   },
   denyMethods: {
     flag: 'deny-methods',

@@ -174,9 +174,9 @@ test('freshness headers do not delay pool calls, but a batch that includes a rea
     const alone = await stage.post(rpc('txpool_status'), { headers })
     assert.deepEqual([alone.json.result, alone.ms, alone.headers['x-session']], ['ok', 0, undefined])
   }
-  const batch = [rpc('txpool_content'), rpc('eth_blockNumber')]
+  const batch = [rpc('txpool_contentFrom'), rpc('eth_blockNumber')]
   assert.equal((await stage.post(batch, { headers: { 'x-max-lag': '2' } })).status, 503)
-  assert.ok(!stage.masters[0]?.received.includes('txpool_content'))
+  assert.ok(!stage.masters[0]?.received.includes('txpool_contentFrom'))
 })
 
 test('with five blocks to a timestamp, every block is served in time, also after a replica has stalled', async () => {

@@ -79,7 +79,7 @@ async function rig({
   const stage = await openHarness({
     replicas: [{ respond: () => undefined, chainFrom: FEED_FROM }],
     masters: Array(masters).fill(() => undefined),
-    forwardMethods: NAMED,
+    forwardMethods: [...NAMED, 'txpool_*'],
     sends: { idempotentSends },
     ...(outside && {
       [outside]: [

@@ -560,7 +560,7 @@ test('a null from a node is not returned while the replica with older blocks is 
 test('the forwarded responses of a batch share a size limit, beyond which no master is queried', async () => {
   const result = 'x'.repeat(gatewayLimits.forwardedBytesMax.value / 32)
   await using stage = await openHarness({ replicas: [cannot], masters: [() => ({ result })] })
-  const { json } = await stage.post(Array.from({ length: 100 }, () => rpc('txpool_content')))
+  const { json } = await stage.post(Array.from({ length: 100 }, () => rpc('txpool_status')))
   const codes = json.map(({ error }: { error?: { code: number } }) => error?.code)
   assert.deepEqual(codes, [...Array(31).fill(undefined), ...Array(69).fill(-32003)])
   assert.equal(stage.masters[0]?.received.length, 32)

@@ -6,7 +6,7 @@
  */
 import { dirname, resolve } from 'node:path'
 import { type Document, isAlias, isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml'
-import { nearest } from '#service/options/nearest.ts'
+import { nearest } from '#base/lib/nearest.ts'
 import { type Environment, type FileOption, type FileOptions, parseValue } from '#service/options/parse.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionSpec } from '#base/lib/options.ts'

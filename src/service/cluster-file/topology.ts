@@ -6,7 +6,7 @@
  * Drover's own, which is either *built in* to the gateways or runs *standalone*, as one process.
  */
 import { isIP } from 'node:net'
-import { nearest } from '#service/options/nearest.ts'
+import { nearest } from '#base/lib/nearest.ts'
 import type { Environment, FileOption, FileOptions } from '#service/options/parse.ts'
 import { PRESET_NAMES } from '#ethereum/chain/fork/presets.ts'
 import { readChainId } from '#service/runtime/expected-chain.ts'

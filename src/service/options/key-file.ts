@@ -9,7 +9,7 @@ import {
 } from '#cluster/control/client/api-keys.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
-import { checkForwardLists } from '#gateway/calls/policy.ts'
+import { checkForwardLists, spellingHint } from '#gateway/calls/policy.ts'
 import { methodsMatching } from '#gateway/rate-limit/costs.ts'
 import { matches } from '#ethereum/rpc/methods/effects.ts'
 
@@ -69,8 +69,10 @@ export function checkMethods(key: ApiKey): void {
     (pattern) =>
       methodsMatching(pattern).length === 0 && !forwardMethods.some((name) => matches(pattern, name)),
   )
-  if (unknown !== undefined)
-    throw keysOptionError(`"${unknown}" matches no method: see docs/reference/methods.md`)
+  if (unknown === undefined) return
+
+  const hint = spellingHint(unknown, [...methodsMatching('*'), ...forwardMethods])
+  throw keysOptionError(`"${unknown}" matches no method in docs/reference/methods.md${hint}`)
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {

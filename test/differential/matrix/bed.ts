@@ -86,7 +86,7 @@ export async function attachCluster(bed: Bed, setup: Setup): Promise<Cluster> {
     gatewayOptions: [
       ...(setup.gateway ?? []),
       ...(setup.hasUpstream ? ['--upstreams', twin.http] : []),
-      ...(setup.forwardsAll ? ['--forward-methods', '*,jsTracers,unboundedCalls'] : []),
+      ...['--forward-methods', setup.forwardsAll ? '*,jsTracers,unboundedCalls' : 'txpool_*'],
     ],
   })
   try {

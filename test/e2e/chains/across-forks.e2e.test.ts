@@ -73,6 +73,7 @@ async function startEarlierRelease(rig: AttachedRig, fork: DevnetFork): Promise<
     client: `ipc:${rig.socket}`,
     genesisFile: rig.genesisFile,
     release: await makeReleaseBefore(fork, join(dir, 'release')),
+    gatewayOptions: ['--forward-methods', 'txpool_*'],
     masters: 2, // calls without rules need a master at all times
     masterOptions: (id) => (id === 'm1' ? fromFirst : []),
     replicaOptions: (i) => [

@@ -463,15 +463,17 @@ export const METHODS = {
   txpool_content: {
     ...pool(),
     workload: 'dump',
+    off: 'pool',
     ...alsoDoes('txpool_contentFrom'),
-    about: '→ object: all transactions in the pool, by sender and nonce',
+    about: '→ object: all transactions in the pool, by sender and nonce; off by default',
   },
   txpool_contentFrom: { ...pool(), about: 'address → object: transactions of one sender in the pool' },
   txpool_inspect: {
     ...pool(),
     workload: 'dump',
+    off: 'pool',
     ...sameAs('txpool_content'),
-    about: '→ object: one-line summary of each transaction in the pool',
+    about: '→ object: one-line summary of each transaction in the pool; off by default',
   },
   drover_status: {
     ...own('readsHead'),

@@ -57,6 +57,12 @@ export interface Classified {
    * (effects.ts).
    */
   readonly does?: Effect
+  /**
+   * Why the method is off by default. It can occupy the node for a long time, because it reads the raw
+   * `database`, scans a `range`, or builds a `witness` or state root. Or it lists the whole `pool`, and is outside
+   * the namespaces that the HTTP ports of geth and reth serve by default.
+   */
+  readonly off?: 'database' | 'range' | 'witness' | 'pool'
 }
 
 /**
@@ -89,11 +95,6 @@ export interface PassThroughMethod extends Classified {
   readonly raw?: true
   /** The result for a finalized block may still change. */
   readonly impermanent?: true
-  /**
-   * Set if the method is off by default, because one call can occupy the node for a long time. The value says
-   * what it does: it reads the raw database, scans a range, or builds a witness or state root.
-   */
-  readonly off?: 'database' | 'range' | 'witness'
   /** The number of parameters that are safe to pass on, if a further one is not. */
   readonly paramsMax?: number
 }
@@ -149,6 +150,8 @@ const like = (other: string, method: PassThroughMethod): PassThroughMethod => ({
   ...alsoDoes(other),
 })
 const pool = (clients: string): PassThroughMethod => ({ ...atHead(clients), data: 'pool' })
+const wholePool = (clients: string): PassThroughMethod =>
+  like('txpool_content', { ...pool(clients), workload: 'dump', off: 'pool' })
 const accessList = (clients: string): PassThroughMethod => ({ ...read(clients, block(0)), everyBlock: true })
 const blockData = (method: PassThroughMethod): PassThroughMethod => ({ ...method, data: 'blocks' })
 const receipts = (method: PassThroughMethod): PassThroughMethod => ({ ...method, data: 'receipts' })
@@ -317,7 +320,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   parity_getBlockReceipts: like('eth_getBlockReceipts', receipts(read('Nethermind', latest(0)))),
   // This method is not pinned, because Erigon rejects every block but `latest`, even the head's number.
   parity_listStorageKeys: { ...range('Erigon'), readsHead: true },
-  parity_pendingTransactions: like('txpool_content', { ...pool('Nethermind'), workload: 'dump' }),
+  parity_pendingTransactions: wholePool('Nethermind'),
   proof_call: like('eth_call', { ...witness('Nethermind', latest(1)), calls: CALL_PATHS.single }),
   proof_getProofWithMeta: like('eth_getProof', read('Nethermind', latest(2))),
   proof_getTransactionByHash: like('eth_getTransactionByHash', read('Nethermind', TRANSACTION)),
@@ -329,9 +332,9 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   ibft_getValidatorsByBlockNumber: read('Besu', block(0)),
   qbft_getValidatorsByBlockHash: { ...read('Besu', block(0)), ...sameAs('qbft_getValidatorsByBlockNumber') },
   qbft_getValidatorsByBlockNumber: read('Besu', block(0)),
-  txpool_besuPendingTransactions: like('txpool_content', { ...pool('Besu'), workload: 'dump' }),
+  txpool_besuPendingTransactions: wholePool('Besu'),
   txpool_besuStatistics: like('txpool_status', pool('Besu')),
-  txpool_besuTransactions: like('txpool_content', { ...pool('Besu'), workload: 'dump' }),
+  txpool_besuTransactions: wholePool('Besu'),
 
   bor_blockNumber: like('eth_blockNumber', atHead('bor')),
   bor_forks: read('bor'),

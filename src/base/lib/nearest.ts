@@ -1,10 +1,17 @@
-/** Suggestions for mistyped environment variables, config keys and settings. Commander has its own for flags and commands. */
+/** Suggestions for mistyped environment variables, config keys, settings and methods. Commander has its own for flags and commands. */
 
-/** Returns the known name with the smallest edit distance from `word`, or undefined if none is close. */
-export function nearest(word: string, known: readonly string[]): string | undefined {
+/**
+ * Returns the known name with the smallest edit distance from `word`, or undefined if none is close.
+ *
+ * @param editsMax by default two, or one for every three characters of a longer word
+ */
+export function nearest(
+  word: string,
+  known: readonly string[],
+  editsMax = Math.max(2, Math.floor(word.length / 3)),
+): string | undefined {
   let best: string | undefined
-  // Allow two edits, or one for every three characters of a longer word.
-  let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1
+  let bestDistance = editsMax + 1
 
   for (const candidate of known) {
     const distance = editDistance(word, candidate)
