@@ -60,6 +60,11 @@ export interface CallProfile {
   /** True if the node requires the same minimum gas for a call with large input as `fork` does (EIP-7623). */
   readonly hasGasFloor: boolean
   /**
+   * True if a sender needs no more than the value and the gas fee. A master of release 0.4.0 does not test
+   * that, and leaves it out.
+   */
+  readonly hasOnlyGasFee?: boolean
+  /**
    * The forks that the node schedules after this block. A later block that has no profile yet may use this
    * one, but not if one of these forks lies in between.
    */

@@ -66,6 +66,11 @@ const ROWS: readonly Row[] = [
   { text: `${PREDEPLOY} BALANCE`, fields: FEES, reason: 'call_value' },
   { text: '1', fields: { ...FEES, maxFeePerGas: '0x2540be400' }, reason: 'call_value', estimate: 'served' },
   { text: '1', fields: { ...FEES, maxFeePerGas: '0x12309ce54000' }, reason: 'call_value' },
+  // The sender has one ether, and sends a third, 90 % and 99 % of it.
+  { text: '1', fields: { ...FEES, gas: '0x30000', value: '0x4a03ce68d215555' } },
+  { text: '1', fields: { ...FEES, gas: '0x30000', value: '0xc7d713b49da0000' } },
+  { text: '1', fields: { ...FEES, gas: '0x30000', value: '0xdbd2fc137a30000' }, reason: 'call_value' },
+  { text: '1', fields: { from: WALLET, value: '0xdbd2fc137a30000' } },
   { text: '1', fields: { ...FEES, maxFeePerGas: '0x1' }, reason: 'call_request' },
   { text: '1', fields: { ...FEES, maxPriorityFeePerGas: '0xffffffffff' }, reason: 'call_request' },
   { text: '1', fields: { ...FEES, gasPrice: '0xb2d05e00' }, reason: 'call_request' },

@@ -1,11 +1,12 @@
 /** How masters and replicas gather, share and withdraw the evidence for portable calls, in virtual time. */
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
 import { FACT_MS, RENEWAL_MS } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { assemble, hexOf } from '#ethereum/evm/portable/assemble.ts'
-import { EXAMPLE, isSpare } from '#ethereum/evm/portable/probe.ts'
+import { blockProbe, EXAMPLE, isSpare } from '#ethereum/evm/portable/probe.ts'
 import { alwaysWarm, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -539,6 +540,24 @@ for (const [name, charge] of Object.entries(SURCHARGES))
         : outcome
     await mine()
     assert.deepEqual([await estimate(), serve(multicall([PREDEPLOY]))], ['call_gas', word(1)])
+  })
+
+/** The estimates of the probe that a node refuses if it takes an L1 fee from the sender's balance. */
+for (const name of ['exactValue', 'exactFee'] as const)
+  test(`a node that refuses the estimate ${name} gets all estimates, and the calls with fees`, async (t) => {
+    const { send, chain, mine } = await start(t)
+    const paid = { ...balanceOf(1), from: OWNER, gas: '0x30000', maxFeePerGas: '0xb2d05e00' }
+    assert.equal(await send(paid), word(1))
+    assert.match(await send(paid, { method: 'estimate' }), /^0x/)
+
+    const refused = blockProbe().estimates[name].call
+    chain.change = ({ call }, outcome) =>
+      isDeepStrictEqual(call, refused) ? refusal('insufficient funds for l1 fee') : outcome
+    await mine()
+    assert.equal(await send(paid), 'call_value')
+    assert.equal(await send(paid, { method: 'estimate' }), 'call_gas')
+    assert.equal(await send(balanceOf(1), { method: 'estimate' }), 'call_gas')
+    assert.equal(await send(balanceOf(1)), word(1))
   })
 
 test('a node with a higher floor for the gas of input gets the calls that are near it', async (t) => {

@@ -46,10 +46,11 @@ const FLOOR_GAS = { base: 21_000n, perByte: 64n }
  */
 export const SERVED_MAX = { gas: 100_000_000n, bytes: 2 * 1024 * 1024 }
 /**
- * The multiple of the gas fee that the sender must hold, because a chain may add fees of its own, such as
- * those for L1.
+ * What the sender of a call with fees must hold, in percent of its gas fee and of its value. A chain may add
+ * a fee that the probe misses, because only some senders or transactions pay it. Such a fee need not be
+ * related to the gas price, and it decides the result if a wallet sends nearly all that it has.
  */
-const FEE_MARGIN = 4n
+const FUNDS_PERCENT = { gasFee: 400n, value: 110n }
 
 /** The state and the limits of a run. */
 export interface GuardContext {
@@ -177,9 +178,10 @@ export function* execute({ prepared, block, gas }: Attempt, context: GuardContex
  * Decides whether a finished run may be served, by checking the conditions that the EVM's guard does not.
  *
  * The run must have returned or reverted, within `SERVED_MAX`. It ran without fees, so if the call has any,
- * the run must not have read them, and the sender must be able to pay. It may depend on its exact gas only if
- * the probe has confirmed the gas that a call starts with. It counts as depending on that if it reads GAS, a
- * subcall halts, the caller has chosen the limit, or it spends more than a quarter of the limit.
+ * the run must not have read them, the node must charge no others, and the sender must be able to pay. It may
+ * depend on its exact gas only if the probe has confirmed the gas that a call starts with. It counts as
+ * depending on that if it reads GAS, a subcall halts, the caller has chosen the limit, or it spends more than
+ * a quarter of the limit.
  *
  * @param limit.paidGas the gas for which the node makes the sender pay in advance
  * @param limit.isLimited true if the caller has chosen the gas limit, so that all of it may be needed
@@ -206,6 +208,7 @@ export function judge(
   // Check the value and the fees.
   if (usage.movesValue && unconfirmed.includes('value')) return REFUSALS.value
   const hasFees = prepared.feeCap > 0n
+  if (hasFees && !block.profile.hasOnlyGasFee) return REFUSALS.value
   if (hasFees && (usage.readsFees || !canPay(prepared, limit.paidGas))) return REFUSALS.value
 
   // A call may start with less gas at the node than here. Arbitrum, for example, first deducts the L1 cost of
@@ -257,7 +260,8 @@ function mayBeBelowFloor(gas: bigint, inputBytes: number): boolean {
 
 function canPay({ call, feeCap, overridden }: PreparedCall, gas: bigint): boolean {
   const balance = balanceOf(call.from, overridden.view)
-  return typeof balance === 'bigint' && balance >= (call.value ?? 0n) + FEE_MARGIN * feeCap * gas
+  const needed = (FUNDS_PERCENT.value * (call.value ?? 0n) + FUNDS_PERCENT.gasFee * feeCap * gas) / 100n
+  return typeof balance === 'bigint' && balance >= needed
 }
 
 function needsOf(attempt: Attempt, usage: Usage, needsExactGas: boolean): Needs {

@@ -8,6 +8,7 @@
  */
 import type { Program, ProgramAccount, ProgramCall } from '#ethereum/chain/call-profile.ts'
 import { fromHex, type Hex } from '#base/lib/bytes.ts'
+import { TRANSACTION_GAS } from '#ethereum/evm/intrinsic-gas.ts'
 import { assemble, hexOf, numbered } from './assemble.ts'
 
 /** One call that the driver makes. */
@@ -42,6 +43,7 @@ const EMPTY = spare(0xfffc)
 const HALTING = spare(0xfffa)
 const DELEGATING = spare(0xfff9)
 const REFUNDED = spare(0xfff8)
+const STOPPING = spare(0xfff7)
 
 /**
  * The values that stand in for a caller's own when the node is asked to confirm how it treats such a field.
@@ -232,6 +234,8 @@ export const PROBED_GAS = 2_000_000n
  */
 const ESTIMATE_TOLERANCE = 0.016
 
+export type EstimateName = 'transfer' | 'refund' | 'floor' | 'exactValue' | 'exactFee'
+
 export interface BlockProbe {
   /**
    * The first program runs the items. The second and third show the gas that a call starts with, without and
@@ -239,9 +243,7 @@ export interface BlockProbe {
    */
   readonly programs: readonly [Program, Program, Program]
   /** The programs for `eth_estimateGas`, each with the fraction by which the node's result may differ. */
-  readonly estimates: Readonly<
-    Record<'transfer' | 'refund' | 'floor', Program & { readonly tolerance: number }>
-  >
+  readonly estimates: Readonly<Record<EstimateName, Program & { readonly tolerance: number }>>
   /**
    * The snippets, followed by the calls to precompiles. The latter have no name and confirm nothing, but
    * their results are part of the profile's fingerprint, the hash by which a change in the node's behaviour
@@ -305,8 +307,11 @@ function buildProbe(): BlockProbe {
 }
 
 /**
- * Builds the probe's three estimates. Their input is incompressible, so that any fee for L1 data shows in the
+ * Builds the probe's estimates. Their input is incompressible, so that any gas for L1 data shows in the
  * result. In `floor`, the input alone decides the estimate.
+ *
+ * The last two show a fee that the node takes from the sender's balance instead, as Scroll does for L1 data.
+ * Their sender holds exactly the value, and exactly the value and the gas fee.
  */
 function buildEstimates(): BlockProbe['estimates'] {
   const { sender, balance, value, nonce, feeCap, tip } = EXAMPLE
@@ -322,11 +327,27 @@ function buildEstimates(): BlockProbe['estimates'] {
     },
   }
 
+  // Pay a contract, because a node may estimate a plain transfer without computing what the sender can afford.
+  const holding = (wei: bigint): Record<Hex, ProgramAccount> => ({
+    [sender]: { code: '0x', balance: `0x${wei.toString(16)}` },
+    [STOPPING]: { code: assemble('STOP'), balance: '0x1' },
+  })
+
   const words = Array.from({ length: 32 }, (_, i) => hexOf(BigInt.asUintN(256, 7n ** BigInt(200 + i))))
   const data = `0x${words.join('')}${'00'.repeat(256)}` as const
   return {
     transfer: { call: { ...paid, to: FUNDED }, overrides, tolerance: 0 },
     refund: { call: { ...paid, to: REFUNDED, data }, overrides, tolerance: ESTIMATE_TOLERANCE },
     floor: { call: { ...paid, to: FUNDED, data }, overrides, tolerance: ESTIMATE_TOLERANCE },
+    exactValue: {
+      call: { from: sender, to: STOPPING, value },
+      overrides: holding(BigInt(value)),
+      tolerance: ESTIMATE_TOLERANCE,
+    },
+    exactFee: {
+      call: { ...paid, to: STOPPING },
+      overrides: holding(BigInt(value) + TRANSACTION_GAS * BigInt(feeCap)),
+      tolerance: ESTIMATE_TOLERANCE,
+    },
   }
 }

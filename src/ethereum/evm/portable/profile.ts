@@ -61,7 +61,7 @@ export interface NodeIdentity {
 }
 
 /** The part of a profile that the programs' outputs decide. */
-type Compared = Omit<CallProfile, 'hasEstimates' | 'hasGasFloor' | 'laterForks'>
+type Compared = Omit<CallProfile, 'hasEstimates' | 'hasGasFloor' | 'hasOnlyGasFee' | 'laterForks'>
 
 /**
  * Returns the profile of a block.
@@ -96,13 +96,15 @@ export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: Ca
   const stillFits = withLastFit !== undefined && withLastFit.fingerprint === last?.fingerprint
   const profile = stillFits ? withLastFit : bestFit(rows, attempt)
 
-  // The probe has three gas estimates. `transfer` and `refund` show whether the node estimates as Drover
-  // does, and `floor` whether it requires the same minimum gas for large input (EIP-7623).
+  // Of the probe's estimates, `transfer` and `refund` show whether the node searches as Drover does, and
+  // `floor` whether it requires the same minimum gas for large input (EIP-7623).
   const equal = equalEstimates(profile, estimates)
+  const hasOnlyGasFee = equal.includes('exactValue') && equal.includes('exactFee')
   return {
     ...profile,
-    hasEstimates: equal.includes('transfer') && equal.includes('refund'),
+    hasEstimates: equal.includes('transfer') && equal.includes('refund') && hasOnlyGasFee,
     hasGasFloor: equal.includes('floor'),
+    hasOnlyGasFee,
     laterForks: forks.filter((fork) => !isReached(fork)).map(({ key, at }) => ({ key, at })),
   }
 }
