@@ -9,6 +9,7 @@ import type { ChainSource } from './chain/chain-source.ts'
 import type { ExecutionClient } from './client/client.ts'
 import type { EngineClient } from './client/engine-client.ts'
 import type { ExecutorClient } from './execute/messages.ts'
+import type { PortableSettings } from './forwarding/portable/policy.ts'
 import type { MasterMetrics } from './metrics.ts'
 import type { MasterOptions } from './options.ts'
 
@@ -68,6 +69,8 @@ export interface FollowerDeps {
    * each start reads the feed from its first record.
    */
   readonly folder?: Disk | undefined
+  /** Without these, portable calls are off. */
+  readonly portable?: PortableSettings
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger

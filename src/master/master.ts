@@ -102,6 +102,7 @@ import type { FollowerDeps, FollowerOptions } from './deps.ts'
 import { createFrameReader } from './feed/feed-frames.ts'
 import { OlderFrames } from './feed/older-frames.ts'
 import { createFollower } from './follower.ts'
+import { PortablePolicy } from './forwarding/portable/policy.ts'
 import { type MasterLinkDeps, type MasterLinkOptions, startMasterLink } from './forwarding/master-link.ts'
 import {
   createStatusTracker,
@@ -167,7 +168,7 @@ export interface Master {
   serveGateways(options: MasterLinkOptions, deps: LinkDeps, scope: Scope): () => Promise<void>
 }
 
-type LinkDeps = Omit<MasterLinkDeps, 'statusSource' | 'clock' | 'random' | 'log' | 'metrics'>
+type LinkDeps = Omit<MasterLinkDeps, 'statusSource' | 'portable' | 'clock' | 'random' | 'log' | 'metrics'>
 
 /** Creates a master. It does nothing until `run` is called, which may happen only once. */
 export function createMaster(options: FollowerOptions, deps: FollowerDeps): Master {
@@ -188,6 +189,7 @@ class StagedMaster implements Master {
   readonly #conditions: MasterConditions
   readonly #clientCare: ClientCareTracker
   readonly #health: HealthChecks
+  readonly #portable: PortablePolicy
   readonly maintenance: Maintenance
   readonly statusSource: StatusTracker
 
@@ -220,6 +222,16 @@ class StagedMaster implements Master {
       clientCare,
       proofSource,
     })
+    this.#portable = new PortablePolicy(deps.portable ?? { mode: () => 'off', knownChains: [] }, () => {
+      const rules = feedOf(this.#stage)?.rules.reported()
+      const node = nodeOf(this.#stage)
+      if (rules === undefined || node === undefined) return undefined
+
+      const { version } = node.chain.profile.now()
+      const isStale = rules.connectionId !== deps.client.connection?.().id
+      const behind = (clusterHead() ?? 0) - rules.head.number
+      return { ...rules, version, isStale, behind, isDevNode: node.isDevNode }
+    })
     this.statusSource = createStatusTracker({
       clientId: options.clientId,
       nodeHead,
@@ -227,7 +239,6 @@ class StagedMaster implements Master {
       conditions,
       recentBlocks: this.#recentBlocks,
       node: () => nodeOf(this.#stage),
-      rules: () => feedOf(this.#stage)?.rules,
       provenHead: () => followerOf(this.#stage)?.provenHead(),
       proofSource,
     })
@@ -248,7 +259,11 @@ class StagedMaster implements Master {
   serveGateways(options: MasterLinkOptions, linkDeps: LinkDeps, scope: Scope): () => Promise<void> {
     const { clock, random, log, metrics } = this.#deps
     const { statusSource } = this
-    return startMasterLink(options, { ...linkDeps, clock, random, log, metrics, statusSource }, scope)
+    return startMasterLink(
+      options,
+      { ...linkDeps, clock, random, log, metrics, statusSource, portable: this.#portable },
+      scope,
+    )
   }
 
   async run(signal: AbortSignal): Promise<void> {

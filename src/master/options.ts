@@ -8,11 +8,11 @@ export const liveMasterOptions = {
   portableCalls: {
     flag: 'portable-calls',
     type: 'choice',
-    choices: ['on', 'off'],
-    default: 'on',
+    choices: ['auto', 'on', 'off'],
+    default: 'auto',
     value: 'mode',
     group: 'Verification',
-    help: 'With on, replicas serve calls and estimates without trusted rules where the node has confirmed their opcodes, prices and system accounts. With off at any master, nodes serve those calls. A change in the cluster file needs no restart',
+    help: 'Where replicas serve calls and estimates without trusted rules: on the chains and forks that this release knows (auto), on any (on), or nowhere (off). Nodes serve them unless all masters agree. A change in the cluster file needs no restart',
   },
 } as const satisfies OptionTable
 

@@ -71,7 +71,7 @@ async function runTrial(
   ends.defer(() => {
     for (const { id, process } of cluster.members) writeFileSync(join(logDir, `${id}.log`), process.log)
   })
-  const chainFlags = isPortable ? [`--chain=${writeChainWithoutRules(dir)}`] : []
+  const chainFlags = isPortable ? [`--chain=${writeChainWithoutRules(dir)}`, '--portable-calls=on'] : []
   const access = await cluster.start(stack, baseline, { client: rig.socket, chainFlags })
   const trial = new Trial(cluster, access, { rig, log, isBalanced: isPortable })
   await trial.untilSettled()

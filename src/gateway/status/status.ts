@@ -238,7 +238,7 @@ function describeHead(served: HeadContext | undefined, heads: readonly ServedHea
 /**
  * Merges the masters' reports on portable calls. Portable calls are `on` only if every master says so, and
  * otherwise `off` or `suspended`. A failed probe (`problem`) is reported only if all masters have one,
- * because one node whose probes succeed is enough.
+ * because one node whose probes succeed is enough. With `off`, `problem` is why a master's node is not listed.
  */
 function mergePortable(all: readonly PortableSummary[]): PortableSummary | undefined {
   const first = all.find(({ state }) => state !== 'on') ?? all[0]
@@ -247,7 +247,7 @@ function mergePortable(all: readonly PortableSummary[]): PortableSummary | undef
   return {
     state: first.state,
     samples: all.reduce((sum, { samples }) => sum + samples, 0),
-    problem: all.every(({ problem }) => problem) ? first.problem : undefined,
+    problem: first.state === 'off' || all.every(({ problem }) => problem) ? first.problem : undefined,
     difference: all.find(({ difference }) => difference)?.difference,
   }
 }

@@ -28,6 +28,7 @@ import { createStateResponder } from '#cluster/link/codec/state-sync.ts'
 import { trackClientAge } from './client-age.ts'
 import { createForwarder } from './forwarder.ts'
 import { ForwardPermits } from './forward-permits.ts'
+import type { PortablePolicy } from './portable/policy.ts'
 import { PortableCalls } from './portable/portable-calls.ts'
 import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource, TrackedStatus } from './status-tracker.ts'
@@ -63,8 +64,8 @@ export interface MasterLinkDeps {
   /** Undefined if the node reports no pending transactions. */
   readonly pending?: PendingSource | undefined
   readonly subscribe?: Subscribe | undefined
-  /** Returns the current value of `--portable-calls`. Default: on. */
-  readonly allowsPortableCalls?: () => boolean
+  /** Undefined if the master takes no part in portable calls. */
+  readonly portable?: PortablePolicy
 }
 
 /**
@@ -91,8 +92,8 @@ export function startMasterLink(
   const permits = new ForwardPermits(options.forwardedCallsMax)
 
   // Have the node confirm portable calls at each new head, by test calls (*probes*).
-  const portable = createPortableCalls(deps, permits)
-  scope.defer(statusSource.onChange(() => portable.probeHead()))
+  const portable = deps.portable && createPortableCalls(deps, permits, deps.portable)
+  scope.defer(statusSource.onChange(() => portable?.probeHead()))
 
   const status = (): Omit<MasterStatus, 'inFlight'> | undefined => {
     clientAgeMs() // so that the age begins with the first status that shows the node as available again
@@ -156,7 +157,7 @@ function clientStateOf({ statusSource, client }: MasterLinkDeps): ClientState {
 function toLinkStatus(
   now: TrackedStatus,
   state: ClientState,
-  portable: PortableCalls,
+  portable: PortableCalls | undefined,
   callsMax: number,
 ): Omit<MasterStatus, 'inFlight'> {
   return {
@@ -177,7 +178,7 @@ function toLinkStatus(
     conditions: now.conditions,
     mismatch: now.mismatch,
     rules: now.rules,
-    portable: now.rules && portable.summary(),
+    portable: now.rules && portable?.summary(),
     stopped: now.stopped,
   }
 }
@@ -190,7 +191,7 @@ function forwarderOf(
   options: MasterLinkOptions,
   deps: MasterLinkDeps,
   permits: ForwardPermits,
-  portable: PortableCalls,
+  portable: PortableCalls | undefined,
 ): ReturnType<typeof createForwarder> {
   const { statusSource, client, pool, spools, clock, metrics } = deps
   return createForwarder({
@@ -200,7 +201,7 @@ function forwarderOf(
     clock,
     metrics,
     permits,
-    portable,
+    ...(portable && { portable }),
     callsMax: options.forwardedCallsMax,
     history: new HistoryCache({ clock, metrics, client: statusSource.now }),
     clientState: () => clientStateOf(deps),
@@ -214,7 +215,11 @@ function forwarderOf(
   })
 }
 
-function createPortableCalls(deps: MasterLinkDeps, permits: ForwardPermits): PortableCalls {
+function createPortableCalls(
+  deps: MasterLinkDeps,
+  permits: ForwardPermits,
+  policy: PortablePolicy,
+): PortableCalls {
   const { statusSource, client, clock, random, metrics } = deps
   return new PortableCalls({
     clock,
@@ -222,8 +227,7 @@ function createPortableCalls(deps: MasterLinkDeps, permits: ForwardPermits): Por
     metrics,
     call: (method, params) => callForPortable({ method, params }, permits, deps),
     isBusy: () => clientStateOf(deps) !== 'connected' || permits.hasWaitingTransactions,
-    // Disable portable calls beside a dev node, which can change its state without a block.
-    isEnabled: () => deps.allowsPortableCalls?.() !== false && statusSource.now()?.isDevNode === false,
+    policy,
     status: statusSource.now,
     connectionId: () => client.connection?.().id,
   })

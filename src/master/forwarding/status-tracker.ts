@@ -18,7 +18,6 @@ import type { MasterConditions } from '#master/metrics.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { ProverName } from '#master/prove/prover.ts'
-import type { RulesTracker } from '#master/rules/chain-config.ts'
 import type { NodeHead } from '#master/status/node-head.ts'
 import type { RecentBlocks } from '#master/status/recent-blocks.ts'
 import type { ReportedState } from '#master/status/reported-state.ts'
@@ -30,8 +29,6 @@ import { isOtherClient } from '#master/profile/remedies.ts'
 import { type ClientChain, hasBlock } from '#ethereum/chain/block/client-chain.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { extendBlocks } from '#master/client/recent-blocks.ts'
-import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
-import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import type { StatusListener } from '#cluster/link/server-deps.ts'
 
 /** The conditions in which the master does not follow the feed. */
@@ -71,8 +68,6 @@ export interface TrackedStatus {
   readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: UntrustedRules | undefined
-  /** Lists the forks that the node is known to schedule. */
-  readonly forks?: () => readonly ScheduledFork[]
   readonly setCondition?: MasterConditions['set']
   readonly profile?: ClientProfile | undefined
   /** True from a reconnect to the node until its profile has been probed again. */
@@ -123,7 +118,6 @@ interface StatusParts {
   readonly conditions: MasterConditions
   readonly recentBlocks: RecentBlocks
   readonly node: () => WatchedNode | undefined
-  readonly rules: () => RulesTracker | undefined
   readonly provenHead: () => BlockRef | undefined
   readonly proofSource: () => ProverName | undefined
 }
@@ -136,11 +130,6 @@ export function createStatusTracker(parts: StatusParts): StatusTracker {
 
   let view: FeedView | undefined
   let restoredAt = -1
-
-  const forks = (): readonly ScheduledFork[] => {
-    const rules = parts.rules()?.now()
-    return rules ? [...forksIn(rules.config.json), ...rules.forks] : []
-  }
 
   return {
     joined: joined.promise,
@@ -178,7 +167,6 @@ export function createStatusTracker(parts: StatusParts): StatusTracker {
         mismatch: reported.mismatch,
         stopped: reported.stopped,
         rules: reported.untrustedRules,
-        forks,
         setCondition: conditions.set,
         profile: profile?.now(),
         isProfileStale: profile?.isCurrent() === false,

@@ -106,8 +106,21 @@ export interface RulesTracker {
    * be trusted.
    */
   ahead(): readonly ScheduledFork[]
+  /** Returns what the node has last reported, or undefined before the first `refresh`. */
+  reported(): ReportedRules | undefined
   /** Sets the function that is called after each change that replicas or other masters must learn of. */
   onChange(listener: () => void): void
+}
+
+/** A node's own account of its chain and its forks, whichever config has been chosen. */
+export interface ReportedRules
+  extends Pick<ClientChain, 'chainId' | 'genesis'>,
+    Pick<RulesEvidence, 'ownConfig' | 'report'> {
+  readonly head: ChainPoint
+  /** The config in use. */
+  readonly config: ChainConfig['json']
+  /** The ID of the connection on which the node has reported. */
+  readonly connectionId: number | undefined
 }
 
 /** The chain and the feed whose rules are tracked. */
@@ -197,6 +210,7 @@ export function trackRules(client: Client, subject: RulesSubject, log: Logger): 
 
 class Tracker implements RulesTracker {
   readonly #client: Client
+  readonly #connectionId: () => number | undefined
   readonly #subject: RulesSubject
   readonly #log: Logger
   readonly #problem: ReturnType<typeof createProblemLog>
@@ -206,6 +220,7 @@ class Tracker implements RulesTracker {
   readonly #activated = new Set<string>()
   #rules: ClientRules & { readonly nearest: ChainConfig }
   #last: Check | undefined
+  #reported: Omit<ReportedRules, 'config'> | undefined
   #rounds = 0
 
   #listener = (): void => {}
@@ -214,6 +229,7 @@ class Tracker implements RulesTracker {
 
   constructor(client: Client, subject: RulesSubject, log: Logger) {
     this.#client = reuseConfigResponses(client)
+    this.#connectionId = () => client.connection?.().id
     this.#subject = subject
     this.#log = log
     this.#problem = createProblemLog(log, {
@@ -233,6 +249,10 @@ class Tracker implements RulesTracker {
 
   now(): ClientRules {
     return { ...this.#rules, forks: this.#forks() }
+  }
+
+  reported(): ReportedRules | undefined {
+    return this.#last && this.#reported && { ...this.#reported, config: this.#rules.config.json }
   }
 
   onChange(listener: () => void): void {
@@ -324,10 +344,22 @@ class Tracker implements RulesTracker {
   async #check(): Promise<void> {
     const round = ++this.#rounds
     const { chainId, isDev } = this.#subject.chain
+    const connectionId = this.#connectionId()
     const evidence = await fetchRulesEvidence(this.#client, chainId)
     const { head, report, ownConfig } = evidence
     if (isDev || (report ?? ownConfig)) this.#problem.resolved()
     else this.#problem.report({ reason: 'the node serves neither eth_config nor its chain config' })
+
+    // Keep the last config and `eth_config` if the node has refused them this time.
+    if (round >= (this.#last?.round ?? 0))
+      this.#reported = {
+        chainId,
+        genesis: this.#subject.chain.genesis,
+        head,
+        connectionId,
+        ownConfig: ownConfig ?? this.#reported?.ownConfig,
+        report: report ?? this.#reported?.report,
+      }
 
     // Ignore a node that is syncing old blocks again. A config that was built from `eth_config` lacks the
     // chain's earlier forks, so it cannot be compared with a head from before it applies.

@@ -34,6 +34,8 @@ import { followOptions } from '#service/live-options.ts'
 import { serveReports } from '#service/reports.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { followerOptions, masterFeedOpener, openSources, startExecutor } from './follower-deps.ts'
+import type { PortableMode } from '#master/forwarding/portable/policy.ts'
+import { readKnownChains } from './known-chains.ts'
 import { createLocalStoreHost } from './local-store.ts'
 import { connectClient, connectForForwarding } from './node-connections.ts'
 
@@ -110,6 +112,12 @@ export async function runMaster({
       adminHandler,
     )
 
+    // With a cluster file, follow its changes to the options that apply without a restart.
+    const source = cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins }
+    const liveOptions = source
+      ? await followOptions({ role: 'master', table: liveMasterOptions, given: values }, source, runtime)
+      : () => values
+
     // Assemble the master from its executor, its sources of state and its feed.
     const { executor, executorFailed } = await startExecutor(values, runtime)
     const local = localHost && { host: localHost, waitMs: values.stateWaitMs }
@@ -126,6 +134,7 @@ export async function runMaster({
       client,
       engine,
       openLog,
+      portable: { mode: () => liveOptions().portableCalls as PortableMode, knownChains: readKnownChains() },
       clock,
       random,
       log,
@@ -138,11 +147,6 @@ export async function runMaster({
       scope.spawn('receive pending transactions', task),
     )
 
-    // With a cluster file, follow its changes to the options that apply without a restart.
-    const source = cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins }
-    const liveOptions = source
-      ? await followOptions({ role: 'master', table: liveMasterOptions, given: values }, source, runtime)
-      : () => values
     drainLink = master.serveGateways(
       { id: values.id, link: port, secret, forwardedCallsMax: values.forwardedCallsMax },
       {
@@ -152,7 +156,6 @@ export async function runMaster({
         transport,
         pending,
         subscribe,
-        allowsPortableCalls: () => liveOptions().portableCalls === 'on',
       },
       scope,
     )

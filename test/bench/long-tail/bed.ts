@@ -9,6 +9,7 @@ import { type Alloc, Devnet, DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
+import { listDevnet } from '#test/support/known-chain.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { loadBytecode } from './bytecode.ts'
@@ -101,6 +102,7 @@ export async function attach(
   const { client, genesisFile } = node
   const { replicas, rules, masterFlags = [] } = options
   const chainFlags = rules === 'hidden' ? ['--chain', writeChainWithoutRules(dirname(genesisFile))] : []
+  await listDevnet(node)
   const cluster = await startCluster({
     client,
     genesisFile,

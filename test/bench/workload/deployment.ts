@@ -9,6 +9,7 @@ import { SYNC_PROGRESS_METRIC } from '#test/e2e/geth/attached/pool.ts'
 import { type BuiltBlock, type Devnet, DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
+import { listDevnet } from '#test/support/known-chain.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
@@ -94,6 +95,7 @@ export class Deployment {
     const id = `m${this.masters.length + 1}`
     const proving =
       this.path === 'local' ? ['--state-from', this.#link('r1'), ...FULL_SPEED] : ['--local-proving', 'off']
+    if (this.path === 'walk') await listDevnet({ http: this.node.http, genesisFile: this.#net.genesisFile })
     const master = await this.#start(id, [
       'master',
       ...this.#memberFlags(id),

@@ -21,10 +21,11 @@ const FORK_TIME = Math.floor(Date.now() / 1_000) + 21.5 * 86_400
 const user = new Wallet('next fork')
 /** A transfer to oneself costs 21,000 gas before Amsterdam, and 12,000 under it. */
 const TO_SELF = [{ from: user.address, to: user.address }, 'latest']
-/** The refusals while the probe of block 8 is on its way, and if it has failed. */
-const UNPROBED = [
+/** The refusals while the first probe is on its way, if it has failed, and once it has ended. */
+const REFUSALS = [
   'the node has not confirmed this call yet, try again',
   'there are no trusted rules for block 8, so only a node that has this method can serve it, through a gateway (block has not been probed)',
+  'there are no trusted rules for block 8, so only a node that has this method can serve it, through a gateway (portable calls are not enabled for this chain or fork)',
 ]
 
 test(
@@ -84,11 +85,10 @@ test(
     await upgrade(master)
     await produce(FORK_TIME + 60)
     await serves(8, 'fork/passed')
-    // The replica serves it as a portable estimate once the node has been probed, and refuses it until then.
+    // The devnet is not a known chain, so the replica serves no portable estimate.
     const estimate = await rpcCall(replica.url, 'eth_estimateGas', TO_SELF)
     t.diagnostic(JSON.stringify(estimate))
-    if (estimate.error === undefined) assert.equal(Number(estimate.result), 12_000)
-    else assert.ok(UNPROBED.includes(estimate.error.message), estimate.error.message)
+    assert.ok(REFUSALS.includes(estimate.error?.message ?? ''), JSON.stringify(estimate))
     assert.equal(
       Number(await waitFor('a node', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
       12_000,

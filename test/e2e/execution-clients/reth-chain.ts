@@ -11,6 +11,7 @@ import type { GethNode } from '#test/e2e/geth/node.ts'
 import { contract, fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
 import { freePort } from '#test/support/free-port.ts'
+import { listDevnet } from '#test/support/known-chain.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { RETH } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -144,6 +145,7 @@ export class RethChain {
     const chainFile = join(dirname(this.#net.genesisFile), 'no-rules.json')
     writeFileSync(chainFile, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test withholds them' }))
 
+    await listDevnet({ http: node.http, genesisFile: this.#net.genesisFile })
     const cluster = await startAttached({
       client: `ipc:${node.ipc}`,
       more: ['--chain', chainFile, '--replicas', '1'],

@@ -2,11 +2,13 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import type { KnownChain } from '#ethereum/chain/fork/known-chains.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import { FULL_SPEED } from '#test/bench/workload/deployment.ts'
 import { SYNC_PROGRESS_METRIC } from '#test/e2e/geth/attached/pool.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { startCluster, UNCACHED } from '#test/support/cluster.ts'
+import { listDevnet } from '#test/support/known-chain.ts'
 import { type JsonRpcResponse, result, rpcCall } from '#test/support/json-rpc.ts'
 import { postRaw } from '#test/support/post-text.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
@@ -25,6 +27,7 @@ export interface Endpoints {
  * Starts a cluster, and waits until its replica has the full state.
  *
  * @param options.rules `hidden` tells the master that a chain has no rules although Drover knows them
+ * @param options.entry the parts of the devnet's entry in the table of known chains that differ from the default
  */
 export async function attach(
   options: {
@@ -32,12 +35,14 @@ export async function attach(
     readonly http: string
     readonly genesisFile: string
     readonly rules: 'hidden' | 'unknown'
+    readonly entry?: Partial<KnownChain>
   },
   stack: AsyncDisposableStack,
 ): Promise<Endpoints> {
   const { client, genesisFile } = options
   const chainFile = join(dirname(genesisFile), 'no-rules.json')
   writeFileSync(chainFile, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test withholds them' }))
+  await listDevnet(options, options.entry)
   const cluster = await startCluster({
     client,
     genesisFile,

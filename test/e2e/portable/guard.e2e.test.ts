@@ -23,11 +23,12 @@ import { startCoreth } from '#test/e2e/chains/coreth.ts'
 import { OpDevnet } from '#test/e2e/chains/op-devnet.ts'
 import type { Alloc } from '#test/e2e/geth/devnet.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
+import { shippedEntry } from '#test/support/known-chain.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import { adversarialCalls, applicationCalls, type Call, mixCalls, openBed } from './bed.ts'
 import { type Served, startMembers, type Thread } from './members.ts'
-import { REFUSED_ADDRESS, SPECIAL } from './programs.ts'
+import { SPECIAL } from './programs.ts'
 
 const METHODS = { call: 'eth_call', estimate: 'eth_estimateGas' } as const
 const ESTIMATE_TOLERANCE = 0.016
@@ -73,6 +74,7 @@ for (const [name, { needed, start }] of Object.entries(CLIENTS))
     const members = stack.use(
       startMembers({ headers: [header], view, call: (request) => call(...request) }, createClock()),
     )
+    if (name === 'bsc') members.entry.refusedAccounts = [...shippedEntry('BNB Smart Chain').refusedAccounts]
     members.node.onLink = (message) => (JSON.stringify(message).includes('"kind":"sample"') ? {} : message)
 
     const profile = await probeBlock(call, header)
@@ -108,9 +110,7 @@ for (const [name, { needed, start }] of Object.entries(CLIENTS))
         count.calls++
         if (!isLocal && method === 'call' && (unguarded(json) ?? truth) !== truth) count.prevented++
 
-        const isRefused = truth === 'error' && [json.from, json.to].includes(REFUSED_ADDRESS)
-        if (isLocal && !isRefused && !isSame(served, truth, method))
-          differences.push({ method, json, served, truth })
+        if (isLocal && !isSame(served, truth, method)) differences.push({ method, json, served, truth })
       }
 
     t.diagnostic(JSON.stringify(counts))

@@ -10,11 +10,13 @@ import type { Fields } from '#base/io/logger.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { mailboxPair } from '#base/io/testing/mailbox-pair.ts'
 import { alwaysWarm } from '#base/io/storage/page-cache.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import { type Pace, unpaced } from '#base/lib/pace.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { complete } from '#base/lib/steps.ts'
 import type { NodeCall } from '#master/forwarding/portable/node-checks.ts'
+import { type PortableMode, PortablePolicy } from '#master/forwarding/portable/policy.ts'
 import { PortableCalls, type PortableDeps } from '#master/forwarding/portable/portable-calls.ts'
 import { forwardTrace, portableCall, portableEstimate } from '#replica/rpc/methods/portable-call.ts'
 import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
@@ -68,6 +70,7 @@ export function startMembers(chain: Chain, clock: Clock) {
     version: 'node/1',
     forks: [] as { key: string; at: number }[],
     isEnabled: true,
+    mode: 'on' as PortableMode,
     isBusy: false,
     connectionId: 1,
     /** The address of a master that does not respond. */
@@ -75,7 +78,33 @@ export function startMembers(chain: Chain, clock: Clock) {
     /** Changes each request to a master, and each response, as another release would. */
     onLink: (message: object): object => message,
   }
+  /** The chain's entry in the table of known chains, which a test may change too. */
+  const entry = {
+    name: 'the test chain',
+    chainId: '1',
+    genesisHash: '0x01',
+    client: 'node',
+    forks: ['firstBlock'],
+    otherForks: [],
+    refusedAccounts: [] as Hex[],
+    hasAllForksInConfig: true,
+  }
   const conditions = new Map<string, Fields | undefined>()
+  const policy = new PortablePolicy(
+    { mode: () => (node.isEnabled ? node.mode : 'off'), knownChains: [entry] },
+    () => ({
+      chainId: 1n,
+      genesis: { hash: entry.genesisHash, timestamp: 0 },
+      version: node.version,
+      ownConfig: { firstBlock: 0, ...Object.fromEntries(node.forks.map(({ key, at }) => [key, at])) },
+      report: undefined,
+      config: {},
+      head: chain.headers.at(-1) as Header,
+      isStale: false,
+      behind: 0,
+      isDevNode: false,
+    }),
+  )
   const startMaster = (index: number): PortableCalls => {
     const status = {
       get clientChain() {
@@ -85,7 +114,6 @@ export function startMembers(chain: Chain, clock: Clock) {
         return node
       },
       rules: {},
-      forks: () => node.forks,
       setCondition(code: string, isActive: boolean, fields?: Fields) {
         if (isActive) conditions.set(`${index} ${code}`, fields)
         else conditions.delete(`${index} ${code}`)
@@ -95,7 +123,7 @@ export function startMembers(chain: Chain, clock: Clock) {
       call: (...request) => chain.call(request, index),
       status: (() => status) as unknown as PortableDeps['status'],
       isBusy: () => node.isBusy,
-      isEnabled: () => node.isEnabled,
+      policy,
       connectionId: () => node.connectionId,
       clock,
       random: createRandom(),
@@ -133,6 +161,7 @@ export function startMembers(chain: Chain, clock: Clock) {
   type Pair<T extends readonly unknown[]> = [T[number], T[number]]
   return {
     node,
+    entry,
     conditions,
     masters: masters as Pair<typeof masters>,
     replicas: replicas as Pair<typeof replicas>,

@@ -17,6 +17,7 @@ import { startAttached } from '#test/support/attached-cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { type JsonRpcResponse, result, rpcCall } from '#test/support/json-rpc.ts'
 import { postRaw } from '#test/support/post-text.ts'
+import { listDevnet } from '#test/support/known-chain.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { startRpcServer } from '#test/support/rpc-server.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
@@ -169,6 +170,7 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   })
   stack.defer(() => proxy.stop())
   await net.produce({})
+  await listDevnet({ http: geth.http, genesisFile: net.genesisFile })
   const cluster = await startAttached({
     client: proxy.url,
     more: ['--state', 'on-demand', '--replicas', '2'],

@@ -1,4 +1,7 @@
-/** Portable calls beside the real clients of other chains: no result differs, and most calls stay off the node. */
+/**
+ * Portable calls beside the real clients of other chains, under the shipped entries with only the chain ID and the
+ * genesis replaced: no result differs, and most calls stay off the node.
+ */
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -8,11 +11,12 @@ import { startBsc } from '#test/e2e/chains/bsc-devnet.ts'
 import { OpDevnet } from '#test/e2e/chains/op-devnet.ts'
 import { type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { result } from '#test/support/json-rpc.ts'
+import { shippedEntry } from '#test/support/known-chain.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import { adversarialCalls, applicationCalls, type Call, mixCalls, openBed } from './bed.ts'
 import { attach, type Endpoints, isLocal, localShare, untilServed } from './cluster.ts'
-import { REFUSED_ADDRESS, USER } from './programs.ts'
+import { USER } from './programs.ts'
 
 const timeout = scaled(1_200_000)
 const WAIT_MS = 60_000
@@ -29,7 +33,8 @@ test('calls equal those of BNB Smart Chain, and the mix stays off the node', {
   const { alloc, world } = await openBed()
   await using stack = new AsyncDisposableStack()
   const { ipc, http, genesisFile, mine } = stack.use(await startBsc(alloc))
-  const endpoints = await attach({ client: `ipc:${ipc}`, http, genesisFile, rules: 'unknown' }, stack)
+  const entry = shippedEntry('BNB Smart Chain')
+  const endpoints = await attach({ client: `ipc:${ipc}`, http, genesisFile, rules: 'unknown', entry }, stack)
   await checkCalls(t, endpoints, { world, mine: (transaction) => mine([transaction]) })
 })
 
@@ -44,8 +49,9 @@ test('calls equal those of op-geth with its rules hidden, and the mix stays off 
   await node.stop()
   node.settings = { ...node.settings, args: ['--maxpeers', '5'] } // for the replica's state sync
   await node.start()
+  const entry = shippedEntry('OP Mainnet')
   const endpoints = await attach(
-    { client: node.webSocket, http: node.http, genesisFile: net.genesisFile, rules: 'hidden' },
+    { client: node.webSocket, http: node.http, genesisFile: net.genesisFile, rules: 'hidden', entry },
     stack,
   )
   await checkCalls(t, endpoints, { world, mine: (transaction) => net.produce({ txs: [transaction] }) })
@@ -78,9 +84,7 @@ async function checkCalls(
   const applications = applicationCalls(world)
   for (const [kind, calls] of Object.entries({ ...applications, ...adversarialCalls(world) })) {
     await advance()
-    // An ordinary address that the chain refuses gets a result until a sample finds it (docs/concepts/guarantees.md).
-    const allowed = calls.filter(({ from, to }) => from !== REFUSED_ADDRESS && to !== REFUSED_ADDRESS)
-    const share = await confirmedShare(endpoints, allowed)
+    const share = await confirmedShare(endpoints, calls)
     report(`${kind}, once confirmed`, share)
     assert.ok(share > 0, `${kind}: every call was forwarded, so nothing was compared`)
   }

@@ -7,6 +7,8 @@ import type { GatewayReport } from '#cluster/status/gateway-report.ts'
  * after the node.
  */
 const LOCAL_SOURCES = ['gateway', 'cache', 'replica']
+/** How an operator lets replicas serve portable calls on a chain or fork that is not listed. */
+export const OPT_IN = 'To move calls to the replicas, compare them, and set portableCalls to on'
 const ONLY_ON_DEMAND = 'all replicas have --state on-demand: add one with --state sync'
 
 /** Summarizes the reads of the last minute. Returns null if the gateway does not report them. */
@@ -60,7 +62,9 @@ export function describePortable({
       calls === 0
         ? 'No calls in the last minute.'
         : `${share} % of ${calls.toLocaleString('en')} calls stayed off the node in the last minute.`,
-    off: 'Turned off by the setting portableCalls of a master.',
+    off: problem
+      ? `The nodes serve all calls, because ${problem}. ${OPT_IN}.`
+      : 'Turned off by the setting portableCalls of a master.',
     suspended: 'Suspended, because several samples have differed. Restart the masters to resume.',
   }[state]
 

@@ -6,6 +6,7 @@
 import type { CallProfile } from '#ethereum/chain/call-profile.ts'
 import { hasReached } from '#ethereum/chain/fork/rules.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
+import type { ListedProfile } from '#ethereum/chain/listed-profile.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { EvmEnvironment } from '#ethereum/revm/evm-values.ts'
 import { OPCODES } from './assemble.ts'
@@ -22,7 +23,7 @@ export const BORROWED_BLOCKS = 8
 const NOT_BORROWED = ['NUMBER', 'COINBASE', 'PREVRANDAO', 'GASLIMIT', 'BASEFEE', 'BLOBBASEFEE', 'BLOCKHASH', 'defaultGas', 'givenGas'] // biome-ignore format: one table
 
 /** A profile, prepared for runs at one block. */
-export interface GuardedBlock<Profile extends CallProfile = CallProfile> {
+export interface GuardedBlock<Profile extends CallProfile = ListedProfile> {
   readonly profile: Profile
   readonly header: Header
   readonly isBorrowed: boolean

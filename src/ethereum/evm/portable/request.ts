@@ -91,6 +91,9 @@ export function prepareCall(
   const { from = block.origin, to, input, data, value = 0n, accessList } = request.call
   if (data !== undefined && input !== undefined && !equalBytes(data, input)) return undefined
 
+  const { refusedAccounts } = block.profile
+  if (refusedAccounts?.includes(toHex(from)) || (to && refusedAccounts?.includes(toHex(to)))) return undefined
+
   const fields = fieldsOf(request)
   const feeCap = validFeeCap(request.call, block)
   if (fields === undefined || feeCap === undefined) return undefined

@@ -19,6 +19,7 @@ export const FORWARD_REASONS = {
   low_memory: 'trace needs more memory than a replica has',
   batch_size: 'response is too large for a batch',
   no_rules: 'block has no trusted rules',
+  call_unlisted: 'portable calls are not enabled for this chain or fork',
   call_no_profile: 'block has not been probed',
   call_unconfirmed: 'a system account or a field is not confirmed yet',
   call_unconfirmable: 'a system account or a field differs at the node, or cannot be checked',

@@ -32,6 +32,7 @@ import {
   type ReportRequest,
   type Sample,
 } from '#ethereum/chain/call-profile.ts'
+import { unmarked } from '#ethereum/chain/listed-profile.ts'
 import { BORROWED_BLOCKS } from '#ethereum/evm/portable/guarded-block.ts'
 import { rowsOf } from '#ethereum/evm/portable/probe.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -55,6 +56,7 @@ import {
   refusesSender,
   responseTo,
 } from './node-checks.ts'
+import type { PortablePolicy } from './policy.ts'
 import { Refutations } from './refutations.ts'
 
 /** What a probe costs in units of the budget, of which a cheap call costs one. */
@@ -90,14 +92,12 @@ export interface PortableDeps {
   readonly call: NodeCall
   /** True while the node has no capacity to spare, such as when transactions wait for it. */
   readonly isBusy: () => boolean
-  readonly isEnabled: () => boolean
+  readonly policy: Pick<PortablePolicy, 'support' | 'complete' | 'forks'>
   /**
    * Returns the master's status. There, `clientChain` has the node's newest blocks, head first, and `profile`
    * is what the node supports, not the profile of a block.
    */
-  readonly status: () =>
-    | Pick<TrackedStatus, 'clientChain' | 'rules' | 'profile' | 'forks' | 'setCondition'>
-    | undefined
+  readonly status: () => Pick<TrackedStatus, 'clientChain' | 'rules' | 'profile' | 'setCondition'> | undefined
   /** Changes when the node may have been replaced. */
   readonly connectionId: () => number | undefined
   readonly clock: Clock
@@ -106,7 +106,7 @@ export interface PortableDeps {
 }
 
 interface Probe {
-  /** The connection and the version of the node that it was sent to. */
+  /** The connection and the version of the node that it was sent to, and whether that node was listed. */
   readonly node: string | undefined
   readonly done: Promise<CallProfile | undefined>
   /** The time from which the probe may be repeated. Infinity unless it has failed. */
@@ -186,20 +186,20 @@ export class PortableCalls {
 
   /** Returns what has changed since a replica's last report. */
   async report({ version, after, block, restored = [] }: ReportRequest): Promise<PortableReport> {
-    const { clock, isEnabled, random } = this.#deps
+    const { clock, random } = this.#deps
     this.#epoch ??= toHex(random.bytes(8))
     const epoch = this.#epoch
 
     // Send a replica of another release only whether portable calls are off. It then forwards the calls at
     // blocks for which it has no profile.
     if (version !== PORTABLE_VERSION)
-      return { cursor: { epoch, sequence: 0 }, isOff: !isEnabled(), profiles: [] }
+      return { cursor: { epoch, sequence: 0 }, isOff: this.#isOff(), profiles: [] }
 
     this.#askedMs = clock.nowMs()
 
     // Forget all outcomes if portable calls were turned off, and take over the profiles that the replica has
     // kept.
-    if (!isEnabled() && this.#head !== undefined) this.#restart(undefined)
+    if (this.#isOff() && this.#head !== undefined) this.#restart(undefined)
     this.#updateCondition()
     this.#restore(restored)
 
@@ -214,7 +214,7 @@ export class PortableCalls {
     return {
       version,
       cursor: { epoch, sequence: this.#sequence },
-      isOff: !isEnabled() || this.#refutations.isSuspended,
+      isOff: this.#isOff() || this.#refutations.isSuspended,
       fingerprint: this.#head?.fingerprint,
       profiles: [...new Set([...newer.map(({ profile }) => profile), ...(wanted?.profiles ?? [])])],
       isUnprobeable: wanted?.isUnprobeable,
@@ -258,7 +258,9 @@ export class PortableCalls {
 
   summary(): PortableSummary {
     const summary = { samples: this.#samples, problem: this.#problem, difference: this.#refutations.lastText }
-    if (!this.#deps.isEnabled()) return { state: 'off', ...summary }
+    const support = this.#deps.policy.support()
+    if (support.kind === 'off') return { ...summary, state: 'off', problem: undefined }
+    if (support.kind === 'unlisted') return { ...summary, state: 'off', problem: support.reason }
     return { state: this.#refutations.isSuspended ? 'suspended' : 'on', ...summary }
   }
 
@@ -297,6 +299,10 @@ export class PortableCalls {
       if (!this.#isCurrent(fingerprint) || this.#probes.peek(block.hash)?.profile !== undefined) continue
       this.#probes.set(block.hash, { node: undefined, done: Promise.resolve(profile), retryMs: 0, profile })
     }
+  }
+
+  #isOff(): boolean {
+    return this.#deps.policy.support().kind === 'off'
   }
 
   /** Returns whether a fingerprint is that of the node's head, and portable calls are not suspended. */
@@ -450,11 +456,12 @@ export class PortableCalls {
    * Unless `share` is given, a block at the head is charged to `probes`, and an older one to `costly`.
    */
   async #profileAt(block: BlockRef, share?: Share): Promise<CallProfile | undefined> {
-    const { status, isEnabled, connectionId, clock } = this.#deps
+    const { status, policy, connectionId, clock } = this.#deps
     const { clientChain, profile } = status() ?? {}
-    if (!isEnabled() || clientChain === undefined) return undefined
+    const { kind } = policy.support()
+    if (kind === 'off' || kind === 'undecided' || clientChain === undefined) return undefined
 
-    const node = `${connectionId()} ${profile?.version}`
+    const node = `${connectionId()} ${profile?.version} ${kind}`
     const known = this.#probes.get(block.hash)
     if (known?.node === node && clock.nowMs() < known.retryMs) return known.done
 
@@ -498,14 +505,11 @@ export class PortableCalls {
 
   /** Probes a block, and adds its profile to the reports. Returns undefined if portable calls were turned off meanwhile. */
   async #probe(block: BlockRef, isAtHead: boolean): Promise<CallProfile | undefined> {
-    const { call, status, isEnabled } = this.#deps
-    const { profile: node, forks } = status() ?? {}
-    const profile = await probeBlock(call, block, {
-      version: node?.version,
-      forks: forks?.(),
-      last: this.#head,
-    })
-    if (!isEnabled()) return undefined
+    const { call, status, policy } = this.#deps
+    const last = this.#head && { ...this.#head, fingerprint: unmarked(this.#head.fingerprint) }
+    const node = { version: status()?.profile?.version, forks: policy.forks(), last }
+    const profile = policy.complete(await probeBlock(call, block, node))
+    if (this.#isOff()) return undefined
 
     // Take the current fingerprint only from the newest block, because probes may end out of order. A block
     // below the last probed head counts as the newest if the node's own head has moved back that far.

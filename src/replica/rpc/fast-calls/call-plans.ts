@@ -83,7 +83,8 @@ function answerWithRules(this: CallPlan, outcome: JsonOutcome, buffers: BufferPo
 /** Plans a call at a block without trusted rules. Returns undefined if it must take the general path. */
 function planPortableCall(call: ScannedCall, site: CallSite, context: RpcContext): CallPlan | undefined {
   // `evidence` has what the nodes have confirmed for portable calls. It is off if those are disabled.
-  if (context.evidence === undefined || context.evidence.isOff) return undefined
+  if (context.evidence === undefined || context.evidence.isOff || context.evidence.isUnlisted)
+    return undefined
 
   const setting = settingFor(site, context)
   const { block, limits } = setting

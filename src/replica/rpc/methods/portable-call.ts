@@ -170,7 +170,8 @@ export function forwardTrace(
   at: PortableBlock,
   context: RpcContext,
 ): never {
-  const setting = settingFor(at, context)
+  // The node computes the trace, so the profile of a chain that is not listed is good enough to bound its size.
+  const setting = settingFor(at, { ...context, servesUnlisted: true })
   const outcome = runWithinSize(requests, setting.block, { ...setting.limits, bytesMax: TRACE_BYTES_MAX })
   const runs = accept(outcome, setting)
 
@@ -199,11 +200,12 @@ function* estimate(request: PortableRequest, setting: Setting): Steps<bigint | R
 /**
  * Finds the profile and the limits of the calls at a block.
  *
- * @throws ForwardRequired if it has no profile, or if portable calls are off
+ * @throws ForwardRequired if it has no profile, or if portable calls are off or not enabled for it
  */
 export function settingFor({ view, header, overrides }: PortableBlock, context: RpcContext): Setting {
   const { evidence, settings, storeView, isSliceOver } = context
   if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
+  if (evidence.isUnlisted && !context.servesUnlisted) throw withReason('call_unlisted', header)
   if (overrides && Object.values(overrides).some((value) => value !== null))
     throw withReason('call_request', header)
 

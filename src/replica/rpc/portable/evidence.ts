@@ -11,6 +11,7 @@ import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { CallCheck, CallProfile, Confirmation, Sample } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
+import { isUnlisted } from '#ethereum/chain/listed-profile.ts'
 import {
   BORROWED_BLOCKS,
   borrowBlock,
@@ -104,6 +105,11 @@ export class Evidence {
     return this.#knowledge.fingerprints === undefined
   }
 
+  /** True while any master's node is on a chain or fork that is not listed, so that callers get no portable call. */
+  get isUnlisted(): boolean {
+    return this.#knowledge.fingerprints?.some(isUnlisted) === true
+  }
+
   /**
    * True once a node's probe has succeeded, which yields a *fingerprint*: a hash of that node's behaviour.
    */
@@ -144,7 +150,7 @@ export class Evidence {
    * a moment for it, because a borrowed profile may be wrong at a fork.
    */
   awaitProfile(head: BlockRef, isWithoutRules: () => boolean): Promise<void> | undefined {
-    if (this.#knowledge.profileOf(head.hash) !== undefined) return undefined
+    if (this.isUnlisted || this.#knowledge.profileOf(head.hash) !== undefined) return undefined
     const known = this.#awaited.get(head.hash)
     if (known !== undefined) return known.done?.promise
 

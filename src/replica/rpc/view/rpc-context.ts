@@ -243,6 +243,8 @@ export interface RpcContext {
   readonly config: ChainConfig
   /** If true, `config` also applies to blocks for which the master had no trusted rules. */
   readonly usesNearestRules?: boolean
+  /** If true, portable calls also run on a chain or fork that is not listed. */
+  readonly servesUnlisted?: boolean
 
   /** Reports state that this replica lacks. Present if the replica fetches missing state. */
   readonly missed?: ((missing: MissingKeys) => void) | undefined

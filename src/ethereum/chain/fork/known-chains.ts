@@ -1,0 +1,92 @@
+/**
+ * The table of known chains: where `--portable-calls auto` lets replicas serve calls without trusted rules.
+ *
+ * An entry is earned by reading the client's source at each of its `forks`, and by running the adversarial calls
+ * beside that client there (docs/internals/recipes.md#add-a-known-chain). Ethereum needs none, because every
+ * fork of it that has been read has a rule set.
+ */
+import type { Hex } from '#base/lib/bytes.ts'
+
+/** One chain, as one execution client runs it. Forks are named by their keys in the config, as in `forksIn`. */
+export interface KnownChain {
+  readonly name: string
+  /** In decimal. */
+  readonly chainId: string
+  readonly genesisHash: string
+  /** The name with which `web3_clientVersion` begins, in lower case. Every version of that client is served. */
+  readonly client: string
+  /** The forks at which calls are served. One of them must be active. */
+  readonly forks: readonly string[]
+  /** The forks that led up to those, or that activate together with one of them. */
+  readonly otherForks: readonly string[]
+  /** The accounts that the chain refuses as a call's sender or recipient, in lower case. */
+  readonly refusedAccounts: readonly Hex[]
+  /** False if the chain can change its rules without a fork in its config, as Arbitrum's owner can. */
+  readonly hasAllForksInConfig: boolean
+}
+
+const byBlock = (names: string): string[] => names.split(' ').map((name) => `${name}Block`)
+const byTime = (names: string): string[] => names.split(' ').map((name) => `${name}Time`)
+
+const UP_TO_PRAGUE = [
+  ...byBlock('homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul muirGlacier'),
+  ...byBlock('berlin london'),
+  ...byTime('shanghai cancun prague'),
+]
+
+/** Read and run with BSC 1.8.0-alpha, which calls itself Geth. The refused accounts are its `NanoBlackList`. */
+const BSC: Omit<KnownChain, 'name' | 'chainId' | 'genesisHash'> = {
+  client: 'geth',
+  forks: ['pasteurTime'],
+  otherForks: [
+    ...UP_TO_PRAGUE,
+    ...byBlock('ramanujan niels mirrorSync bruno euler nano moran gibbs planck luban plato hertz hertzfix'),
+    ...byTime('kepler feynman feynmanFix haber haberFix bohr pascal lorentz maxwell fermi osaka mendel'),
+  ],
+  refusedAccounts: [
+    '0x489a8756c18c0b8b24ec2a2b9ff3d4d447f79bec',
+    '0xfd6042df3d74ce9959922fec559d7995f3933c55',
+    '0xdb789eb5bdb4e559bed199b8b82ded94e1d056c9',
+  ],
+  hasAllForksInConfig: true,
+}
+
+/** Read and run with op-geth 1.101702.3, which calls itself Geth. */
+const OP_GETH: typeof BSC = {
+  client: 'geth',
+  forks: ['jovianTime'],
+  otherForks: [
+    ...UP_TO_PRAGUE,
+    ...byBlock('arrowGlacier grayGlacier mergeNetsplit bedrock'),
+    ...byTime('regolith canyon delta ecotone fjord granite holocene isthmus'),
+  ],
+  refusedAccounts: [],
+  hasAllForksInConfig: true,
+}
+
+export const KNOWN_CHAINS: readonly KnownChain[] = [
+  {
+    name: 'BNB Smart Chain',
+    chainId: '56',
+    genesisHash: '0x0d21840abff46b96c84b2ac9e10e4f5cdaeb5693cb665db62a2f3b02d2d57b5b',
+    ...BSC,
+  },
+  {
+    name: 'BNB Smart Chain Testnet',
+    chainId: '97',
+    genesisHash: '0x6d3c66c5357ec91d5c43af47e234a939b22557cbb552dc45bebbceeed90fbe34',
+    ...BSC,
+  },
+  {
+    name: 'OP Mainnet',
+    chainId: '10',
+    genesisHash: '0x7ca38a1916c42007829c55e69d3e9a73265554b586a499015373241b8a3fa48b',
+    ...OP_GETH,
+  },
+  {
+    name: 'OP Sepolia',
+    chainId: '11155420',
+    genesisHash: '0x102de6ffb001480cc9b8b548fd05c34cd4f46ae4aa91759393db90ea0409887d',
+    ...OP_GETH,
+  },
+]
