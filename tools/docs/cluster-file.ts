@@ -74,16 +74,16 @@ export function renderListeners(): string {
 
 | HTTP port | option | serves | protection | with a cluster file, listens on |
 |---|---|---|---|---|
-| ${gateway.port.default} | gateway \`--port\` | JSON-RPC, WebSocket and \`/ready\`. Without an admin port or keys, also \`/metrics\` and \`/status\` | [API keys](api-keys.md), \`--https-cert\` | all addresses |
+| ${gateway.port.default} | gateway \`--port\` | JSON-RPC, WebSocket and \`/ready\`. Without an admin port or keys, also \`/metrics\` and \`/status\` | [API keys](api-keys.md), \`--https-cert\` | the machine's \`address\` |
 | ${ADMIN_PORT} | gateway \`--admin-port\` | \`/metrics\`, \`/status\`, \`/keys\` and **JSON-RPC without a key**. Off without a cluster file | none | 127.0.0.1 (\`adminHost\`) |
 | ${replica.port.default} | replica \`--port\` | \`/metrics\`, \`/ready\` and **JSON-RPC without a key** | none | 127.0.0.1 (\`host\`) |
 | ${Number(replica.port.default) + METRICS_PORT_OFFSETS.snapshot}, ${Number(replica.port.default) + METRICS_PORT_OFFSETS.retain} | the snapshot and retention jobs of \`drover run\`; they follow the replica's \`port\` | \`/metrics\` | none | 127.0.0.1 (the replica's \`host\`) |
-| ${master.port.default} | master \`--port\` | \`/metrics\`, \`/ready\`, and operators' requests such as \`/maintenance\` | the cluster secret, for operators' requests | all addresses |
-| ${dashboard.port.default} | dashboard \`--port\` | the dashboard | a token, with HTTPS | all addresses if it has a token |
+| ${master.port.default} | master \`--port\` | \`/metrics\`, \`/ready\`, and operators' requests such as \`/maintenance\` | the cluster secret, for operators' requests | the machine's \`address\` |
+| ${dashboard.port.default} | dashboard \`--port\` | the dashboard | a token, with HTTPS | that address if it has a token |
 
 Each process also has one *internal port*, \`--listen\`, for all other processes of the cluster. It requires the cluster
 secret, and is encrypted with [the TLS options](../operations/security.md). With a cluster file it
-listens on all addresses. Without one, a gateway or dashboard takes any free port.
+listens on the machine's \`address\`. Without one, a gateway or dashboard takes any free port.
 
 | internal port | role |
 |---|---|

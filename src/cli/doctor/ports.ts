@@ -11,6 +11,7 @@ import { HTTP_LISTENERS } from '#service/cluster-file/conflicts.ts'
 import { keyOf, PROCESS_OPTIONS } from '#service/cluster-file/layout.ts'
 import type { Member, Process } from '#service/cluster-file/processes.ts'
 import { localAddressOf } from '#service/runtime/ports/addresses.ts'
+import { BEHIND_NAT } from '#base/io/node/net/listen-fault.ts'
 import { parseSocketAddress } from '#base/io/node/net/transport.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { networkReason } from '#base/lib/network-error.ts'
@@ -37,12 +38,16 @@ export async function checkOwnProcess(
     remedy: `correct the machine's address or ${own.role}.advertise; or map that port, also for connections from this machine`,
   })
   const inUse = (flag: string, at: string, error: unknown): Finding => {
-    const isTaken = (error as NodeJS.ErrnoException).code === 'EADDRINUSE'
+    const { code } = error as NodeJS.ErrnoException
+    const remedy =
+      code === 'EADDRNOTAVAIL'
+        ? `correct the machine's address; or, ${BEHIND_NAT}`
+        : `stop the process that uses the port; or change ${own.role}.${keyOf(flag)}`
     return {
       topic,
       status: 'failed',
-      text: `cannot listen on ${at}: ${isTaken ? 'another program uses it' : networkReason(error)}`,
-      remedy: `stop the process that uses the port; or change ${own.role}.${keyOf(flag)}`,
+      text: `cannot listen on ${at}: ${code === 'EADDRINUSE' ? 'another program uses it' : networkReason(error)}`,
+      remedy,
     }
   }
 

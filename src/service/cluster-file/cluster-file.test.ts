@@ -82,7 +82,7 @@ test('ids, addresses, seeds, the topic and the control members follow from the m
   assert.partialDeepStrictEqual(optionsOf('replica', 'c'), {
     id: 'c-replica',
     datadir: '/var/lib/drover/replica',
-    listen: '0.0.0.0:8556',
+    listen: '10.0.0.3:8556',
     advertise: '10.0.0.3:18556',
     host: '127.0.0.1',
     feed: 'kafka://k1:9092,k2:9092/eu',
@@ -93,7 +93,7 @@ test('ids, addresses, seeds, the topic and the control members follow from the m
     'secret-file': '/etc/drover/secret',
   })
   assert.partialDeepStrictEqual(optionsOf('gateway', 'b'), {
-    host: '0.0.0.0',
+    host: 'b.internal',
     'admin-host': '127.0.0.1',
     'admin-port': '8611',
     advertise: 'b.internal',
@@ -109,12 +109,47 @@ test('ids, addresses, seeds, the topic and the control members follow from the m
   assert.equal(optionsOf('master', 'b')['control'], undefined)
   assert.match(optionsOf('master', 'a')['join'] ?? '', /b\.internal:8610.*10\.0\.0\.3:18556/)
   assert.partialDeepStrictEqual(optionsOf('dashboard', 'a'), {
-    host: '0.0.0.0',
+    host: '10.0.0.1',
     'https-key': '/etc/drover/tls/key.pem',
   })
   assert.equal(optionsOf('dashboard', 'a', FILE.replace(/^dashboard.*/m, ''))['host'], '127.0.0.1')
   const onEtcd = optionsOf('gateway', 'a', `${FILE}control: { etcd: [https://e1:2379, https://e2:2379/] }`)
   assert.deepEqual([onEtcd['control'], onEtcd['control-datadir']], ['etcds://e1:2379,e2:2379/eu', undefined])
+})
+
+test("every port listens on its machine's address or on loopback, unless the machine has a host", () => {
+  const boundOn = (text: string, name: string): string[] => {
+    const { processes = [] } = read(text).machines.find((machine) => machine.name === name) ?? {}
+    const hosts = processes.flatMap(({ options }) =>
+      Object.entries(options).flatMap(([flag, option]) =>
+        /^(listen|(.*-)?host)$/.test(flag) ? option.text.replaceAll(/(?<!:):\d{4}$|[[\]]/g, '') : [],
+      ),
+    )
+    return [...new Set(hosts)].sort()
+  }
+  const embedded = FILE.replace(/^feed.*/m, 'feed: { embedded: a, trimSecretFile: trim }')
+  const withEntry = (keys: string): string => embedded.replace('address: 10.0.0.1', keys)
+
+  assert.deepEqual(boundOn(`${embedded}control: { standalone: 10.0.0.1:8670 }`, 'a'), [
+    '10.0.0.1',
+    '127.0.0.1',
+  ])
+  assert.deepEqual(boundOn(FILE, 'b'), ['127.0.0.1', 'b.internal'])
+  assert.deepEqual(boundOn(withEntry('address: "fd00::1"'), 'a'), ['127.0.0.1', 'fd00::1'])
+  assert.deepEqual(boundOn(withEntry('address: 10.0.0.1, host: "::"'), 'a'), ['127.0.0.1', '::'])
+
+  const behindNat = withEntry('address: 10.0.0.1, host: 0.0.0.0')
+  assert.deepEqual(boundOn(behindNat, 'a'), ['0.0.0.0', '127.0.0.1'])
+  assert.equal(optionsOf('master', 'a', behindNat)['advertise'], '10.0.0.1')
+  assert.equal(optionsOf('maintain', 'a', behindNat)['master'], 'http://127.0.0.1:8640')
+  assert.equal(optionsOf('maintain', 'c', behindNat)['master'], 'http://10.0.0.1:8640')
+  assert.match(mistakesIn(withEntry('address: 10.0.0.1, host: "a:80"')), /6: machines\.a\.host must be/)
+
+  // A gateway that is opened to callers keeps its internal port private.
+  assert.equal(
+    optionsOf('gateway', 'a', FILE.replace('gateway: {', 'gateway: { host: 0.0.0.0,'))['listen'],
+    '10.0.0.1:8610',
+  )
 })
 
 test('operator commands get the addresses and credentials of the cluster, on its machines and elsewhere', () => {
@@ -125,7 +160,7 @@ test('operator commands get the addresses and credentials of the cluster, on its
   assert.equal(optionsOf('drain', 'c')['datadir'], '/var/lib/drover/replica')
   assert.equal(optionsOf('drain', undefined)['datadir'], undefined)
   assert.equal(optionsOf('status', 'b')['gateway'], 'http://127.0.0.1:8611')
-  assert.equal(optionsOf('maintain', 'b')['master'], 'http://127.0.0.1:8640')
+  assert.equal(optionsOf('maintain', 'b')['master'], 'http://b.internal:8640')
   assert.equal(optionsOf('maintain', 'c')['master'], 'http://10.0.0.1:8640')
   assert.equal(optionsOf('switch', 'a')['cluster'], undefined)
   assert.throws(() => optionsOf('master', 'c'), /drover.yaml:8: c runs no master/)
@@ -189,7 +224,10 @@ test("the snapshot jobs serve metrics beside the replica's port, which nothing e
     '0.0.0.0',
     '9003',
   ])
-  assert.match(mistakesIn(withReplica('port: 8542')), /the metrics of the retain job of a both use port 8545/)
+  assert.match(
+    mistakesIn(withReplica('host: 10.0.0.1, port: 8542')),
+    /the metrics of the retain job of a both use port 8545/,
+  )
 })
 
 test("every flag of a role has a key in the file, and every key of a role's section is a flag", () => {
@@ -279,10 +317,14 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     ['10.0.0.3:18556', '0.0.0.0', /^8: replica\.advertise must be/],
     [
       'stateHistory: 256',
-      'port: 8545',
+      'host: 0.0.0.0, port: 8545',
       /11: gateway\.port of a and replica\.port of a both use port 8545 on a/,
     ],
-    ['8546', '8545', /^7: gateway\.port of b and master\.client of b both use port 8545 on b$/],
+    [
+      '127.0.0.1:8546',
+      'b.internal:8545',
+      /^7: gateway\.port of b and master\.client of b both use port 8545 on b$/,
+    ],
     ['stateHistory: 256', 'id: r1', /11: .* both use the id r1/],
     ['stateHistory: 256', 'datadir: /var/lib/drover/master', /both use \/var\/lib\/drover\/master on a/],
     ['master: { client: geth.ipc }', '', /^6: the master on a needs a node/],

@@ -21,8 +21,8 @@ import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { createCallerResolver } from '#base/lib/fairness/caller-address.ts'
 import type { Report } from './document.ts'
 import { keyOf, PROCESS_OPTIONS } from './layout.ts'
-import { addressOf, isWildcard, type Member, memberOptions, membersOn, snapshotJobsOn } from './processes.ts'
-import { type Host, optionsIn, parseHost, splitAddress, type Topology } from './topology.ts'
+import { addressOf, type Member, memberOptions, membersOn, snapshotJobsOn } from './processes.ts'
+import { type Host, isWildcard, optionsIn, parseHost, splitAddress, type Topology } from './topology.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 
 /** A resource that only one process may use: a port, a directory, an address or an id. */

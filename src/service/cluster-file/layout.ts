@@ -36,7 +36,7 @@ export const DEFAULT_DATADIR = '/var/lib/drover'
 const CLUSTER_WIDE =
   /^(cluster|chain|feed|join|control|generation|accept-history-loss|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
 
-const internalPort = listenOptions('0.0.0.0:PORT')
+const internalPort = listenOptions("the machine's address, with the role's usual port")
 
 /** The options of each process. */
 export const PROCESS_OPTIONS = {
@@ -79,6 +79,12 @@ export const MACHINE_KEYS: Keys = {
     type: 'text',
     required: true,
     help: 'IP address or host name at which the other machines reach this one',
+  },
+  host: {
+    flag: 'host',
+    type: 'text',
+    value: 'host',
+    help: 'Address to listen on in place of address, such as 0.0.0.0 behind NAT',
   },
   roles: {
     flag: 'roles',

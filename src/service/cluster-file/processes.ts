@@ -2,9 +2,9 @@
  * Derives the options of every process from the machines, the feed and the control store in a cluster file. A
  * machine's entry in the file overrides the role's section, which overrides what is derived here.
  *
- * Internal ports, on which members connect to each other, listen on all addresses, because they authenticate
- * their callers. So does a master's HTTP port, which authenticates admin requests, and the gateway's public
- * port. Any other port needs no credentials, and so listens on loopback.
+ * The ports that other machines use listen on the machine's address: the internal ports, on which members
+ * connect to each other, a master's HTTP port, and the gateway's public port. Any other port needs no
+ * credentials, and so listens on loopback.
  */
 import { join } from 'node:path'
 import { LOW_FLOOR_BYTES } from '#base/io/storage/disk-floor.ts'
@@ -13,7 +13,15 @@ import { generationPath } from '#service/options/datadir.ts'
 import { USUAL_PORTS } from '#cluster/net/options.ts'
 import { DEFAULT_DATADIR, PROCESS_OPTIONS, type Role, SECTIONS } from './layout.ts'
 import { parseDuration } from '#base/lib/units.ts'
-import { type Host, isLoopback, optionsIn, servedBy, splitAddress, type Topology } from './topology.ts'
+import {
+  type Host,
+  isLoopback,
+  isWildcard,
+  optionsIn,
+  servedBy,
+  splitAddress,
+  type Topology,
+} from './topology.ts'
 
 /** A process with an internal port. */
 export type Member = Role | 'feed' | 'control'
@@ -190,11 +198,6 @@ export function urlOf(
   }
 }
 
-/** Returns true if a listener on this host accepts connections on all addresses. */
-export function isWildcard(host: string): boolean {
-  return /^(0\.0\.0\.0|::|\[::\])$/.test(host)
-}
-
 /** Keeps the options whose flags match. */
 export function pick(options: FileOptions, flags: RegExp): FileOptions {
   return Object.fromEntries(Object.entries(options).filter(([flag]) => flags.test(flag)))
@@ -281,7 +284,7 @@ function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
   }
 }
 
-/** Returns the dashboard's defaults. It listens on all addresses only if it has both a token and a certificate. */
+/** Returns the dashboard's defaults. Other machines can reach it only if it has both a token and a certificate. */
 function dashboardDefaults(topology: Topology, host: Host): FileOptions {
   const written = writtenOptions(topology, host, 'dashboard')
   const { 'tls-cert': cert, 'tls-key': key } = optionsIn(topology.document, 'tls')
@@ -397,12 +400,13 @@ function dataPathOf({ document, hosts }: Topology, host: Host): string {
 }
 
 /**
- * Returns the address to listen on for a port that other machines use. That is the wildcard address, unless
- * the machine's own address is a loopback one.
+ * Returns the address to listen on for a port that other machines use. That is the machine's `host`, or else its
+ * `address`. A file without machines has neither, and is for containers, which have a network of their own.
  */
-function publicHost(host: Host): string {
-  if (host.address !== undefined && isLoopback(host)) return host.address
-  return host.address?.startsWith('[') ? '[::]' : '0.0.0.0'
+function publicHost({ entry, address }: Host): string {
+  const host = entry.options['host']?.text
+  if (host === undefined) return address ?? '0.0.0.0'
+  return host.includes(':') ? `[${withoutBrackets(host)}]` : host
 }
 
 /** Returns the loopback address to listen on for a port that only this machine uses. */

@@ -119,6 +119,11 @@ export function isLoopback({ address }: Host): boolean {
   return address !== undefined && isLocal(`${address}:0`)
 }
 
+/** Returns true if a listener on this host accepts connections on all addresses. */
+export function isWildcard(host: string): boolean {
+  return /^(0\.0\.0\.0|::|\[::\])$/.test(host)
+}
+
 /** Returns true if all machines have the same loopback address, as in the file of `drover dev`. */
 export function isOneHost(hosts: readonly Host[]): boolean {
   return hosts.every((host) => isLoopback(host) && host.address === hosts[0]?.address)
@@ -133,7 +138,7 @@ export function splitAddress(address: string): { readonly host: string; readonly
 /** Returns an IP address or host name in the form that precedes a port, or undefined if it is neither. */
 export function parseHost(text: string): string | undefined {
   const bare = text.replace(/^\[(.*)\]$/, '$1').toLowerCase()
-  if (/^(0\.0\.0\.0|::)$/.test(bare)) return undefined
+  if (isWildcard(bare)) return undefined
   if (isIP(bare) === 6) return `[${bare}]`
   return isIP(bare) === 4 || HOST_NAME.test(bare) ? bare : undefined
 }
@@ -244,6 +249,7 @@ function checkStructuralVariables(document: Section, report: Report): boolean {
   const missing = all.flatMap(({ options }) =>
     Object.entries(options).filter(([flag, { unset }]) => unset !== undefined && isStructural(flag)),
   )
+  for (const { options } of entries) if (options['host']?.unset) missing.push(['host', options['host']])
 
   for (const [, { source, unset }] of missing) report(source, `the variable ${unset} is not set`)
   return missing.length === 0
@@ -299,6 +305,10 @@ function readHost(name: string, entry: Section, report: Report): Host {
       entry.options['address']?.source ?? entry.source,
       `machines.${name}.address must be an IP address or a host name that others can reach, without a port`,
     )
+
+  const { host } = entry.options
+  if (host !== undefined && !isWildcard(host.text) && parseHost(host.text) === undefined)
+    report(host.source, `machines.${name}.host must be an IP address or a host name, without a port`)
 
   const { text = '', source = entry.source } = entry.options['roles'] ?? {}
   const listed = text.split(',').filter(Boolean)

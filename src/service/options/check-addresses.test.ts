@@ -144,7 +144,7 @@ for (const kind of KINDS)
     // TEST-NET-1 (RFC 5737) is on no interface.
     const unusable = {
       code: 'net/listen-failed',
-      message: new RegExp(`no such address.*check ${flagsOf(kind)}$`),
+      message: new RegExp(`no such address.*check ${flagsOf(kind)}; behind NAT`),
     }
     await assert.rejects(listen(kind, '192.0.2.1', port), unusable)
   })

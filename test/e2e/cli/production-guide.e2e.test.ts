@@ -150,6 +150,15 @@ test('the production guide starts three machines, one behind mapped ports, on th
     return true
   })
 
+  await t.test('only the machine behind mapped ports listens on all addresses', async () => {
+    for (const host of [node1, node2]) {
+      const { stdout } = await shell(host, 'cat /proc/net/tcp /proc/net/tcp6')
+      assert.match(stdout, /^ *\d+: \w+:2161 0+:0000 0A /m, 'port 8545 is listed')
+      assert.doesNotMatch(stdout, /^ *\d+: 0+:\w+ 0+:0000 0A /m, host.name)
+    }
+    assert.match(await succeed(node2, 'drover maintain --status'), /node2/)
+  })
+
   await t.test('the HAProxy of proxies.md serves from the gateways', needs('haproxy'), () =>
     checkHaproxy(network.host('etcd1')),
   )

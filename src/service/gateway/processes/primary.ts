@@ -30,6 +30,7 @@ import { assert } from '#base/lib/assert.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { urlOf } from '#base/lib/url-format.ts'
 import { shareFreshRead } from '#base/lib/fresh-read.ts'
+import { externalAddressOf } from '#service/runtime/ports/own-name.ts'
 import { Acceptor } from './acceptor.ts'
 import { unlessClosed } from '#base/io/channel.ts'
 import type { LiveSettings, PrimaryMethods, WorkerMethods } from './protocol.ts'
@@ -149,10 +150,9 @@ class Primary {
     this.#followMembers()
 
     scope.defer(() => this.#acceptor.close(clock))
-    const port = await this.#acceptor.listen('gateway', host, this.#values.port)
+    const port = await this.#listen('gateway', host, this.#values.port)
     let { adminPort } = this.#values
-    if (adminPort !== undefined)
-      adminPort = await this.#acceptor.listen('gateway-admin', adminHost, adminPort)
+    if (adminPort !== undefined) adminPort = await this.#listen('gateway-admin', adminHost, adminPort)
 
     // Give the workers the bound ports, and the cluster secret itself instead of its path. A worker that is started
     // later then has the same secret as the others, even if the file has changed.
@@ -164,6 +164,14 @@ class Primary {
     const http = urlOf({ host, port }, this.#settings.certificate === undefined ? 'http' : 'https')
     if (adminPort === undefined) return { http }
     return { http, admin: urlOf({ host: adminHost, port: adminPort }) }
+  }
+
+  /** Accepts the connections to one port, and returns its number. */
+  async #listen(kind: 'gateway' | 'gateway-admin', host: string, wanted: number): Promise<number> {
+    const port = await this.#acceptor.listen(kind, host, wanted)
+    const external = await externalAddressOf(host, this.#values)
+    if (external !== undefined) await this.#acceptor.listen(kind, external, port)
+    return port
   }
 
   /** Returns the status of one worker, preferably a ready one, with the totals of all. Undefined until one has reported. */

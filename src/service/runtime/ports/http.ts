@@ -6,6 +6,7 @@ import { compressResponses } from '#base/io/net/content-coding.ts'
 import type { HttpServer } from '#base/io/net/http.ts'
 import { type ConnectionSource, createHttpServer } from '#base/io/node/http/server.ts'
 import { protectListener } from './cross-origin.ts'
+import { type OwnNameSettings, withExternalHttp } from './own-name.ts'
 
 /**
  * Maximum number of responses being compressed at once, four of them in parallel. Further ones are sent
@@ -15,7 +16,7 @@ const COMPRESSIONS_MAX = 32
 /** Smaller responses are not compressed, because the fixed cost of 100 µs would save little. */
 const COMPRESSION_BYTES_MIN = 16_384
 
-export interface HttpSettings {
+export interface HttpSettings extends OwnNameSettings {
   readonly vhosts?: readonly string[]
   /** Overrides the default connection limit, for a role that must hold fewer. */
   readonly httpConnectionsMax?: number
@@ -27,11 +28,8 @@ export interface HttpSettings {
 }
 
 /** Creates an HTTP server that checks `Host` and `Origin`, and compresses large responses. */
-export function httpServerFor({
-  httpConnectionsMax = httpLimits.connectionsMax.value,
-  httpWorker,
-  vhosts = [],
-}: HttpSettings): HttpServer {
+export function httpServerFor(settings: HttpSettings): HttpServer {
+  const { httpConnectionsMax = httpLimits.connectionsMax.value, httpWorker, vhosts = [] } = settings
   const shareOf = (limit: number): number => Math.ceil(limit / (httpWorker?.count ?? 1))
 
   // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
@@ -51,8 +49,9 @@ export function httpServerFor({
     bytesMin: COMPRESSION_BYTES_MIN,
     concurrencyMax: COMPRESSIONS_MAX,
   }
-  return {
+  const guarded: HttpServer = {
     listen: async (options, handler) =>
       server.listen(await protectListener(options, vhosts), compressResponses(handler, compression)),
   }
+  return httpWorker === undefined ? withExternalHttp(guarded, settings) : guarded
 }

@@ -9,8 +9,7 @@
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
-import { isLocal } from '#base/io/net/transport.ts'
-import { findOwnAddress, isOnlyIpv6, resolvesToLoopback } from '#base/io/node/net/own-address.ts'
+import { findOwnAddress, isOnlyIpv6 } from '#base/io/node/net/own-address.ts'
 import {
   createSocketReceiver,
   type SocketReceiver,
@@ -35,6 +34,7 @@ import {
   parseAdvertise,
   withHost,
 } from './addresses.ts'
+import { externalAddressOf, withExternalPort } from './own-name.ts'
 import { followIdentity, type TlsSettings } from '#service/runtime/credentials/tls.ts'
 
 /** The internal port of a process, as its main thread sees it. */
@@ -89,20 +89,16 @@ export function preparePort(
   )
 
   return async () => {
-    // A machine's own name may resolve to loopback here, but to an external address on other machines. In that case,
-    // listen on all interfaces.
-    const isLoopbackName = host !== undefined && !isLocal(options.listen) && (await resolvesToLoopback(host))
+    const external = host && (await externalAddressOf(host, options))
+
     // If the advertised host has only IPv6 addresses, listen on the IPv6 wildcard, because 0.0.0.0 would refuse them.
     const advertised = advertise && parseSocketAddress(advertise(options.listen)).host
     const needsIpv6 = host === '0.0.0.0' && advertised !== undefined && (await isOnlyIpv6(advertised))
-
-    let listen = options.listen
-    if (needsIpv6) listen = withHost(listen, '::')
-    else if (isLoopbackName) listen = withHost(listen, '0.0.0.0')
+    const listen = needsIpv6 ? withHost(options.listen, '::') : options.listen
 
     // Choose the host to advertise in place of a wildcard, in case there is no `--advertise`.
     let ownHost: string | undefined
-    if (isLoopbackName) ownHost = host
+    if (external) ownHost = host
     else if (advertise === undefined) ownHost = await findWildcardHost(options)
 
     let bound = listen
@@ -116,11 +112,11 @@ export function preparePort(
           return advertise?.(address) ?? (ownHost ? withHost(address, ownHost) : absolute(address))
         },
       },
-      { ...runtime, transport, logger: log },
+      { ...runtime, transport: external ? withExternalPort(transport, external) : transport, logger: log },
     )
     scope.defer(() => port.close())
 
-    log.info('internal port opened', { listen: bound, advertise: port.address })
+    log.info('internal port opened', { listen: bound, external, advertise: port.address })
     return {
       ...port,
       localAddress: localAddressOf(bound),

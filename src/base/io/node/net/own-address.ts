@@ -23,8 +23,7 @@ const DISCARD_PORT = 9
  * @param family 4 excludes IPv6 addresses
  */
 export async function findOwnAddress(peers: readonly string[], family: 4 | 'any'): Promise<string> {
-  const resolved = await Promise.all(peers.slice(0, PEERS_MAX).map((peer) => resolve(peer)))
-  const sources = await Promise.all([...resolved.flat(), ...BEYOND_DEFAULT_ROUTE].map(sourceAddressFor))
+  const sources = await Promise.all([peers, BEYOND_DEFAULT_ROUTE].map(sourceAddressesFor))
   const interfaces = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ address }) => address),
   )
@@ -32,6 +31,12 @@ export async function findOwnAddress(peers: readonly string[], family: 4 | 'any'
   const isUsable = (ip: string): boolean =>
     !isLoopback(ip) && !ip.startsWith('fe80:') && (family === 'any' || isIP(ip) === family)
   return [...sources.flat(), ...interfaces].find(isUsable) ?? '127.0.0.1'
+}
+
+/** Returns the local address of the route to each of the first few `peers` that resolves and has a route. */
+export async function sourceAddressesFor(peers: readonly string[]): Promise<string[]> {
+  const resolved = await Promise.all(peers.slice(0, PEERS_MAX).map((peer) => resolve(peer)))
+  return (await Promise.all(resolved.flat().map(sourceAddressFor))).flat()
 }
 
 /** Returns true if a listener on this host name would bind a loopback address, such as Debian's 127.0.1.1. */
