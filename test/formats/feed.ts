@@ -91,6 +91,9 @@ const RECORDS = messages(
       LEVELS.filter((level) => level !== undefined),
       (level) => record({ kind: 'framePart', ...part, level, index: 5, bytes: bytesOf(7) }),
     ),
+    'framePart.contradicts': record({
+      kind: 'framePart', ...part, level: 'root', index: 0, bytes: bytesOf(7), contradicts: { producer: 'm2', level: 'receipts' },
+    }), // biome-ignore format: fields
     headEvent: record({
       kind: 'headEvent', head: HEAD.head, safe: HEAD.safe, finalized: HEAD.finalized,
       receivedAtMs: 3, previousHead: hashOf(4), suggestedTip: 5, claims: [hashOf(6)],

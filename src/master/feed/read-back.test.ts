@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createPrng } from '#base/lib/prng.ts'
 import { encodeRecord } from '#cluster/feed/codec/record.ts'
-import { History } from '#cluster/feed/fork-choice/testing/history.ts'
+import { hashOf, History, refNamed } from '#cluster/feed/fork-choice/testing/history.ts'
 import { ReadBack } from './read-back.ts'
 
 function after(commands: readonly string[]): ReadBack {
@@ -37,4 +37,21 @@ test('a master holds up the feed only while it stands still, and a syncing maste
     [[ahead, 'chain m1 1 1', 'head m1 1'], false],
   ] as const)
     assert.equal(after(commands).isHoldingUp({ number: 0, hash: '0x' as never }), expected, commands.join())
+})
+
+test('a frame that contradicts one from long ago is a mismatch for every reader, unless a gap was healed', () => {
+  for (const [level, against] of [
+    ['root', 'm2'],
+    ['healed', undefined],
+  ] as const) {
+    const commands = ['chain m2 1 100', 'head m2 100 finalized=90']
+    const readBack = after(commands)
+    assert.equal(readBack.contradictedBy(refNamed('3'), hashOf('d')), undefined)
+    const contradicts = readBack.contradictedBy(refNamed('3'), hashOf('x')) ?? assert.fail()
+
+    const [late = assert.fail()] = new History().command(`frame m3 3 2 delta=x level=${level}`)
+    assert.ok(late.body.kind === 'framePart')
+    readBack.apply({ position: 102, bytes: encodeRecord({ ...late, body: { ...late.body, contradicts } }) })
+    assert.equal(readBack.mismatch()?.against, against)
+  }
 })

@@ -38,7 +38,14 @@ import {
 } from '#cluster/feed/fork-choice/leases.ts'
 import { createFeedMachine, type FeedHeads, restoreFeedMachine } from '#cluster/feed/fork-choice/machine.ts'
 import type { FirstFrame } from '#cluster/feed/fork-choice/machine-state.ts'
-import type { Heartbeat, FeedRecord, Generation, Rebase, RecordBody } from '#cluster/feed/records/records.ts'
+import type {
+  Heartbeat,
+  FeedRecord,
+  FrameOrigin,
+  Generation,
+  Rebase,
+  RecordBody,
+} from '#cluster/feed/records/records.ts'
 import { CompleteFrames, type CompleteFramesState } from '#cluster/feed/records/complete-frames.ts'
 import { PASSED_HEADS_MAX } from '#cluster/link/codec/head.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
@@ -399,6 +406,11 @@ export class ReadBack {
   /** Returns whether the feed needs a frame of this block with this delta. */
   needs(block: BlockRef, deltaHash: Hex): boolean {
     return this.#frames.needs(block, deltaHash)
+  }
+
+  /** See {@link CompleteFrames.contradictedBy}. */
+  contradictedBy(block: BlockRef, deltaHash: Hex): FrameOrigin | undefined {
+    return this.#frames.contradictedBy(block, deltaHash)
   }
 
   /** Returns each master's node and its enode (its P2P address), from that master's latest heartbeat. */

@@ -224,7 +224,7 @@ export class Publisher {
 
     // Collect the frames and head events that are due, and the records from `append`.
     const bodies: RecordBody[] =
-      next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, this.#deps.partBytesMax)) : []
+      next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, this.#deps)) : []
     const sending = this.#queuedRecords
     bodies.push(...sending.map(({ body }) => body))
 
@@ -349,8 +349,15 @@ function createReadBackWatch({ link, clock, metrics }: PublisherDeps) {
 }
 
 /** Returns the records for a queued item: one for a head event, and one for each part of a frame. */
-function bodiesOf(item: QueueItem<EncodedFrame>, partBytesMax: number | undefined): readonly RecordBody[] {
-  return item.kind === 'head' ? [item.event] : splitFrame(item.frame, partBytesMax)
+function bodiesOf(
+  item: QueueItem<EncodedFrame>,
+  { partBytesMax, readBack }: Pick<PublisherDeps, 'partBytesMax' | 'readBack'>,
+): readonly RecordBody[] {
+  if (item.kind === 'head') return [item.event]
+
+  const contradicts = readBack.contradictedBy(item.frame.block, item.frame.deltaHash)
+  const parts = splitFrame(item.frame, partBytesMax)
+  return parts.map((part) => (contradicts && part.index === 0 ? { ...part, contradicts } : part))
 }
 
 /** Adds appended records to the metrics. */

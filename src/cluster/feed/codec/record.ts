@@ -311,11 +311,15 @@ function encodePart(body: FramePart): object {
     index: body.index,
     count: body.count,
     data: body.bytes,
+    contradicts: body.contradicts && {
+      ...body.contradicts,
+      level: enumValue(LEVELS, body.contradicts.level),
+    },
   }
 }
 
 function decodePart(value: BodyValue<'framePart'>): FramePart {
-  const { index, count } = value
+  const { index, count, contradicts } = value
   if (count < 1 || count > PARTS_MAX || index >= count) throw malformed(`part ${index} of ${count}`)
 
   return {
@@ -328,6 +332,7 @@ function decodePart(value: BodyValue<'framePart'>): FramePart {
     index,
     count,
     bytes: value.data,
+    ...(contradicts && { contradicts: { producer: contradicts.producer, level: level(contradicts.level) } }),
   }
 }
 

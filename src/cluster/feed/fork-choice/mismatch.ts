@@ -8,10 +8,14 @@
  * replaces the feed.
  */
 import { isHealFrame } from '#ethereum/chain/block/frame.ts'
+import type { FramePart } from '#cluster/feed/records/records.ts'
 import type { CompleteFrame, FeedEffect, Mismatch } from './effects.ts'
 import type { FeedState } from './machine-state.ts'
 
-/** Number of recent blocks whose frames are compared. Masters are normally only a few blocks apart. */
+/**
+ * Number of recent blocks whose delta hashes every reader keeps. A master that lags further has compared its
+ * frame itself, and says which one it `contradicts`.
+ */
 const COMPARED_BLOCKS = 32
 
 /** Records the delta hash of a block's first complete frame. */
@@ -27,10 +31,11 @@ export function recordFirstFrame(
 export function detectMismatch(
   state: FeedState,
   producer: string,
-  { block, deltaHash, level }: Pick<CompleteFrame, 'block' | 'deltaHash' | 'level'>,
+  { block, deltaHash, level, contradicts }: Pick<FramePart, 'block' | 'deltaHash' | 'level' | 'contradicts'>,
 ): FeedEffect[] {
-  const first = state.firstFrames.find(({ hash }) => hash === block.hash)
-  if (first === undefined || first.deltaHash === deltaHash || state.mismatch !== undefined) return []
+  const remembered = state.firstFrames.find(({ hash }) => hash === block.hash)
+  const first = remembered ?? contradicts
+  if (first === undefined || remembered?.deltaHash === deltaHash || state.mismatch !== undefined) return []
 
   // Allow the deltas to differ on a dev node's feed (`allowRewind`), because such a node can change its state
   // without a block. Allow it also while a gap is healed, because masters may divide the gap's changes among

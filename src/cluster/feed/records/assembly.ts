@@ -32,7 +32,7 @@ export function addPart(
     effects.push(...detectMismatch(state, id, part))
     if (!isWanted(state, tree, part)) return effects
 
-    const { kind: _kind, index: _index, bytes: _bytes, ...frame } = part
+    const { kind: _kind, index: _index, bytes: _bytes, contradicts: _contradicts, ...frame } = part
     producer.unfinished = { ...frame, received: 0 }
   }
 

@@ -8,7 +8,7 @@
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { Hex } from '#base/lib/bytes.ts'
-import type { FeedRecord, FramePart } from './records.ts'
+import type { FeedRecord, FrameOrigin, FramePart } from './records.ts'
 
 /**
  * Blocks up to this far below the cluster's head are tracked individually. Older blocks are either canonical
@@ -29,6 +29,14 @@ export interface ProducerIncarnation {
   unfinished: { readonly digest: Hex; readonly parts: number } | undefined
 }
 
+/** The complete frames of one block. */
+interface BlockFrames {
+  readonly number: number
+  readonly deltas: Set<Hex>
+  /** A checkpoint omits it, because a master that starts does not derive the feed's earlier blocks. */
+  readonly first?: FrameOrigin
+}
+
 /** The whole state, as plain data. */
 export interface CompleteFramesState {
   readonly incarnations: readonly (readonly [string, Readonly<ProducerIncarnation>])[]
@@ -47,7 +55,7 @@ export interface CompleteFramesState {
  */
 export class CompleteFrames {
   readonly #incarnations = new Map<string, ProducerIncarnation>()
-  readonly #complete = new Map<BlockHash, { readonly number: number; readonly deltas: Set<Hex> }>()
+  readonly #complete = new Map<BlockHash, BlockFrames>()
   #settledNumber = 0
 
   /** @param state the state of an earlier instance; undefined at the beginning of a feed */
@@ -75,7 +83,7 @@ export class CompleteFrames {
     const current = this.#resolveIncarnation(record)
     if (current === undefined) return false
     const { body } = record
-    if (body.kind === 'framePart' && completes(current, body)) this.#add(body)
+    if (body.kind === 'framePart' && completes(current, body)) this.#add(body, record.producer)
     return true
   }
 
@@ -120,6 +128,12 @@ export class CompleteFrames {
     return known === undefined ? number > this.#settledNumber : !known.deltas.has(deltaHash)
   }
 
+  /** Returns the origin of the block's first frame, if the feed has complete frames but none with this delta. */
+  contradictedBy({ hash }: BlockRef, deltaHash: Hex): FrameOrigin | undefined {
+    const known = this.#complete.get(hash)
+    return known?.deltas.has(deltaHash) === false ? known.first : undefined
+  }
+
   /** Returns the number up to which all canonical blocks have a complete frame. */
   settledNumber(): number {
     return this.#settledNumber
@@ -151,10 +165,14 @@ export class CompleteFrames {
     return known
   }
 
-  #add({ block, deltaHash }: FramePart): void {
+  #add({ block, deltaHash, level }: FramePart, producer: string): void {
     const known = this.#complete.get(block.hash)
     if (known === undefined)
-      this.#complete.set(block.hash, { number: block.number, deltas: new Set([deltaHash]) })
+      this.#complete.set(block.hash, {
+        number: block.number,
+        deltas: new Set([deltaHash]),
+        first: { producer, level },
+      })
     else known.deltas.add(deltaHash)
   }
 }

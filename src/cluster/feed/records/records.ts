@@ -120,6 +120,14 @@ export interface FramePart {
   readonly index: number
   readonly count: number
   readonly bytes: Uint8Array
+  /** Set in the first part if the block's first frame has another delta hash. */
+  readonly contradicts?: FrameOrigin
+}
+
+/** Who has published a frame, and how it was proven. */
+export interface FrameOrigin {
+  readonly producer: string
+  readonly level: Level
 }
 
 /** A producer's report of its node's head, safe and finalized blocks. */

@@ -329,6 +329,13 @@ export declare type FramePart = Message<"drover.feed.v1.FramePart"> & {
    * @generated from field: bytes data = 8;
    */
   data: Uint8Array;
+
+  /**
+   * Set in the first part if the block's first frame has another delta hash. Readers remember only the newest ones.
+   *
+   * @generated from field: drover.feed.v1.FrameOrigin contradicts = 9;
+   */
+  contradicts?: FrameOrigin | undefined;
 };
 
 /**
@@ -336,6 +343,29 @@ export declare type FramePart = Message<"drover.feed.v1.FramePart"> & {
  * Use `create(FramePartSchema)` to create a new message.
  */
 export declare const FramePartSchema: GenMessage<FramePart>;
+
+/**
+ * Who has published a frame, and how it was proven.
+ *
+ * @generated from message drover.feed.v1.FrameOrigin
+ */
+export declare type FrameOrigin = Message<"drover.feed.v1.FrameOrigin"> & {
+  /**
+   * @generated from field: string producer = 1;
+   */
+  producer: string;
+
+  /**
+   * @generated from field: drover.feed.v1.Level level = 2;
+   */
+  level: Level;
+};
+
+/**
+ * Describes the message drover.feed.v1.FrameOrigin.
+ * Use `create(FrameOriginSchema)` to create a new message.
+ */
+export declare const FrameOriginSchema: GenMessage<FrameOrigin>;
 
 /**
  * Reports the head of the producer's node.
