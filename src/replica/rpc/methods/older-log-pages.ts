@@ -1,7 +1,7 @@
 /**
  * Builds the pages of drover_getLogs, the paged form of eth_getLogs, for blocks that are older than the
- * store. Their logs come from the node's eth_getLogs. Such blocks are final, so a page never has logs that a
- * reorg has removed.
+ * store. Their logs come from the node's eth_getLogs. A page has no removed logs. If a reorg has replaced the
+ * cursor's block, as it can just below an on-demand replica's start block, the cursor is rejected instead.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
@@ -65,12 +65,16 @@ export function olderLogPage(
     return { number, hash: (json as { readonly hash: BlockHash }).hash }
   }
 
-  if (after !== undefined && blockAt(after.block.number).hash !== after.block.hash)
-    throw unknownCursor(head.finalized)
+  const checkCursor = (): void => {
+    if (after !== undefined && blockAt(after.block.number).hash !== after.block.hash)
+      throw unknownCursor(head.finalized)
+  }
 
   const cursorAfter = (block: BlockRef): Cursor => cursorAt({ position: head.position, head: block })
-  if (from > end)
+  if (from > end) {
+    checkCursor()
     return { logs: [], cursor: cursorText(after ?? cursorAfter(blockAt(from - 1))), more: false }
+  }
 
   const { address, topics } = rawFilter(filter)
   // Skip the widest range if the filter has no address, because it may match hundreds of logs in each block.
@@ -78,10 +82,14 @@ export function olderLogPage(
   for (const blocks of PAGE_BLOCKS.slice(hasAddress ? 0 : 1)) {
     // End the page at the end of the query, below the store's oldest block, or at the limit on blocks.
     const to = Math.min(end, storeView.chainFrom - 1, from + Math.min(blocks, blocksMax) - 1)
+
+    // Read the page's last block before its logs, and check the cursor after them. A reorg at any moment then
+    // fails this cursor or the next one.
     const last = blockAt(to)
     const range = { fromBlock: quantityText(from), toBlock: quantityText(to) }
     const [found] = client.results(['eth_getLogs', [{ address, topics, ...range }]])
     if (!Array.isArray(found)) continue
+    checkCursor()
 
     // Drop the logs that the caller already has, and find the log at which the page is full, if any.
     const rest = (found as ClientLog[]).filter(
