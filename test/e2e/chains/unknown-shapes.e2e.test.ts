@@ -5,15 +5,12 @@ import * as fc from 'fast-check'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
-import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { fetchHeaderAt } from '#master/client/fetch.ts'
 import { newHeadJson } from '#ethereum/rpc/encode/new-head.ts'
 import { storeBlocks } from '#cluster/snapshot/restore/rebase.ts'
 import { restoreStore } from '#cluster/snapshot/restore/restore.ts'
-import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
-import { type BodyRequester, createBlockReader } from '#ethereum/rpc/subscriptions/read-block.ts'
 import { branchView } from '#store/branch-view.ts'
 import { openStore } from '#store/open-store.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
@@ -34,7 +31,6 @@ import {
   FORWARDED,
   fetchFrom,
   frameOf,
-  handlerOn,
   overFeed,
   replicaOn,
   storeWith,
@@ -433,7 +429,7 @@ test('once withdrawalsRoot has another meaning, blocks are published without wit
   await assertServed(buildBlock({ ...KNOWN, withdrawals: 'empty' }, genesis.header, new Uint8Array(32)))
 })
 
-test('whatever would show a transaction outside the roots is forwarded, and subscribers get the rest', async () => {
+test('whatever would show a transaction outside the roots is forwarded', async () => {
   for (const transactions of [[], [TRANSACTION]]) {
     const client = build({ transactions })
     const hash = toHex(new Uint8Array(32).fill(7))
@@ -450,17 +446,11 @@ test('whatever would show a transaction outside the roots is forwarded, and subs
       ['eth_getBlockTransactionCountByNumber', '0x1'],
       ['eth_getTransactionByBlockNumberAndIndex', '0x1', `0x${transactions.length}`],
       ['eth_getTransactionReceipt', hash],
+      ['eth_getLogs', { blockHash: frame.block.header.hash }],
     ] as const
     for (const [method, ...params] of calls) assert.equal(await ask(method, ...params), FORWARDED, method)
     assert.equal(await ask('debug_getRawBlock', '0x1'), client.raw)
 
-    const handle = handlerOn(store)
-    const request: BodyRequester = async (body) => (await handle(body, new AbortController())) as RpcResponse
-    const reader = createBlockReader({ request, clock: createVirtualClock() }, new AbortController().signal)
-    assert.deepEqual(
-      JSON.parse((await reader.part(frame.block.header.hash, 'receipts')) ?? ''),
-      client.receipts,
-    )
     store.commit((writer) => assert.deepEqual(writer.undo().clientJson, frame.clientJson))
     assert.equal(
       withView(store, (storeView) => storeView.transaction(fromHex(hash))),

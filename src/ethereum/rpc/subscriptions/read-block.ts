@@ -67,27 +67,13 @@ export function createBlockReader(
    * results, at the time limit, or on abort.
    */
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
-    const bodyWith = (param: unknown) =>
-      utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))
-    let body = bodyWith(block)
-    let mayAskForCommitted = method === 'eth_getBlockReceipts'
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [block] }))
     const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
     let absent = 0
     let backoffMs = BACKOFF_MS_MIN
 
     while (!signal.aborted && absent < ABSENT_MAX && clock.nowMs() < untilMs) {
-      const response = await request(body, signal)
-      const [item] = response?.items ?? []
-      const result = await resultOf(response)
-
-      // Some nodes list extra receipts that the block's receipts root does not commit to. Replicas lack
-      // those, and so ask to forward the call. In that case, request only the committed ones.
-      if (mayAskForCommitted && item?.kind === 'forward' && item.reason === 'client_only') {
-        body = bodyWith({ blockHash: block, committedOnly: true })
-        mayAskForCommitted = false
-        continue
-      }
-
+      const result = await resultOf(await request(body, signal))
       if (result !== undefined && result !== 'null') return result
 
       // Count a null result towards giving up, unless the reader waits for an unavailable member that may
@@ -129,7 +115,7 @@ export function createBlockReader(
  * Extracts the JSON text of the result from the response to a single call with id 1, and frees the response.
  *
  * @returns undefined for an error, and the text `null` if the replica asks to forward the call, because it
- * does not have the block
+ * does not have the block or all its receipts. A gateway sends the retry to a node.
  */
 export async function resultOf(response: RpcResponse | undefined): Promise<string | undefined> {
   const isLacking = response?.items[0]?.kind === 'forward'

@@ -86,13 +86,7 @@ export const blockMethods = {
     ommerAt(context, ...readParams(params, HASH, required(hexUint))),
   eth_getBlockReceipts: (params, context) => {
     const number = findNumber(context, ...readParams(params, required(blockSelector)))
-
-    // `committedOnly` selects only the receipts that the block's roots commit to. Some nodes list further
-    // ones, such as those of Polygon's state syncs, and only a node can serve these. Subscriptions set the
-    // flag, because they cannot forward a read to a node (subscriptions/read-block.ts).
-    const [{ committedOnly }] = params as [{ readonly committedOnly?: unknown }]
-    const which = committedOnly === true ? 'committed' : 'all'
-    return (number === undefined ? undefined : receiptsOf(context, number, which)) ?? null
+    return (number === undefined ? undefined : receiptsOf(context, number)) ?? null
   },
 } satisfies Handlers
 
@@ -225,14 +219,10 @@ export function receiptOf(context: RpcContext, transaction: LoadedTransaction, h
 }
 
 /** Encodes all receipts of a block as a JSON array. */
-function receiptsOf(
-  context: RpcContext,
-  number: number,
-  which: 'all' | 'committed',
-): EncodedResult | undefined {
+function receiptsOf(context: RpcContext, number: number): EncodedResult | undefined {
   const { cache, pace, storeView } = context
-  return cache.encoded(`${which} receipts ${blockKey(context, number)}`, () => {
-    if (which === 'all') requireCommitted(storeView.annex(number))
+  return cache.encoded(`receipts ${blockKey(context, number)}`, () => {
+    requireCommitted(storeView.annex(number))
     offloadManyReceipts(context, number)
 
     const block = storeView.rawBlock(number)

@@ -54,6 +54,7 @@ import {
   tooManyLogs,
 } from '#ethereum/rpc/server/size-errors.ts'
 import { type BlockLogs, type LogCache, logCacheFor } from './log-cache.ts'
+import { requireCommittedLogs } from './uncommitted-logs.ts'
 
 /** Size limit of an unpaged result. It leaves space for the other responses of its batch. */
 const UNPAGED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value - 4 * 1024 * 1024
@@ -75,6 +76,7 @@ export const logMethods = {
   eth_getLogs: (params, context) => {
     const [filter] = readParams(params, required(logFilter))
     const range = rangeOf(filter, context)
+    requireCommittedLogs(range, context)
 
     // Move a costly search from the RPC thread to a compute thread. `offloadNow` throws to do so.
     if (hasCostlySearch(filter, range)) context.offloadNow?.()

@@ -39,6 +39,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type Chain, chainOf } from './cursor-chain.ts'
 import { olderLogPage } from './older-log-pages.ts'
 import { hasCostlySearch, visitCandidates } from './logs.ts'
+import { CHECKED_BLOCKS_MAX, mayHaveUncommitted } from './uncommitted-logs.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 
@@ -124,7 +125,10 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   // Reject a cursor that needs blocks before `chainFrom`, the oldest stored block.
   if (Math.min(from, unread) < storeView.chainFrom) throw unknownCursor(head.finalized)
 
-  const to = lastBlockOfPage({ from, end, blocksMax }, head.head.number)
+  const storedBlocksMax = mayHaveUncommitted(from, context)
+    ? Math.min(blocksMax, CHECKED_BLOCKS_MAX)
+    : blocksMax
+  const to = lastBlockOfPage({ from, end, blocksMax: storedBlocksMax }, head.head.number)
 
   return encodedJson((out) => {
     out.text('{"logs":[')
