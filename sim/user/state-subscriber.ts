@@ -10,6 +10,7 @@ import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { Cursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import type { StateChange } from '#ethereum/rpc/subscriptions/state-changes/change.ts'
+import { SUSPECT_CHANGES } from '#ethereum/rpc/subscriptions/state-changes/stream.ts'
 import { StateMirror } from '#ethereum/rpc/subscriptions/testing/state-mirror.ts'
 import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
@@ -61,6 +62,7 @@ export function createStateSubscriptionChecker(
   const onError = ({ code, message, data }: RpcError): void => {
     current = undefined
     if (code === CODE.limit) return
+    if (cluster.dishonesty && message === SUSPECT_CHANGES.message) return void (mirror = undefined)
     // Only a cursor may fail, and only if the replicas have pruned or lost what follows it.
     const { oldestBlock } = (data ?? {}) as { readonly oldestBlock?: string }
     const block = mirror?.block as BuiltBlock
@@ -75,7 +77,7 @@ export function createStateSubscriptionChecker(
     mirror = undefined
   }
   const missing = (): string | undefined => {
-    // The stream waits once masters differ, because no node serves it.
+    // The stream ends once masters differ.
     const head = cluster.dishonesty ? undefined : headOf(current ?? cluster.runningGateway(0))
     return head && mirror?.block !== head
       ? `a subscriber never got the state changes of ${describe(head)}`
@@ -100,11 +102,9 @@ export function createStateSubscriptionChecker(
         onLost: whileCurrent(() => (current = undefined)),
       }
       const { stateChanges } = gateway.sockets.events
-      if (mirror === undefined) stateChanges.open(id, filter, consumer)
-      else
-        void stateChanges
-          .resume(id, filter, consumer, mirror.cursor)
-          .then((error) => error && consumer.onError(error))
+      const onOpened = (error: RpcError | undefined) => error && consumer.onError(error)
+      if (mirror === undefined) onOpened(stateChanges.open(id, filter, consumer))
+      else void stateChanges.resume(id, filter, consumer, mirror.cursor).then(onOpened)
     },
     pendingWork: missing,
     onEnd() {

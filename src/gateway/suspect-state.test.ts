@@ -6,10 +6,12 @@ import { createPrng } from '#base/lib/prng.ts'
 import { exampleCalls } from '#ethereum/rpc/compare/example-calls.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { partReadBy } from '#ethereum/rpc/methods/need.ts'
+import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import { cursorAt } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import { Coverage } from './routing/coverage.ts'
 import { feedOf } from './routing/links.ts'
 import { openHarness, rpc } from './testing/harness.ts'
-import { block } from './testing/stub-replica.ts'
+import { block, headAt } from './testing/stub-replica.ts'
 
 const DIFFER = ['feed/masters-differ']
 const ADDRESS = `0x${'1a'.repeat(20)}`
@@ -17,6 +19,7 @@ const HASH = `0x${'2b'.repeat(32)}`
 const BLOCK = {
   number: '0x69',
   hash: block(0x69).hash,
+  parentHash: block(0x68).hash,
   blockNumber: '0x69',
   miner: ADDRESS,
   timestamp: '0x1',
@@ -70,10 +73,42 @@ test('no method that reads state reaches a replica while masters differ', async 
 test('a read of suspect state fails with a retryable error if no node serves it', async () => {
   await using stage = await openStage()
   await stage.report(stage.replica)
-  const { error } = (await stage.post(rpc('drover_getStateChanges', [{}]))).json
-  assert.match(`${error.code} ${error.message}`, /^-32005 the state of the replicas may be wrong/)
+  for (const [method, ...params] of [
+    ['drover_getStateChanges', {}],
+    ['drover_getBlockDelta', 'latest'],
+    ['drover_getStorageRange', ADDRESS],
+  ] as const) {
+    const { error } = (await stage.post(rpc(method, params))).json
+    assert.match(`${error.code} ${error.message}`, /^-32005 the state of the replicas may be wrong/)
+  }
   await stage.master.port.close()
   assert.equal((await stage.post(BALANCE)).json.error.code, -32005)
+})
+
+test('subscriptions to state changes end with an error while the head stands still, and none can begin', async () => {
+  await using stage = await openStage()
+  const { stateChanges } = stage.gateway.sockets.events
+  const received: (string | RpcError)[] = []
+  const consumer = {
+    notify: () => void received.push('event'),
+    onError: (error: RpcError) => void received.push(error),
+    onLost: (reason: string) => void received.push(reason),
+  }
+  assert.equal(stateChanges.open('first', {}, consumer), undefined)
+  await stage.clock.advance(2_000)
+  assert.deepEqual(received, ['event'])
+
+  await stage.report(stage.replica)
+  assert.equal(received.length, 2)
+  await stage.grow()
+  const refusal = await stateChanges.resume('resumed', {}, consumer, cursorAt(headAt(5)))
+  assert.match(
+    `${refusal?.code} ${refusal?.message}`,
+    /^-32000 masters differ about a block.*discard your copy/,
+  )
+  assert.equal(stateChanges.open('new', {}, consumer)?.code, -32005)
+  await stage.clock.advance(2_000)
+  assert.deepEqual(received, ['event', refusal])
 })
 
 test('a read of state that the scan for method names misses does not reach a replica or the cache', async () => {

@@ -53,7 +53,12 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
       gatewayLimits.filterTimeoutMs.value,
     )
   const eventMetrics = createEventMetrics(deps.meter)
-  const events = createChainEvents({ request, hasOutage, clock, log, metrics: eventMetrics }, scope)
+  let served: DecidedHead | undefined
+  const isStateSuspect = (): boolean => served !== undefined && coverage.isSuspect(served)
+  const events = createChainEvents(
+    { request, hasOutage, isStateSuspect, clock, log, metrics: eventMetrics },
+    scope,
+  )
 
   const pending = createPending({ clock, metrics })
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
@@ -83,6 +88,7 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
         for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])
       }
 
+      served = decided
       events.served(decided)
     },
   }

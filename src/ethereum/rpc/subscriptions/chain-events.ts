@@ -115,6 +115,8 @@ export interface ChainEventsDeps {
   readonly request: BodyRequester
   /** Returns true while an unavailable member may have a block that the other members lack. */
   readonly hasOutage?: () => boolean
+  /** Returns true if masters differ about a block of the served feed. */
+  readonly isStateSuspect?: () => boolean
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: EventMetrics
@@ -214,8 +216,11 @@ class EventSystem implements ChainEvents {
     const onCountChange = (): void => this.#countSubscriptions()
     const request: BodyRequester = (body, signal, callerKey) => deps.request(body, signal, callerKey, 'state')
     const blocks = createBlockReader({ ...deps, request }, scope.signal)
-    const { clock, metrics } = deps
-    this.stateChanges = new StateStream({ request, blocks, clock, metrics, onCountChange }, scope)
+    const { clock, metrics, isStateSuspect = () => false } = deps
+    this.stateChanges = new StateStream(
+      { request, blocks, clock, metrics, isStateSuspect, onCountChange },
+      scope,
+    )
 
     this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
       queueOf: (entry) => entry?.queue,

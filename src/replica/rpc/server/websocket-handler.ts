@@ -18,12 +18,14 @@ import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { RpcGate } from '#ethereum/rpc/server/gate.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { responseTexts } from './http-handler.ts'
 
 export interface WebSocketHandlerDeps {
   readonly rpcHandler: RpcHandler
   readonly gate: RpcGate
+  readonly sharedStatus: Pick<SharedStatus, 'hasSuspectState'>
   /** Returns the deadline of a request that has already waited this long for admission. */
   readonly deadlineOf: (waitedMs?: number) => number
   readonly clock: Clock
@@ -39,7 +41,7 @@ export interface WebSocketHandler {
 }
 
 export function createWebSocketHandler(
-  { rpcHandler, gate, deadlineOf, clock, random, log, meter }: WebSocketHandlerDeps,
+  { rpcHandler, gate, sharedStatus, deadlineOf, clock, random, log, meter }: WebSocketHandlerDeps,
   scope: Scope,
 ): WebSocketHandler {
   const metrics = createEventMetrics(meter)
@@ -70,7 +72,13 @@ export function createWebSocketHandler(
   }
 
   const events = createChainEvents(
-    { request: (body, signal, callerKey) => request(body, signal, callerKey), clock, log, metrics },
+    {
+      request: (body, signal, callerKey) => request(body, signal, callerKey),
+      isStateSuspect: () => sharedStatus.hasSuspectState(),
+      clock,
+      log,
+      metrics,
+    },
     scope,
   )
 

@@ -3,10 +3,12 @@
  * on, and callers get the nodes' state until a new generation has replaced the replicas'.
  */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { keccak256 } from 'viem'
+import { WebSocket } from 'ws'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post, result, resultsOf, rpcCall } from '#test/support/json-rpc.ts'
@@ -25,6 +27,26 @@ const READS = [
   ['eth_getTransactionCount', [PAYER, 'latest']],
   ['eth_call', [{ data: BALANCE_OF_PAYER }, 'latest']],
 ] as const
+
+/** Subscribes to state changes, and collects the message of each error and `event` for each event. */
+async function watchStateChanges(url: string) {
+  const socket = new WebSocket(url.replace(/^http/, 'ws'))
+  const received: string[] = []
+  socket.on('message', (data: Buffer) => {
+    const { error, params } = JSON.parse(data.toString())
+    if (error ?? params) received.push((error ?? params.error)?.message ?? 'event')
+  })
+  await once(socket, 'open')
+  socket.send(
+    JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['stateChanges', {}] }),
+  )
+
+  return {
+    gets: (text: RegExp) =>
+      waitFor(`${text} at ${url}`, WAIT_MS, () => text.test(received.at(-1) ?? '') || undefined),
+    [Symbol.dispose]: () => socket.terminate(),
+  }
+}
 
 test(
   'masters that differ name the key, and nodes serve the state until a new generation',
@@ -80,6 +102,9 @@ test(
     for (const [i, value] of (await resultsOf(geth, READS)).entries()) assert.notEqual(wrong[i], value)
     for (const [i, [method, params]] of [...READS.entries(), ...READS.entries(), ...READS.entries()])
       assert.equal(await result(url, method, params), wrong[i], 'the wrong state is served and cached so far')
+    using atGateway = await watchStateChanges(url)
+    using atReplica = await watchStateChanges(plain.url)
+    for (const subscriber of [atGateway, atReplica]) await subscriber.gets(/^event$/)
     honest.signal('SIGCONT')
 
     const both = 'm1 (level receipts) and m2 (level root) differ about block 2'
@@ -94,6 +119,13 @@ test(
     await assertServedBy('node')
     const changes = await rpcCall(url, 'drover_getStateChanges', [{ fromBlock: '0x2' }])
     assert.match(changes.error?.message ?? '', /^the state of the replicas may be wrong/)
+    for (const subscriber of [atGateway, atReplica]) await subscriber.gets(/^masters differ about a block/)
+    for (const at of [url, plain.url]) {
+      using late = await watchStateChanges(at)
+      await late.gets(/^the state of the replicas may be wrong/)
+      const delta = await rpcCall(at, 'drover_getBlockDelta', ['0x2'])
+      assert.match(delta.error?.message ?? '', /^the state of the replicas may be wrong/)
+    }
 
     await net.produce()
     await Promise.all([reaches(plain.url, 3), reaches(url, 3)])

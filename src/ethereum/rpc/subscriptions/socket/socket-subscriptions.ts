@@ -191,17 +191,20 @@ export class SocketSubscriptions {
     const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
 
-    // Open the subscription, and record how to end it. One with a cursor is opened by `#resume` below.
+    // Open the subscription, and record how to end it. Those that may be refused are opened below.
     const wantsWaiting = request.kind === 'stateChanges' && request.wantsWaiting
     const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined, wantsWaiting })
     const source = request.kind === 'stateChanges' ? events.stateChanges : events
-    const stop = resumeAfter !== undefined ? () => source.close(id) : this.#start(id, request, consumer)
+    const isStartedBelow = resumeAfter !== undefined || request.kind === 'stateChanges'
+    const stop = isStartedBelow ? () => source.close(id) : this.#start(id, request, consumer)
     this.#open.set(id, () => {
       stop()
       gate.ended(callBytes)
     })
 
     if (resumeAfter !== undefined) await this.#resume(id, request as ResumableRequest, consumer, resumeAfter)
+    else if (request.kind === 'stateChanges')
+      this.#failIf(id, events.stateChanges.open(id, request.filter, consumer))
     // Wait until the source of pending transactions is active, so that the caller is notified of the next
     // transaction that it sends.
     if (request.kind === 'newPendingTransactions') await pending?.whenActive()
@@ -326,7 +329,11 @@ export class SocketSubscriptions {
   }
 
   /** Starts a subscription without a cursor, and returns the function that stops it. */
-  #start(id: string, request: SubscriptionRequest, consumer: SocketConsumer): () => void {
+  #start(
+    id: string,
+    request: Exclude<SubscriptionRequest, { kind: 'stateChanges' }>,
+    consumer: SocketConsumer,
+  ): () => void {
     const { pending, events, watchSyncStatus } = this.#deps
 
     if (request.kind === 'syncing') {
@@ -337,10 +344,6 @@ export class SocketSubscriptions {
     }
     if (request.kind === 'newPendingTransactions')
       return (pending as PendingEvents).open(request.full ? 'full' : 'hash', consumer)
-    if (request.kind === 'stateChanges') {
-      events.stateChanges.open(id, request.filter, consumer)
-      return () => events.stateChanges.close(id)
-    }
 
     events.open(id, filterOf(request), consumer)
     return () => events.close(id)
@@ -353,12 +356,11 @@ export class SocketSubscriptions {
     consumer: SocketConsumer,
     cursor: Cursor,
   ): Promise<void> {
-    if (request.kind === 'stateChanges') {
-      const error = await this.#deps.events.stateChanges.resume(id, request.filter, consumer, cursor)
-      if (error === undefined) return
-      this.#end(id)
-      throw new RpcFailure(error)
-    }
+    if (request.kind === 'stateChanges')
+      return this.#failIf(
+        id,
+        await this.#deps.events.stateChanges.resume(id, request.filter, consumer, cursor),
+      )
 
     const outcome = await this.#deps.events.resume(id, filterOf(request), consumer, cursor)
     if (outcome === 'resumed') return
@@ -367,6 +369,13 @@ export class SocketSubscriptions {
     const finalized = this.#deps.events.finalized()
     if (outcome === 'later' || finalized === undefined) throw retryFailure('cursor_ahead')
     throw unknownCursor(finalized)
+  }
+
+  /** Ends a subscription and throws RpcFailure if it has been refused with an error. */
+  #failIf(id: string, error: RpcError | undefined): void {
+    if (error === undefined) return
+    this.#end(id)
+    throw new RpcFailure(error)
   }
 
   #end(id: string): boolean {

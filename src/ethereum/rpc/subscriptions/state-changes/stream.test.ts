@@ -45,6 +45,7 @@ function rig({ readMs = 0, deliveryMs = 0 } = {}) {
       },
       blocks: { parentOf: async ({ number }) => block(number - 1) },
       metrics: { notifications: { add: () => clock.pause(deliveryMs) } },
+      isStateSuspect: () => false,
       onCountChange() {},
     },
     scope,

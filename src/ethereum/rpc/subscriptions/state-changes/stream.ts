@@ -9,7 +9,7 @@
  * same procedure. Only a few batches that are behind the head read at once, each with a *permit*.
  *
  * Invariant: a subscriber gets the events of consecutive pages, each of which starts at the block of its last
- * event.
+ * event. Once the replicas' state is *suspect*, because masters differ about a block, every subscription ends with an error.
  */
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
@@ -54,6 +54,14 @@ const SLICE_MS = 5
  * they read the next one. Delivery can be slow, because a page is encoded once for each filter.
  */
 const HOLD_MS = 100
+/** How often the state is checked for suspicion while no head moves. */
+const SUSPICION_CHECK_MS = 1_000
+/** It is final, because the subscriber must not continue from its cursor. */
+export const SUSPECT_CHANGES: RpcError = {
+  code: CODE.server,
+  message:
+    'masters differ about a block, so earlier state changes may be wrong: discard your copy, and subscribe again without a cursor',
+}
 const WAITING = utf8('{"waiting":true}')
 const CURRENT = utf8('{"waiting":false}')
 
@@ -79,6 +87,8 @@ export interface StateStreamDeps {
   readonly blocks: Pick<BlockReader, 'parentOf'>
   readonly clock: Clock
   readonly metrics: Pick<EventMetrics, 'notifications'>
+  /** Returns true if masters differ about a block of the served feed. */
+  readonly isStateSuspect: () => boolean
   /** Called when `size` has changed. */
   readonly onCountChange: () => void
 }
@@ -138,6 +148,8 @@ export class StateStream {
    */
   #begun: { readonly hash: BlockHash; readonly parent: Promise<BlockRef | undefined> } | undefined
 
+  #isWatchingState = false
+
   constructor(deps: StateStreamDeps, scope: Scope) {
     this.#deps = deps
     this.#scope = scope
@@ -163,13 +175,21 @@ export class StateStream {
   /** Records a new served head, and starts the read of each batch that is behind it. */
   served(head: ServedPosition): void {
     this.#head = isNodeHead(head) ? undefined : head
+    if (this.#endIfSuspect()) return
     if (this.#head === undefined) return this.#report(this.#subscribers.values(), WAITING)
     for (const batch of this.#batches.values()) this.#start(batch, batch.subscribers)
   }
 
-  /** Registers a consumer. Its first event is an empty one for the served head. */
-  open(id: string, filter: StateFilter, consumer: StateConsumer): void {
+  /**
+   * Registers a consumer. Its first event is an empty one for the served head.
+   *
+   * @returns a retryable error instead while the state is suspect
+   */
+  open(id: string, filter: StateFilter, consumer: StateConsumer): RpcError | undefined {
+    if (this.#deps.isStateSuspect()) return retryError('suspect_state')
+
     this.#join([this.#register(id, filter, consumer)], { cursor: undefined, isLive: true })
+    return undefined
   }
 
   /**
@@ -184,6 +204,8 @@ export class StateStream {
     consumer: StateConsumer,
     cursor: Cursor,
   ): Promise<RpcError | undefined> {
+    if (this.#deps.isStateSuspect()) return SUSPECT_CHANGES
+
     const subscriber = this.#register(id, filter, consumer)
     this.#join([subscriber], { cursor })
     if (this.#head === undefined) return undefined
@@ -218,7 +240,37 @@ export class StateStream {
     const subscriber = { ...consumer, id, filter, filterKey, queue }
     this.#subscribers.set(id, subscriber)
     this.#deps.onCountChange()
+    this.#watchState()
     return subscriber
+  }
+
+  /** Checks the state periodically for as long as there are subscribers. */
+  #watchState(): void {
+    if (this.#isWatchingState) return
+    this.#isWatchingState = true
+
+    this.#scope.spawn('watch for suspect state', async (signal) => {
+      while (this.size > 0) {
+        await this.#deps.clock.sleep(SUSPICION_CHECK_MS, signal)
+        this.#endIfSuspect()
+      }
+      this.#isWatchingState = false
+    })
+  }
+
+  /** Ends all subscriptions with an error and returns true if the state is suspect. Their queued events are dropped. */
+  #endIfSuspect(): boolean {
+    if (!this.#deps.isStateSuspect()) return false
+
+    for (const subscriber of [...this.#subscribers.values()]) {
+      if (subscriber.onResumed !== undefined) {
+        subscriber.onResumed(SUSPECT_CHANGES)
+        continue
+      }
+      this.close(subscriber.id)
+      subscriber.onError(SUSPECT_CHANGES)
+    }
+    return true
   }
 
   /** Adds subscribers to the batch at a position, and starts its read unless they are known to be at the served head. */
@@ -302,6 +354,7 @@ export class StateStream {
     const filter = groups.length === 1 ? subscribers[0]?.filter : undefined
     const body = cursor && pageRequest(filter ?? {}, cursor, failure?.body)
     const page = await (body ? this.#readPage(body, caller) : this.#readFirstEvent(head))
+    if (this.#endIfSuspect()) return
     if ('code' in page) return this.#onFailure(batch, { groups, body }, page)
 
     for (const subscriber of subscribers) subscriber.onResumed?.()
