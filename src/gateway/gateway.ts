@@ -42,6 +42,8 @@ export interface Gateway extends Handlers {
   readonly joined: Promise<void> | undefined
   /** Returns the gateway's status, with the totals of all its processes. */
   status(): GatewayStatus
+  /** Like `status`, but first asks the other processes for their totals. */
+  readonly freshStatus: () => Promise<GatewayStatus>
   /** Returns the status of this process alone. */
   ownStatus(): GatewayStatus
   /** Reads the scheduled forks and the timestamp of a block, without counting that as a caller's request. */
@@ -82,7 +84,8 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     { ...env, options, masters, forward, relays, served, stopping, tracking: worker?.tracking },
     scope,
   )
-  const selfCheck = startSelfCheck({ ...env, links, masters, settings, head, group, policy: options }, scope)
+  const selfCheck = startSelfCheck({ ...env, links, masters, settings, head, group, options }, scope)
+  const findings = selfCheck?.findings
   const devNodeOverride = createDevNodeOverride({ ...env, forward, head })
   const filters = createFilters({
     members,
@@ -111,6 +114,10 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
       ...(selfCheck && { selfCheck: selfCheck.report() }),
     })
   const status = (): GatewayStatus => withTotals(ownStatus(), worker?.totals())
+  const freshStatus = async (): Promise<GatewayStatus> => {
+    await worker?.refreshTotals()
+    return status()
+  }
 
   // Create the request path: the handlers admit a request, and the dispatcher passes its calls to the parts above.
   const dispatcher = createDispatch(options, {
@@ -122,6 +129,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     filters: filters.service,
     transactions,
     devNodeOverride,
+    findings,
     syncStatus: () => health.syncStatus(),
   })
   const { handlers, traffic } = createHandlers(options, {
@@ -134,7 +142,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     dispatcher,
     health,
     pins,
-    status,
+    freshStatus,
     shutdown,
   })
 
@@ -155,6 +163,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     statuses,
     responses,
     devNodeOverride,
+    findings,
     pending: subscriptions.pending,
     clock: env.clock,
   })
@@ -166,6 +175,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     metrics: env.metrics,
     joined: group?.listening,
     status,
+    freshStatus,
     ownStatus,
     describeChain: (blockHash, signal) => readChainFacts(blockHash, served.read, signal),
     shareLimits: (limits) => group?.shareLimits(limits, scope),

@@ -12,6 +12,7 @@ import type { Members } from './members.ts'
 import { feedOf } from './routing/links.ts'
 import { hasFullState, statusDueMs } from './routing/members.ts'
 import type { StatusPace } from './routing/status-pace.ts'
+import type { Findings } from './self-check/findings.ts'
 import type { Pending } from './subscriptions/pending.ts'
 
 interface Deps {
@@ -19,6 +20,7 @@ interface Deps {
   readonly statuses: StatusPace
   readonly responses: Responses
   readonly devNodeOverride: DevNodeOverride
+  readonly findings: Findings | undefined
   readonly pending: Pending
   readonly clock: Clock
 }
@@ -29,7 +31,7 @@ interface Deps {
  */
 export function followMembers(members: Members, deps: Deps): void {
   const { links, masters, standIn, coverage, endpointSettings, times, publicCondition } = members
-  const { head, statuses, responses, devNodeOverride, pending } = deps
+  const { head, statuses, responses, devNodeOverride, findings, pending } = deps
 
   links.connect({
     onWaiting: (waitedMs) => statuses.speedUp(waitedMs),
@@ -52,9 +54,10 @@ export function followMembers(members: Members, deps: Deps): void {
         pending.linked(link)
       }
 
-      const input = headInputOf(link, status, deps.clock)
+      const input = headInputOf(link, status, deps)
       if (input === undefined) head.refresh()
       else head.take(input, feedOf(link.member))
+      findings?.onMember(link)
     },
 
     onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
@@ -74,6 +77,7 @@ export function followMembers(members: Members, deps: Deps): void {
       publicCondition.update(address, [])
 
       head.take({ kind: 'lost', id: address }, feedOf(member))
+      findings?.onMember(link)
       const hasOtherStream = links.all(member.role).some((other) => other.group === group)
       if (!hasOtherStream) times.memberLeft(group)
     },
@@ -84,7 +88,7 @@ export function followMembers(members: Members, deps: Deps): void {
  * Converts a member's status into an input of the state machine that chooses the served head. Returns
  * undefined for a master that has just started and has not decided any head yet.
  */
-function headInputOf(link: Link, status: Status, clock: Clock): FeedInput | undefined {
+function headInputOf(link: Link, status: Status, { findings, clock }: Deps): FeedInput | undefined {
   const { address, group, member } = link
   if (status.head === undefined) return undefined
 
@@ -98,7 +102,7 @@ function headInputOf(link: Link, status: Status, clock: Clock): FeedInput | unde
     applied: status.applied,
     passed: status.passed,
     head: status.head,
-    routable: status.phase === 'ready',
+    routable: status.phase === 'ready' && !findings?.excludes(link),
     isStale: status.conditions?.includes('feed/stale'),
     isAheadOfFeed: status.conditions?.includes('feed/truncated'),
     rollbacks: status.kind === 'status' ? status.rollbacks : undefined,

@@ -20,6 +20,8 @@ import { openControlCache } from '#service/control/open.ts'
 import { type CachedGossip, openMemberCache } from '#service/gossip/member-cache.ts'
 import { readRetention, type Retention, writeRetention } from '#service/replica/retention.ts'
 import { holdReplica, readHold } from '#service/snapshot/hold.ts'
+import { openFindingSets } from '#master/forwarding/stored-findings.ts'
+import { openScope } from '#base/lib/scope.ts'
 import { GROUP_HEAD, PEER, TRANSFER } from './gateway.ts'
 import { assertSame, constantOf, files, type Format, hashOf } from './sample.ts'
 
@@ -151,6 +153,26 @@ const retention = files('retention', {
   check: (dataPath) => assertSame(readRetention({ dataPath, serve: 'all' }, silent), RETENTION),
 })
 
+const FINDINGS = [
+  { key: 'ended', kind: 'example', revision: 1, evidence: undefined },
+  { key: 'eth_call 0', kind: 'example', revision: 2, evidence: { entry: 'eth_call' } },
+]
+const findings = files('findings', {
+  rows: ['master `findings`'],
+  async write(dir) {
+    await using scope = openScope('findings')
+    const sets = await openFindingSets({ ...diskDeps(dir), scope })
+    sets.selfCheck.merge(FINDINGS)
+  },
+  async check(dir, scope) {
+    const { selfCheck } = await openFindingSets({ ...diskDeps(dir), scope })
+    assertSame(
+      [[...selfCheck.records.keys()], selfCheck.list()],
+      [['ended', 'eth_call 0'], FINDINGS.slice(1)],
+    )
+  },
+})
+
 export const FILE_FORMATS: Format[] = [
   {
     name: 'file',
@@ -165,6 +187,7 @@ export const FILE_FORMATS: Format[] = [
       identity,
       lock,
       hold,
+      findings,
       retention,
     ],
   },

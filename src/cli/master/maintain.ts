@@ -63,7 +63,7 @@ const options = {
     flag: 'release',
     type: 'text',
     value: 'lease',
-    help: 'Release a lease whose command is no longer running',
+    help: 'Release a lease whose command is no longer running. "findings" instead returns the calls that have differed from the node to the replicas',
   },
   status: { flag: 'status', type: 'switch', help: 'Show the open leases and the state of each node' },
 } as const satisfies OptionTable
@@ -76,6 +76,7 @@ export const maintainCommand = defineCommand({
   examples: [
     'drover maintain --wait 10m -- systemctl restart geth',
     'drover maintain --master http://127.0.0.1:8640 --status',
+    'drover maintain --release findings',
   ],
   options: { ...options, ...secretOptions },
   async run({ values, operands, origins, cluster }) {
@@ -90,6 +91,12 @@ export const maintainCommand = defineCommand({
 
     if (values.status) {
       process.stdout.write(renderStatus(await master.status()))
+      return
+    }
+
+    if (values.release === 'findings') {
+      const count = await master.clearFindings()
+      process.stdout.write(`findings ended: ${count}. A difference that persists will be found again\n`)
       return
     }
 

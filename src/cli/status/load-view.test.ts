@@ -5,7 +5,7 @@ import {
   type LoadReport,
   type MemberReport,
   parseClusterReports,
-  withoutConsumers,
+  withoutCallers,
 } from '#cluster/status/reports/member-report.ts'
 import { gatewayReport } from '#cluster/status/testing/reports.ts'
 import { renderLoad } from './load-view.ts'
@@ -47,7 +47,7 @@ function render(members: readonly MemberReport[], { rowsMax = 10, isPublic = fal
   )
 
   const json = JSON.stringify({ reports, unheard: [] })
-  const { status } = statusFromReports(parseClusterReports(isPublic ? withoutConsumers(json) : json), 0)
+  const { status } = statusFromReports(parseClusterReports(isPublic ? withoutCallers(json) : json), 0)
   return renderLoad(status, rowsMax).slice(1)
 }
 

@@ -62,7 +62,12 @@ export interface GatewayReport {
   readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: RulesReport | undefined
-  readonly portable?: PortableSummary | undefined
+  readonly portable?: PortableReport | undefined
+}
+
+export interface PortableReport extends PortableSummary {
+  /** Set on a public port in place of `difference`. */
+  readonly hasDiffered?: true
 }
 
 export interface RulesReport extends UntrustedRules {

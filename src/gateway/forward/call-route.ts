@@ -140,6 +140,8 @@ export interface CallContext {
   readonly isPassedOn?: boolean
   /** Set if the node is a dev node such as anvil, which may have reverted to a block before the head. */
   readonly mayRevert?: boolean
+  /** Set if the self-check has found that replicas answer such a call differently, so that none may serve it. */
+  readonly differs?: boolean | undefined
   /** Set for the gateway's own reads, which may ask for blocks that a reorg has removed. */
   readonly isInternal?: true
   /** Set if the operator wants receipts as soon as a node has them, even from a block after the head. */
@@ -180,7 +182,7 @@ export class CallRoute {
   /** Set if the call reads state, and the replicas' state may be wrong. */
   readonly #isSuspect: boolean
   /** Set once it is known that no replica, not even an unavailable one, can do better than a node. */
-  #isBeyondReplicas = false
+  #isBeyondReplicas: boolean
   /** Set if a node that refuses the call may have its block, which is unknown to the replicas. */
   #mayNodeHaveBlock = false
   /** Set if the response is too large for a replica's batch, so that the call must be sent on its own. */
@@ -201,6 +203,8 @@ export class CallRoute {
       { ...requirementsOf(call.method), suitsOnDemand: false },
       routed.kind === 'standIn' ? routed.silences : [],
     )
+
+    this.#isBeyondReplicas = context.differs === true
 
     if (routed.kind === 'standIn') this.#attempts = [...routed.failures]
     else if (item?.reason === 'batch_size') this.#needsOwnRequest = true
@@ -328,7 +332,7 @@ export class CallRoute {
     if (this.#isSuspect && methodOf(this.call.method)?.forwarded === false)
       return gatewayError(retryError('suspect_state'))
 
-    if (isNodeHead(this.head) && this.lack === undefined)
+    if (isNodeHead(this.head) && this.lack === undefined && !this.#context.differs)
       this.#earlyResponse ??= await this.#fromEarlierHead()
     if (this.#earlyResponse !== undefined) return this.#earlyResponse
 
@@ -609,7 +613,8 @@ export class CallRoute {
     const failure = () => withoutResponse(replies.at(-1) ?? { kind: 'lacks' })
     const context = { head, settings, request, readHeader: () => this.#readHeader() }
 
-    if (hasTrait(call.method, 'fee') && this.forwardedFor !== 'preferred') {
+    const needsOwnResult = this.forwardedFor === 'preferred' || this.#context.differs
+    if (hasTrait(call.method, 'fee') && !needsOwnResult) {
       // Derive the fee from calls that can be pinned, because the fee methods have no block parameter.
       const fee = await feeResponse(call.method, context)
       if (fee !== undefined) return { kind: 'answer', value: withOriginOf(replies, fee) }
@@ -732,6 +737,7 @@ export class CallRoute {
 
   /** Returns why the call is forwarded, for metrics and for `X-Drover-Explain`. */
   #reason(): ForwardReason {
+    if (this.#context.differs) return 'differs'
     const reason = this.#isSuspect ? 'suspect_state' : (this.lack?.reason ?? 'stand_in')
 
     // Blame an unavailable replica if it might have served the call. `stand_in` already says that there is no

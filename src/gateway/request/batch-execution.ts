@@ -42,6 +42,7 @@ import type { Transactions } from '#gateway/transactions/transactions.ts'
 import { withEndpointLimits } from '#ethereum/rpc/node-load/endpoint-limits.ts'
 import { denialOf } from '#gateway/calls/policy.ts'
 import { isListed } from '#gateway/forward/prefer-node.ts'
+import type { Findings } from '#gateway/self-check/findings.ts'
 import { nonceRequestOf } from '#gateway/transactions/next-nonce.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 
@@ -84,6 +85,8 @@ export interface BatchDeps {
   readonly links: Pick<Links, 'identity'>
   /** Returns the current value of `--prefer-node`. */
   readonly preferNode: () => readonly string[]
+  /** The calls that are known to differ from the node's. Undefined without a self-check. */
+  readonly findings: Pick<Findings, 'covers' | 'mayCover'> | undefined
   readonly syncStatus: () => SyncStatus | undefined
   readonly options: ForwardLists & { readonly preconfirmations?: boolean | undefined }
   readonly clock: Clock
@@ -289,7 +292,7 @@ export class BatchExecution {
       untilMs = this.#limits.untilMs,
     }: { readonly item?: ForwardItem | undefined; readonly untilMs?: number },
   ): CallRoute {
-    const { sources, devNodeOverride, options } = this.#deps
+    const { sources, devNodeOverride, findings, options } = this.#deps
     const { caller, ownCalls } = this.#limits
     const context = {
       routed,
@@ -300,6 +303,7 @@ export class BatchExecution {
       mayStream: !this.#isBatch,
       isPassedOn: true,
       mayRevert: devNodeOverride.isActive(),
+      differs: findings?.covers(call),
       preconfirmations: options.preconfirmations,
     }
     return new CallRoute(call, context, sources)

@@ -19,7 +19,7 @@ const NO_METHODS: readonly string[] = []
 
 interface Deps
   extends Environment,
-    Pick<BatchDeps, 'filters' | 'transactions' | 'devNodeOverride' | 'syncStatus'> {
+    Pick<BatchDeps, 'filters' | 'transactions' | 'devNodeOverride' | 'findings' | 'syncStatus'> {
   readonly members: Members
   readonly head: Head
   readonly group: GatewayGroup | undefined
@@ -27,12 +27,23 @@ interface Deps
 }
 
 export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher {
-  const { head, group, filters, transactions, devNodeOverride, syncStatus, methodLists, clock } = deps
+  const { head, group, filters, transactions, devNodeOverride, findings, syncStatus, methodLists, clock } =
+    deps
   const { links, masters, settings } = deps.members
   const { served, local, responses } = deps.reads
 
   const preferNode = () => methodLists?.().preferNode ?? NO_METHODS
-  const common = { options, links, filters, transactions, devNodeOverride, syncStatus, preferNode, clock }
+  const common = {
+    options,
+    links,
+    filters,
+    transactions,
+    devNodeOverride,
+    findings,
+    syncStatus,
+    preferNode,
+    clock,
+  }
 
   const leased = createDispatcher({
     ...common,

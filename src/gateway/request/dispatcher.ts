@@ -98,9 +98,11 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
       }
 
       // The body was only scanned for its method names. Parse it if any call may need a decision of its own:
-      // its method may be denied or listed in `--prefer-node`, a dev node such as anvil may correct its
-      // result, or it may read a part of the chain that no replica stores (`lacksPart`).
-      const mayPreferNode = input.methods.some((method) => mayBeListed(method, deps.preferNode()))
+      // its method may be denied, listed in `--prefer-node` or known to differ, a dev node such as anvil may
+      // correct its result, or it may read a part of the chain that no replica stores (`lacksPart`).
+      const mayPreferNode = input.methods.some(
+        (method) => mayBeListed(method, deps.preferNode()) || deps.findings?.mayCover(method),
+      )
       const needsParsing =
         isRestricted || mayPreferNode || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart
       if (needsParsing) return parseAndDispatch(deps, input, { limits })
@@ -217,8 +219,9 @@ async function routeCalls(
   const needsDevNode = toReplicas.some(devNodeOverride.isActive)
   const newest = needsDevNode ? await devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
 
-  // If `--prefer-node` lists one of the calls, only bind the body to a head. Its calls are then routed one by one.
-  if (toReplicas.some((call) => prefersNode(call, deps))) {
+  // If one of the calls prefers a node or is known to differ, only bind the body to a head. Its calls are then
+  // routed one by one.
+  if (toReplicas.some((call) => prefersNode(call, deps) || deps.findings?.covers(call))) {
     const head = await router.head(Math.max(newest, limits.minBlock), limits.caller, limits.untilMs)
     if (head === undefined) return { kind: 'unavailable' }
     return { kind: 'standIn', head, silences: [], failures: [] }

@@ -48,7 +48,7 @@ export interface Handlers {
   resizeSlots(grants: SlotGrants): SlotDemand
 }
 
-interface Deps extends Environment, Pick<RpcHandlerDeps, 'dispatcher' | 'pins' | 'status' | 'shutdown'> {
+interface Deps extends Environment, Pick<RpcHandlerDeps, 'dispatcher' | 'pins' | 'freshStatus' | 'shutdown'> {
   readonly members: Members
   readonly group: GatewayGroup | undefined
   readonly load: NodeLoad
@@ -59,7 +59,7 @@ interface Deps extends Environment, Pick<RpcHandlerDeps, 'dispatcher' | 'pins' |
 
 /** Creates the handlers, and a function that summarizes their traffic for the status. */
 export function createHandlers(options: GatewaySettings, deps: Deps) {
-  const { dispatcher, health, pins, status, shutdown, metrics, isLowOnMemory, clock, random, log } = deps
+  const { dispatcher, health, pins, freshStatus, shutdown, metrics, isLowOnMemory, clock, random, log } = deps
   const { settings, publicCondition } = deps.members
   const { responses, served } = deps.reads
 
@@ -101,8 +101,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     failures,
     topics,
     health,
-    status,
-    refreshStatus: deps.worker?.refreshTotals,
+    freshStatus,
     condition: publicCondition.now,
     clock,
     metrics,

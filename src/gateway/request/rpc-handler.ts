@@ -35,6 +35,7 @@ import type { DispatchResult, Dispatcher } from './dispatcher.ts'
 import type { Shutdown } from './shutdown.ts'
 import type { Health } from '#gateway/status/health.ts'
 import { spanNameOf } from '#cluster/link/traced.ts'
+import { withoutCalls } from '#cluster/link/without-calls.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CallMetrics } from './call-metrics.ts'
@@ -70,9 +71,8 @@ export interface RpcHandlerDeps {
   readonly condition?: () => string | undefined
   readonly health: Pick<Health, 'ready'>
   readonly shutdown: Shutdown
-  readonly status: () => GatewayStatus
-  /** Brings `status` up to date with the gateway's other processes. */
-  readonly refreshStatus?: (() => Promise<void>) | undefined
+  /** Returns the status, with the current totals of all processes of the gateway. */
+  readonly freshStatus: () => Promise<GatewayStatus>
   readonly tracer?: Tracer | undefined
 }
 
@@ -96,12 +96,13 @@ export function createRpcHandler(
       (result) => finish(result, request.caller),
     )
 
-  const status = (): RpcHttpResponse => json(200, JSON.stringify(deps.status()))
+  const status = async (): Promise<RpcHttpResponse> =>
+    json(200, JSON.stringify(withoutCalls(await deps.freshStatus())))
   const pages: Endpoints<HttpRequest> = {
     post: createPostHandler(dispatch, deps),
     ready: (request) => deps.health.ready(request),
     metrics: () => deps.meter.render(),
-    more: { '/status': () => deps.refreshStatus?.().then(status) ?? status() },
+    more: { '/status': status },
   }
 
   return {

@@ -17,10 +17,13 @@ import { faultCode } from '#base/lib/fault.ts'
 import type { Link } from '#cluster/link/client.ts'
 import { type Call, hasSameInputs, pinCall, type Reply } from '#ethereum/rpc/compare/calls.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
-import { type Difference, judgeResults } from '#ethereum/rpc/compare/judge.ts'
+import { type Difference, judgeResults, type Verdict } from '#ethereum/rpc/compare/judge.ts'
 import { waitingForState } from '#ethereum/rpc/server/envelope.ts'
 import { textOf } from '#ethereum/rpc/server/response.ts'
 import { traceFormatIn } from '#gateway/routing/endpoint-settings.ts'
+import { clientOf } from '#gateway/routing/members.ts'
+import { classifyError, isAboutTheServer, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 
 /**
@@ -29,6 +32,8 @@ import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
  */
 const RESULT_BYTES_MAX = 8 * 1024 * 1024
 const TIMEOUT_MS = 30_000
+/** How long, and in which steps, a check waits for its node to reach the served head. */
+const CATCH_UP = { maxMs: 1_000, stepMs: 50 }
 /**
  * The calls that a node serves for one call that is pinned to the served chain: the call itself, and two
  * reads with which its master checks that the node is on that chain.
@@ -43,10 +48,12 @@ export interface Mismatch extends Difference {
    * then not theirs alone. The exception is that all of them are already in `Sides.suspects`.
    */
   readonly replicas: readonly string[]
+  /** The links to all replicas that differ. */
+  readonly differing: readonly Link[]
 }
 
 /** The replicas to ask, and the head at which to ask them. */
-interface Sides {
+export interface Sides {
   readonly head: HeadContext
   readonly replicas: readonly Link[]
   /**
@@ -62,12 +69,12 @@ export class Check {
    * time that its own calls took.
    */
   readonly cost = { calls: 0, ms: 0 }
-  readonly #master: Link
+  readonly master: Link
   readonly #clock: Clock
   readonly #signal: AbortSignal
 
   constructor(master: Link, clock: Clock, signal: AbortSignal) {
-    this.#master = master
+    this.master = master
     this.#clock = clock
     this.#signal = signal
   }
@@ -76,13 +83,13 @@ export class Check {
    * Compares the replicas' replies to a call with the node's.
    *
    * @returns `same` if they agree; a mismatch if they differ on the same chain; `moved` if they differ, but
-   * the call reads the head and may have had other inputs on each side; undefined if the replies prove
-   * nothing
+   * the call reads the head and may have had other inputs on each side; `abstains` if the node does not serve
+   * such a call; undefined if the replies prove nothing
    */
   async compare(
     given: Call,
     { head, replicas, suspects }: Sides,
-  ): Promise<Mismatch | 'same' | 'moved' | undefined> {
+  ): Promise<Mismatch | 'same' | 'moved' | 'abstains' | undefined> {
     const call = pinCall(given, { latest: quantityText(head.head.number) })
 
     // Skip a trace if the replicas use different trace formats. They report that misconfiguration themselves.
@@ -102,18 +109,15 @@ export class Check {
     // costs two more calls.
     const judgeAll = (nodeReply: Reply | undefined) =>
       answers.map(({ from, reply }) => ({ from, outcome: nodeReply && judgeResults(call, nodeReply, reply) }))
-    let judged = judgeAll(await this.askNode({ ...call, traceFormat }))
+    await this.#waitForNode(head)
+    const reply = await this.askNode({ ...call, traceFormat })
+    if (isLasting(reply?.error)) return 'abstains'
+
+    let judged = judgeAll(reply)
     if (judged.some(({ outcome }) => outcome?.kind === 'different'))
       judged = judgeAll(await this.askNode({ ...call, traceFormat, at: toCheck(head.head) }))
 
-    const agreeing: string[] = []
-    const differing: { readonly replica: Link; readonly difference: Difference }[] = []
-    for (const { from, outcome } of judged) {
-      for (const replica of from) {
-        if (outcome?.kind === 'same') agreeing.push(replica.member.name)
-        else if (outcome?.kind === 'different') differing.push({ replica, difference: outcome })
-      }
-    }
+    const { agreeing, differing } = splitByOutcome(judged)
 
     // Without a difference, the check passes only if some replica agrees, and so does every suspect.
     const someAgree = agreeing.length > 0
@@ -130,7 +134,15 @@ export class Check {
     // suspects.
     const names = differing.map(({ replica }) => replica.member.name).sort()
     const isLimitedToThem = someAgree || names.every((name) => suspects.includes(name))
-    return { ...first.difference, call, replicas: isLimitedToThem ? names : [] }
+    const links = differing.map(({ replica }) => replica)
+    return { ...first.difference, call, replicas: isLimitedToThem ? names : [], differing: links }
+  }
+
+  /** Waits a moment if the node lacks the head, because nodes get each block at slightly different times. */
+  async #waitForNode({ head }: HeadContext): Promise<void> {
+    const untilMs = this.#clock.nowMs() + CATCH_UP.maxMs
+    while ((clientOf(this.master)?.number ?? 0) < head.number && this.#clock.nowMs() < untilMs)
+      await this.#clock.sleep(CATCH_UP.stepMs, this.#signal)
   }
 
   /**
@@ -153,7 +165,7 @@ export class Check {
     // Mark the call as trusted. A master otherwise rejects a call whose work the node cannot limit, and it
     // cannot tell that the code in a self-check's call is only a few instructions long.
     const body = encodeCall(call.method, call.params, { ...call, isTrusted: true, cause: 'sample' })
-    const { value } = await requestMaster(this.#master, body, {
+    const { value } = await requestMaster(this.master, body, {
       untilMs: startMs + TIMEOUT_MS,
       caller,
       clock,
@@ -194,6 +206,28 @@ export class Check {
       free?.()
     }
   }
+}
+
+/** Lists the names of the replicas that agree with the node, and the replicas that differ. */
+function splitByOutcome(
+  judged: readonly { readonly from: readonly Link[]; readonly outcome: Verdict | undefined }[],
+) {
+  const agreeing: string[] = []
+  const differing: { readonly replica: Link; readonly difference: Difference }[] = []
+  for (const { from, outcome } of judged) {
+    for (const replica of from) {
+      if (outcome?.kind === 'same') agreeing.push(replica.member.name)
+      else if (outcome?.kind === 'different') differing.push({ replica, difference: outcome })
+    }
+  }
+  return { agreeing, differing }
+}
+
+/** Returns true for a node's error that is no revert, and that another try would not change. */
+function isLasting(error: Reply['error']): boolean {
+  if (error === undefined || error.code === CODE.reverted) return false
+  const kind = classifyError(error)
+  return kind === 'unsupported' || !(isAboutTheServer(kind) || isMissingData(kind))
 }
 
 function traceFormatOf(replica: Link) {

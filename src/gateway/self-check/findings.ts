@@ -1,62 +1,113 @@
 /**
- * The *findings* of the self-check, which compares the replicas' answers with each node's: the differences
- * that have recurred, and the conditions that report them. An *example* is the template of a call, and a
- * *sample* is one call that was built from it.
+ * The *findings* of the self-check, as one process of a gateway knows them, and their effect on routing. One gateway
+ * makes them (self-check.ts), and all learn of them through the masters (cluster/link/findings/).
+ *
+ * - If no replica agrees with the nodes, the calls that a finding *covers* go to a node, and never to a replica.
+ * - A replica that differs from the others is *excluded* from routing. If the others cannot take over, it stays, and
+ *   the finding covers its calls as above.
+ * - A finding on which the nodes disagree is only reported.
  */
-import { entryFor, mayBeUnbounded } from '#gateway/forward/prefer-node.ts'
+import { covers } from '#ethereum/chain/part.ts'
+import type { NodeCall } from '#ethereum/rpc/node-load/workload.ts'
+import { encodeCall, requestMaster } from '#gateway/forward/master-request.ts'
+import { isListed, mayBeListed, type MethodLists } from '#gateway/forward/prefer-node.ts'
+import type { Head } from '#gateway/head/head.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
-import type { Logger } from '#base/io/logger.ts'
+import type { Links } from '#gateway/routing/links.ts'
+import { hasFullState, isResponsive } from '#gateway/routing/members.ts'
+import type { Clock } from '#base/io/clock.ts'
+import { waitForTick } from '#base/io/ticks.ts'
+import type { Scope } from '#base/lib/scope.ts'
+import type { Link } from '#cluster/link/client.ts'
+import { FindingSet } from '#cluster/link/findings/finding-set.ts'
+import { SYNC_FINDINGS, syncFindings, type SyncRequest } from '#cluster/link/findings/sync.ts'
 import type { DifferenceReport } from '#cluster/link/self-check-report.ts'
-import { nameOf } from '#ethereum/rpc/compare/calls.ts'
-import { UNBOUNDED_CALLS } from '#ethereum/rpc/node-load/bounds.ts'
-import type { Mismatch } from './check.ts'
-import type { Example, Sample } from './examples.ts'
-import { GETH_VERSION } from '#ethereum/rpc/dialect/geth-version.ts'
+import { type Example, EXAMPLES_BY_ID, type Sample, subjectOf } from './examples.ts'
 
-const REQUEST_CHARACTERS_MAX = 1_000
-const VALUE_CHARACTERS_MAX = 100
+const SYNC = { intervalMs: 1_000, timeoutMs: 5_000 }
 /** The number of differences that a status lists. The log has all of them. */
 const REPORTED_MAX = 32
 
-/** A call for which the replicas' reply has differed from the node's. */
-export interface Suspect extends Pick<Mismatch, 'replicas'> {
-  readonly sample: Sample
+/** The evidence of a finding. */
+export interface Difference {
+  /** The id of the example, which is the template of `sample`. */
+  readonly example: string
+  /** The call that has differed, unless it is too long to keep. */
+  readonly sample: Sample | undefined
+  /** The method or tracer that the finding covers, as in `--prefer-node`. */
+  readonly entry: string
+  /** If set, it covers only the calls that name one of these recipients, transactions or blocks. */
+  readonly subjects: readonly string[] | undefined
+  /** True if another node agrees with the replicas. */
+  readonly isDisputed: boolean
+  readonly report: DifferenceReport
 }
 
-/** A difference that has recurred, and so is reported. */
-export interface Finding extends Suspect {
-  /** The address of the master whose node has responded. */
-  readonly master: string
-  readonly example: Example
-  readonly report: DifferenceReport
-  /** How many newer calls have agreed in a row since this one became too old to be repeated. */
-  agreements: number
+export interface FindingsDeps {
+  /** Returns the methods that the node should serve (`preferNode`), and those exempt from the self-check. */
+  readonly lists: () => MethodLists
+  /** Returns false for an example whose differences the operator's settings make irrelevant. */
+  readonly isWanted: (example: Example) => boolean
+  readonly head: Pick<Head, 'holders'>
+  readonly links: Pick<Links, 'all' | 'get'>
+  readonly clock: Clock
+  readonly conditions: GatewayConditions
 }
 
 export class Findings {
-  readonly #conditions: GatewayConditions
-  readonly #log: Logger
-  /** The current findings: at most one for each example and master. */
-  #all: readonly Finding[] = []
+  readonly set: FindingSet<Difference>
+  readonly #deps: FindingsDeps
+  readonly #signal: AbortSignal
+  /** The masters with which an exchange is in flight. */
+  readonly #syncing = new Set<Link>()
+  readonly #met = new WeakSet<Link>()
 
-  constructor({ conditions, log }: { readonly conditions: GatewayConditions; readonly log: Logger }) {
-    this.#conditions = conditions
-    this.#log = log
+  /** The findings that count under this gateway's settings. */
+  #wanted: readonly Difference[] = []
+  /** The names of the replicas that differ from the others. */
+  #blamed: ReadonlySet<string> = new Set()
+  #excluded: ReadonlySet<string> = new Set()
+  /** The covered entries: all of them, those without subjects, and those of each subject. */
+  #covered = { all: [] as string[], wide: [] as string[], bySubject: new Map<string, string[]>() }
+
+  constructor(deps: FindingsDeps, scope: Scope) {
+    this.#deps = deps
+    this.#signal = scope.signal
+    this.set = new FindingSet(deps.clock)
+    this.set.watch(() => this.#update())
+    scope.spawn('exchange findings', (signal) => this.#run(signal))
   }
 
-  get(master: string, example: Example): Finding | undefined {
-    return this.#all.find((one) => one.master === master && one.example === example)
+  /** Returns false if no call of this method is covered, whatever its parameters are. */
+  mayCover(method: string): boolean {
+    const { all } = this.#covered
+    return all.length > 0 && (mayBeListed(method, all) || method === 'eth_fillTransaction')
   }
 
-  /** Adds a finding, or replaces the one for the same example and master. */
-  set(finding: Finding): void {
-    const known = this.get(finding.master, finding.example)
-    if (known === undefined) this.#log.warn('the self-check has found a difference', { ...finding.report })
-    this.#update(known ? this.#all.with(this.#all.indexOf(known), finding) : [...this.#all, finding])
+  /** Returns true if no replica may serve a call. */
+  covers(call: NodeCall): boolean {
+    const { all, wide, bySubject } = this.#covered
+    if (all.length === 0 || isListed(call, this.#deps.lists().skipSelfCheck)) return false
+    if (isListed(call, wide) || isListed(call, bySubject.get(subjectOf(call)) ?? [])) return true
+
+    // A filled transaction contains an estimate.
+    return call.method === 'eth_fillTransaction' && this.covers({ ...call, method: 'eth_estimateGas' })
   }
 
-  remove(isOver: (finding: Finding) => boolean): void {
-    this.#update(this.#all.filter((one) => !isOver(one)))
+  /** Returns true if a replica must get no requests from callers. */
+  excludes({ member }: Link): boolean {
+    return member.role === 'replica' && this.#excluded.has(member.name)
+  }
+
+  /** Follows a change of the members. Call it after a member has sent a status or was lost. */
+  onMember(link: Link): void {
+    if (this.#blamed.size > 0) this.#route()
+
+    // Ask a master at once, so that a gateway which has just started does not serve what is known to differ.
+    if (link.member.role === 'master' && !this.#met.has(link)) {
+      this.#met.add(link)
+      void this.#sync(link)
+    }
   }
 
   /**
@@ -64,7 +115,7 @@ export class Findings {
    * with the names of the other affected calls in `others`. Reports that name particular replicas come first.
    */
   reports(): DifferenceReport[] {
-    const all = this.#all.map(({ report }) => report).sort((a, b) => a.request.length - b.request.length)
+    const all = this.#wanted.map(({ report }) => report).sort((a, b) => a.request.length - b.request.length)
     const firsts = [...Map.groupBy(all, ({ remedy }) => remedy).values()].map((same) => {
       const [, ...others] = new Set(same.map(({ name }) => name))
       return { ...(same[0] as DifferenceReport), others }
@@ -72,48 +123,90 @@ export class Findings {
     return firsts.sort((a, b) => b.replicas.length - a.replicas.length).slice(0, REPORTED_MAX)
   }
 
-  /** Replaces the findings, and updates the two conditions. */
-  #update(all: readonly Finding[]): void {
-    this.#all = all
+  async #run(signal: AbortSignal): Promise<void> {
+    const { links, clock } = this.#deps
+    for (;;) {
+      await waitForTick(clock, SYNC.intervalMs, signal)
+      for (const master of links.all('master')) void this.#sync(master)
 
-    // A report lists replicas only if the fault is theirs alone. Otherwise the whole cluster differs from the
-    // node.
-    const ofCluster = all.find(({ report }) => report.replicas.length === 0)?.report
-    const ofReplica = all.find(({ report }) => report.replicas.length > 0)?.report
-    this.#conditions.set('gateway/differs-from-node', ofCluster !== undefined, { ...ofCluster })
-    this.#conditions.set('gateway/replica-differs', ofReplica !== undefined, { ...ofReplica })
+      // Follow a change of the method lists.
+      if (this.set.list().length > 0) this.#update()
+    }
+  }
+
+  async #sync(master: Link): Promise<void> {
+    if (this.#syncing.has(master)) return
+    const { clock } = this.#deps
+
+    const request = async (params: SyncRequest): Promise<unknown> => {
+      const limits = { untilMs: clock.nowMs() + SYNC.timeoutMs, caller: { signal: this.#signal }, clock }
+      const { value } = await requestMaster(master, encodeCall(SYNC_FINDINGS, [params]), limits)
+      return value?.kind === 'result' ? JSON.parse(value.json) : undefined
+    }
+    this.#syncing.add(master)
+    await syncFindings('selfCheck', this.set, request).finally(() => this.#syncing.delete(master))
+  }
+
+  /** Derives the routing and the two conditions from the set. */
+  #update(): void {
+    const { isWanted, conditions } = this.#deps
+    this.#wanted = this.set.list().flatMap(({ evidence }) => {
+      const example = EXAMPLES_BY_ID.get(evidence.example)
+      return example !== undefined && isWanted(example) ? evidence : []
+    })
+
+    const reports = this.#wanted.map(({ report }) => report)
+    this.#blamed = new Set(reports.flatMap(({ replicas }) => replicas))
+    this.#route()
+
+    const ofCluster = reports.find(({ replicas }) => replicas.length === 0)
+    const ofReplica = reports.find(({ replicas }) => replicas.length > 0)
+    conditions.set('gateway/differs-from-node', ofCluster !== undefined, { ...ofCluster })
+    conditions.set('gateway/replica-differs', ofReplica !== undefined, { ...ofReplica })
+  }
+
+  /** Decides which replicas are excluded, and which calls are covered. */
+  #route(): void {
+    const { head, links, clock } = this.#deps
+    const ready = links
+      .all('replica')
+      .filter((link) => link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock))
+    const { blamed = [], sound = [] } = Object.groupBy(ready, ({ member }) =>
+      this.#blamed.has(member.name) ? 'blamed' : 'sound',
+    )
+
+    // Keep the blamed replicas that no other can replace, and all of them if they are the majority, as they may be
+    // during an upgrade. Without them, the nodes or too few replicas would get every call.
+    const isMajority = namesOf(blamed).size > namesOf(sound).size
+    const kept = namesOf(
+      blamed.filter((link) => isMajority || !sound.some((other) => canReplace(other, link))),
+    )
+    this.#excluded = this.#blamed.difference(kept)
+
+    // An excluded replica gets requests until its next status.
+    const serving = kept.union(namesOf(head.holders().flatMap((address) => links.get(address) ?? [])))
+    const covering = this.#wanted.filter(
+      ({ isDisputed, report: { replicas } }) =>
+        !isDisputed && (replicas.length === 0 || replicas.some((name) => serving.has(name))),
+    )
+
+    const bySubject = new Map<string, string[]>()
+    for (const { entry, subjects = [] } of covering)
+      for (const subject of subjects) bySubject.set(subject, [...(bySubject.get(subject) ?? []), entry])
+    const wide = entriesOf(covering.filter(({ subjects }) => subjects === undefined))
+    this.#covered = { all: entriesOf(covering), wide, bySubject }
   }
 }
 
-/**
- * Describes a mismatch and its remedy for an operator.
- *
- * @param node the master's name, and its node's version
- */
-export function describeMismatch(mismatch: Mismatch, node: string): DifferenceReport {
-  const { call, path, replicas, client, gateway } = mismatch
-  const entry = entryFor(call)
-  const setting = `--prefer-node ${entry} (gateway.preferNode in the cluster file, which needs no restart)`
-  const toNode = mayBeUnbounded(call)
-    ? `the node cannot limit such calls, so it serves them only with both ${setting} and --forward-methods ${UNBOUNDED_CALLS}, which lets callers exhaust its memory`
-    : `to serve the node's answer, set ${setting}`
-
-  return {
-    name: nameOf(call),
-    request: shorten({ jsonrpc: '2.0', id: 1, ...call }, REQUEST_CHARACTERS_MAX),
-    field: path.slice(0, REQUEST_CHARACTERS_MAX),
-    node,
-    nodeValue: shorten(client, VALUE_CHARACTERS_MAX),
-    replicaValue: shorten(gateway, VALUE_CHARACTERS_MAX),
-    replicas,
-    remedy:
-      replicas.length > 0
-        ? `stop ${replicas.join(' and ')}; if its release and options are those of the other replicas, rebuild its store`
-        : `upgrade the node if it is a geth older than ${GETH_VERSION}, and otherwise Drover. Until then, ${toNode}. To accept the difference, set --skip-self-check ${entry}`,
-  }
+function canReplace(other: Link, replica: Link): boolean {
+  const hasSameParts = covers(other.member.holds ?? 'all', replica.member.holds ?? 'all')
+  return hasSameParts && (hasFullState(other) || !hasFullState(replica))
 }
 
-function shorten(value: unknown, charactersMax: number): string {
-  const text = JSON.stringify(value) ?? 'absent'
-  return text.length > charactersMax ? `${text.slice(0, charactersMax)}…` : text
+function namesOf(links: readonly Link[]): Set<string> {
+  return new Set(links.map(({ member }) => member.name))
+}
+
+function entriesOf(differences: readonly Difference[]): string[] {
+  return [...new Set(differences.map(({ entry }) => entry))]
 }

@@ -1,12 +1,16 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { checkMethodLists, entryFor, SHARED_METHODS } from '#gateway/forward/prefer-node.ts'
-import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import type { StubResponse } from '#gateway/testing/stub-master.ts'
 import { block } from '#gateway/testing/stub-replica.ts'
 import { type Call, nameOf } from '#ethereum/rpc/compare/calls.ts'
 import { REPLICA_TRACERS } from '#ethereum/rpc/pass-through/table.ts'
 import { EXAMPLES } from './examples.ts'
+import { RECHECK_MS } from '#cluster/link/findings/recurrence.ts'
+import { FindingSet } from '#cluster/link/findings/finding-set.ts'
+import { fromUtf8 } from '#base/lib/bytes.ts'
+import { bodyToBytes } from '#base/io/net/http.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { exampleCalls } from '#ethereum/rpc/compare/example-calls.ts'
 import { clientTracersOf } from '#ethereum/rpc/pass-through/tracers.ts'
@@ -26,6 +30,7 @@ const PROFILE = { version: 'Geth/v1', source: 'witness', sideChains: 'kept', old
 const FIRST_ROUND_MS = 150_000
 const ROUND_MS = 400_000
 const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
+const trace = (options: object, hash = HASH) => rpc('debug_traceTransaction', [hash, options])
 
 type Change = (call: Call) => ReturnType<StubHandler> | false
 
@@ -38,20 +43,24 @@ const changing =
   (call) =>
     nameOf(call) === name && response
 
-/** Opens a gateway whose two replicas and one node agree, until a test sets one of `changes`. */
-async function openStage(more: Partial<Parameters<typeof openHarness>[0]> = {}) {
-  const changes: Partial<Record<'node' | 'replicas' | 'r2', Change>> = {}
+/** Opens a gateway whose two replicas and whose nodes agree, until a test sets one of `changes`. */
+async function openStage({
+  nodes = 1,
+  ...more
+}: Partial<Parameters<typeof openHarness>[0]> & { nodes?: 1 | 2 } = {}) {
+  const changes: Partial<Record<'node' | 'secondNode' | 'replicas' | 'r2' | 'all', Change>> = {}
   const lists = { preferNode: [] as string[], skipSelfCheck: [] as string[] }
   const handler =
     (...sides: (keyof typeof changes)[]): StubHandler =>
     (method, params) =>
-      sides.map((side) => changes[side]?.({ method, params })).find(Boolean) || agreed(method)
+      [...sides, 'all' as const].map((side) => changes[side]?.({ method, params })).find(Boolean) ||
+      agreed(method)
   const stage = await openHarness({
     replicas: [
       { name: 'r1', respond: handler('replicas') },
       { name: 'r2', respond: handler('r2', 'replicas') },
     ],
-    masters: [handler('node')],
+    masters: [handler('node'), handler('secondNode')].slice(0, nodes),
     methodLists: () => lists,
     ...more,
   })
@@ -59,7 +68,9 @@ async function openStage(more: Partial<Parameters<typeof openHarness>[0]> = {}) 
   master.client = { ...master.client, profile: PROFILE }
   const report = () => stage.gateway.status().selfCheck ?? assert.fail()
   const conditions = () => stage.gateway.status().conditions.filter((code) => code.includes('differs'))
-  return { ...stage, master, changes, lists, report, conditions }
+  /** Returns the field that a change has added to the result of a call, or else `replica`. */
+  const served = async (call: object, { post } = stage) => (await post(call)).json.result?.field ?? 'replica'
+  return { ...stage, master, changes, lists, report, conditions, served }
 }
 
 test('the examples cover each method and tracer whose result a replica computes', () => {
@@ -82,9 +93,10 @@ test('a change in any method or tracer is found, with its request, its field and
   for (let i = 0; left.size > 0 && i < 100; i++) {
     await stage.clock.advance(10_000)
     for (const { request, field, remedy, replicas } of stage.report().differences) {
-      const entry = entryFor(JSON.parse(request))
+      const call = JSON.parse(request) as Call
+      const entry = call.method.startsWith('debug_traceBlock') ? call.method : entryFor(call)
       assert.deepEqual([field, replicas], [/Count/.test(entry) ? 'result' : 'result.field', []])
-      assert.ok(remedy.includes(`--prefer-node ${entry} `), remedy)
+      assert.ok(remedy.endsWith(`--skip-self-check ${entry}`), remedy)
       stage.lists.skipSelfCheck.push(entry)
       left.delete(entry)
     }
@@ -163,17 +175,6 @@ test('a malformed block from a replica does not stop the gateway', async () => {
   assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK)
 })
 
-test('a difference outlasts a restart of its master, but not its removal', async () => {
-  await using stage = await openStage()
-  stage.changes.node = changing('eth_getBalance')
-  await stage.clock.advance(30_000)
-  stage.directory.set({ replica: [], master: [] })
-  await stage.clock.advance(60_000)
-  assert.deepEqual(stage.conditions(), ['gateway/differs-from-node'])
-  await stage.clock.advance(600_000)
-  assert.deepEqual(stage.conditions(), [])
-})
-
 test('a difference lasts while the node is down', async () => {
   await using stage = await openStage()
   stage.changes.node = changing('eth_getBalance')
@@ -238,27 +239,27 @@ test('only the coordinator of a gateway group checks', async () => {
   assert.deepEqual(stage.master.received, [])
 })
 
-test("callers get the node's answer only with --prefer-node, which ends the condition", async () => {
+test("--prefer-node serves the node's answer, and ends the condition", async () => {
   await using stage = await openStage({ cacheBytes: 2 ** 20 })
   stage.changes.node = ({ method }) => /Balance|blobBaseFee|traceTransaction/.test(method) && withField(1)
-  const trace = (options: object) => rpc('debug_traceTransaction', [HASH, options])
   const calls = [
     BALANCE,
     rpc('eth_blobBaseFee'),
     trace({ tracer: 'muxTracer', tracerConfig: { callTracer: {} } }),
-    trace({}),
+    trace({ tracer: 'prestateTracer' }),
   ]
   const fields = async () => {
     const batch = (await stage.post(calls)).json
     for (const [i, call] of calls.entries()) assert.deepEqual((await stage.post(call)).json, batch[i])
     return batch.map(({ result }: ReturnType<typeof withField>) => result.field)
   }
-  await stage.clock.advance(15_000)
   assert.deepEqual(await fields(), [undefined, undefined, undefined, undefined])
+  await stage.clock.advance(15_000)
   assert.deepEqual(stage.conditions(), ['gateway/differs-from-node'])
+
   stage.lists.preferNode = ['eth_getBal*', 'eth_blobBaseFee', 'callTracer']
   assert.deepEqual(await fields(), [1, 1, 1, undefined])
-  await stage.clock.advance(10_000)
+  await stage.clock.advance(2_000)
   assert.deepEqual(stage.conditions(), [])
 })
 
@@ -294,6 +295,186 @@ test('a replica serves a preferred call that the node cannot', async () => {
   assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK, 'a node that hangs')
   await stage.master.port.close()
   assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK, 'no master')
+})
+
+test('a finding sends its tracer to the node, past the cache, in batches and on WebSockets, and no other', async () => {
+  await using stage = await openStage({ cacheBytes: 2 ** 20 })
+  const differing = trace({ tracer: 'callTracer' })
+  const other = trace({ tracer: 'prestateTracer' })
+  stage.changes.node = (call) =>
+    nameOf(call).endsWith(':callTracer') && { result: { ...BLOCK, field: 'node' } }
+  for (let i = 0; i < 3; i++) assert.equal(await stage.served(differing), 'replica')
+  await stage.clock.advance(FIRST_ROUND_MS)
+
+  stage.changes.node = () => withField('node')
+  assert.deepEqual([await stage.served(differing), await stage.served(other)], ['node', 'replica'])
+  const batch: ReturnType<typeof withField>[] = (await stage.post([other, differing, BALANCE])).json
+  assert.deepEqual(
+    batch.map(({ result }) => result.field),
+    [undefined, 'node', undefined],
+  )
+
+  const { body, signal } = requestOf(differing)
+  const message = stage.gateway.sockets.handle(body, { signal })
+  await stage.clock.advance(100)
+  assert.match(JSON.stringify(await message), /field.{5}node/)
+})
+
+test('a call that is known to differ fails if no node serves it, unless --skip-self-check accepts the difference', async () => {
+  await using stage = await openStage()
+  stage.changes.node = changing('eth_getBalance')
+  await stage.clock.advance(30_000)
+
+  for (const response of [failure('historical state is not available'), { retry: 'lost' } as const]) {
+    stage.changes.node = changing('eth_getBalance', response)
+    assert.ok((await stage.post(BALANCE)).json.error, JSON.stringify(response))
+  }
+  await stage.master.port.close()
+  assert.ok((await stage.post(BALANCE)).json.error, 'no master')
+
+  stage.lists.skipSelfCheck = ['eth_getBalance']
+  assert.deepEqual((await stage.post(BALANCE)).json.result, BLOCK)
+})
+
+test('one faulty node of two is reported, but moves no call, even while the other is down', async () => {
+  await using stage = await openStage({ nodes: 2 })
+  stage.changes.node = changing('eth_getBalance', withField('node'))
+  await stage.clock.advance(30_000)
+  assert.match(stage.report().differences[0]?.remedy ?? '', /the nodes disagree about eth_getBalance/)
+  assert.equal(await stage.served(BALANCE), 'replica')
+
+  const second = stage.masters[1] ?? assert.fail()
+  second.client = { ...second.client, state: 'maintenance' }
+  await stage.clock.advance(ROUND_MS)
+  assert.equal(await stage.served(BALANCE), 'replica')
+
+  second.client = { ...second.client, state: 'connected' }
+  stage.changes.secondNode = stage.changes.node
+  await stage.clock.advance(2 * RECHECK_MS)
+  assert.equal(await stage.served(BALANCE), 'node')
+
+  // It ends as soon as one node agrees again.
+  delete stage.changes.secondNode
+  await stage.clock.advance(2 * RECHECK_MS)
+  assert.equal(await stage.served(BALANCE), 'replica')
+})
+
+test('a node that does not respond holds a finding back, and one that lacks the method does not', async () => {
+  await using stage = await openStage({ nodes: 2 })
+  stage.lists.skipSelfCheck = SHARED_METHODS.filter((method) => method !== 'eth_getBalance')
+  stage.changes.node = changing('eth_getBalance', withField('node'))
+  stage.changes.secondNode = changing('eth_getBalance', { retry: 'refused' })
+  await stage.clock.advance(120_000)
+  assert.equal(await stage.served(BALANCE), 'replica')
+
+  stage.changes.secondNode = changing('eth_getBalance', failure('method not found', -32_601))
+  await stage.clock.advance(60_000)
+  assert.equal(await stage.served(BALANCE), 'node')
+})
+
+/** Gives each block a transaction and a recipient of its own. Those of the head are `HASH` and `ADDRESS`. */
+const withOwnTransactions: Change = ({ method, params }) => {
+  const [number, isFull] = params as [string, boolean]
+  if (method !== 'eth_getBlockByNumber' || !isFull || number === BLOCK.number) return false
+
+  const digits = number.slice(2)
+  const own = { hash: `0x${digits.padStart(64, '0')}`, to: `0x${digits.padStart(40, '0')}` }
+  return { result: { ...BLOCK, transactions: [{ ...BLOCK.transactions[0], ...own }] } }
+}
+const callTo = (to: string, method = 'eth_call') => rpc(method, [{ to }, 'latest'])
+const OTHER = { address: `0x${'3c'.repeat(20)}`, hash: `0x${'4d'.repeat(32)}` }
+
+test("a difference in one sender's transaction covers only its recipient and its trace", async () => {
+  await using stage = await openStage()
+  const isAffected = ({ method, params }: Call) =>
+    /^(eth_call|debug_traceTransaction)$/.test(method) &&
+    new RegExp(`"to":"${ADDRESS}|${HASH}`, 'i').test(JSON.stringify(params))
+  stage.changes.all = withOwnTransactions
+  stage.changes.node = (call) => isAffected(call) && withField('node')
+  await stage.clock.advance(ROUND_MS)
+
+  stage.changes.node = () => withField('node')
+  const options = { tracer: 'callTracer' }
+  const calls = [
+    callTo(ADDRESS.replaceAll('a', 'A')),
+    trace(options),
+    callTo(OTHER.address),
+    trace(options, OTHER.hash),
+  ]
+  const served = []
+  for (const call of calls) served.push(await stage.served(call))
+  assert.deepEqual(served, ['node', 'node', 'replica', 'replica'])
+})
+
+test('a difference in the transactions of most senders covers the method, and estimates include filled transactions', async () => {
+  await using stage = await openStage()
+  stage.changes.all = withOwnTransactions
+  stage.changes.node = ({ method, params }) =>
+    method === 'eth_estimateGas' && JSON.stringify(params).includes('"to"') && withField('node')
+  await stage.clock.advance(FIRST_ROUND_MS)
+
+  stage.changes.node = ({ method }) => /estimate|fill|call/.test(method) && withField('node')
+  const fill = rpc('eth_fillTransaction', [
+    { from: ADDRESS, to: ADDRESS, nonce: '0x0', maxPriorityFeePerGas: '0x1' },
+  ])
+  assert.equal(await stage.served(callTo(OTHER.address, 'eth_estimateGas')), 'node')
+  assert.equal(await stage.served(fill), 'node')
+  assert.equal(await stage.served(callTo(OTHER.address)), 'replica')
+})
+
+test('a replica that differs alone gets no call while another can take over, and then all but those that differ', async () => {
+  await using stage = await openStage({ cacheBytes: 2 ** 20 })
+  stage.changes.r2 = changing('eth_getBalance', withField('r2'))
+  await stage.clock.advance(30_000)
+
+  stage.changes.r2 = ({ method }) => /Balance|Code/.test(method) && withField('r2')
+  stage.changes.node = ({ params }) => String(params).includes(OTHER.address) && withField('node')
+  const read = (method: string) => stage.served(rpc(method, [OTHER.address, 'latest']))
+  for (let i = 0; i < 10; i++) {
+    await stage.grow()
+    assert.deepEqual([await read('eth_getBalance'), await read('eth_getCode')], ['replica', 'replica'])
+  }
+  assert.deepEqual(
+    stage.gateway.status().replicas.map(({ routable }) => routable),
+    [true, false],
+  )
+
+  await stage.replicas[0]?.port.close()
+  await stage.clock.advance(2_000)
+  assert.deepEqual([await read('eth_getBalance'), await read('eth_getCode')], ['node', 'r2'])
+})
+
+test('a finding reaches a gateway that starts later and a master that has lost it, and ends at all when one ends it', async () => {
+  await using stage = await openStage({ nodes: 2 })
+  stage.changes.node = stage.changes.secondNode = changing('eth_getBalance', withField('node'))
+  await stage.clock.advance(30_000)
+
+  const { master, clock } = stage
+  master.findings = { ...master.findings, selfCheck: new FindingSet(clock) }
+  const other = { ...stage, ...(await stage.addGateway()) }
+  assert.equal(await stage.served(BALANCE, other), 'node')
+
+  await clock.advance(2_000)
+  const keys = master.findings.selfCheck.list().map(({ key }) => key)
+  assert.deepEqual(keys, ['eth_getBalance 0'])
+
+  master.findings.selfCheck.end(keys)
+  await clock.advance(2_000)
+  assert.deepEqual([await stage.served(BALANCE), await stage.served(BALANCE, other)], ['replica', 'replica'])
+  assert.deepEqual(stage.masters[1]?.findings.selfCheck.list(), [])
+})
+
+test('the public status names a difference, but not its request or its values', async () => {
+  await using stage = await openStage()
+  stage.changes.node = changing('eth_getBalance', withField(OTHER.hash))
+  await stage.clock.advance(30_000)
+  assert.match(JSON.stringify(stage.report()), new RegExp(`${ADDRESS}.*${OTHER.hash}`))
+
+  const page = fromUtf8(
+    bodyToBytes(await stage.gateway.handle(requestOf('', { method: 'GET', target: '/status' }))),
+  )
+  assert.match(page, /"name":"eth_getBalance"/)
+  assert.doesNotMatch(page, new RegExp(`${ADDRESS}|${OTHER.hash}`))
 })
 
 test('checkMethodLists rejects an entry that has no effect', () => {

@@ -177,8 +177,12 @@ export async function openHarness(config: HarnessOptions) {
     groupStore: group.store,
     /** Starts another gateway, which shares nothing with the first but the replicas, masters and external servers. */
     async addGateway() {
-      const { preconfirmations = false } = config
-      const other = startGateway({ ...settingsOf('other'), preconfirmations }, depsOfAnother(), scope)
+      const { preconfirmations = false, methodLists } = config
+      const other = startGateway(
+        { ...settingsOf('other'), preconfirmations },
+        { ...depsOfAnother(), methodLists },
+        scope,
+      )
       await clock.advance(50)
       return callerOf(other, clock)
     },

@@ -14,6 +14,13 @@ import { CLIENT_HEAD, type ClientStatus, writeMasterResponse } from '#cluster/li
 import { PROVE_ABSENCE, RECORD_TRANSACTION } from '#cluster/link/codec/sent-transactions.ts'
 import type { ResponseItem, RetryItem } from '#ethereum/rpc/server/response.ts'
 import { block, SECRET } from './stub-replica.ts'
+import { FindingSet } from '#cluster/link/findings/finding-set.ts'
+import {
+  type FindingSets,
+  serveFindings,
+  SYNC_FINDINGS,
+  type SyncRequest,
+} from '#cluster/link/findings/sync.ts'
 import { withFilterStore } from '#cluster/link/filter-store.ts'
 
 export type StubResponse =
@@ -28,6 +35,8 @@ export interface StubMaster {
   readonly received: string[]
   /** The callers of those methods. */
   readonly callers: Set<CallerKey>
+  /** Its copies of the findings. */
+  findings: FindingSets
   client: ClientStatus
   conditions?: readonly ConditionCode[]
   /** The newest head that the feed has decided; undefined until the master has read it. */
@@ -55,6 +64,7 @@ export async function startStubMaster(
   const master: Omit<StubMaster, 'port'> = {
     received: [],
     callers: new Set(),
+    findings: { selfCheck: new FindingSet(deps.clock), portable: new FindingSet(deps.clock) },
     client: { state: 'connected', number: 1_000_000, behind: 0 },
     head: undefined,
     respond: () => undefined,
@@ -93,6 +103,14 @@ export async function startStubMaster(
             batch: false,
             items: [{ kind: 'responded', json: writeMasterResponse({ kind: 'result', json: 'false' }) }],
           }
+
+        if (method === SYNC_FINDINGS) {
+          const json = JSON.stringify(serveFindings(master.findings, params[0] as SyncRequest))
+          return {
+            batch: false,
+            items: [{ kind: 'responded', json: writeMasterResponse({ kind: 'result', json }) }],
+          }
+        }
 
         master.received.push(method)
         master.callers.add(work.callerKey)

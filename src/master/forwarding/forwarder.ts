@@ -75,6 +75,12 @@ import { masterLimits } from '#master/limits.ts'
 import { isHeavy, workloadOf } from '#ethereum/rpc/node-load/workload.ts'
 import { type GatedCall, type GateDeps, NodeGate } from './node-gate.ts'
 import { type CheckRequest, PORTABLE_METHODS, type ReportRequest } from '#ethereum/chain/call-profile.ts'
+import {
+  type FindingSets,
+  serveFindings,
+  SYNC_FINDINGS,
+  type SyncRequest,
+} from '#cluster/link/findings/sync.ts'
 import type { PortableCalls } from './portable/portable-calls.ts'
 import { ResponseMemory } from './response-memory.ts'
 import type { Workload } from '#ethereum/rpc/pass-through/table.ts'
@@ -174,6 +180,7 @@ interface ForwarderDeps extends GateDeps {
   readonly callsMax: number
   readonly permits?: ForwardPermits
   readonly portable?: PortableCalls
+  readonly findings?: FindingSets
   /** Paces the reads for `CLIENT_HEAD`, and the extra requests. */
   readonly clock?: Clock
   /** The connections for calls. `client` is used without a pool, and for light calls if no connection can be opened. */
@@ -256,7 +263,7 @@ class Forwarder {
     this.#checkHead = shareFreshRead(
       () =>
         this.#readHead().then(
-          (block) => ({ ...booleanResponse(true), ...(block && { block }) }),
+          (block) => ({ ...resultResponse(true), ...(block && { block }) }),
           (error: unknown) => responseToFailure(error, { weight: 0, isSent: true }),
         ),
       async () => deps.clock?.sleep(HEAD_CHECK_PAUSE_MS),
@@ -266,14 +273,14 @@ class Forwarder {
   /**
    * Validates a request, and serves it. In the order of the checks:
    * - A malformed or forbidden request gets an error.
-   * - `portable.*`, `PROVE_ABSENCE` and `RECORD_TRANSACTION` are served by the master, whatever the node's
-   * state.
+   * - `portable.*`, `SYNC_FINDINGS`, `PROVE_ABSENCE` and `RECORD_TRANSACTION` are served by the master,
+   * whatever the node's state.
    * - While the node is unavailable, any other request is returned for a retry at another master.
    * - `CLIENT_HEAD` gets the node's head, and a call that the node's profile rules out is rejected.
    * - Every other call is served from the history cache or by the node.
    */
   async handle(body: Uint8Array, context: RequestContext): Promise<RpcResponse> {
-    const { portable, history } = this.#deps
+    const { portable, findings, history } = this.#deps
     const { callerKey } = context
 
     const given = parse(body)
@@ -282,6 +289,8 @@ class Forwarder {
     const { method, finalized } = given
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
     if (portable && method.startsWith('portable.')) return servePortable(portable, given)
+    if (findings && method === SYNC_FINDINGS)
+      return resultResponse(serveFindings(findings, ...(given.params as [SyncRequest])))
     if (!isForwardable(method)) return failure(methodNotFound(method))
 
     // Reject malformed parameters here with geth's message, because other nodes word this error differently.
@@ -295,12 +304,12 @@ class Forwarder {
     // proof early, before a caller polls for the transaction.
     const checkSent = given.transaction && this.#sent.record(given.transaction, callerKey)
     if (method === PROVE_ABSENCE)
-      return booleanResponse(
+      return resultResponse(
         await orAborted(this.#sent.provesAbsence(params[0] as AbsenceQuery), context.signal),
       )
     if (method === RECORD_TRANSACTION) {
       checkSent?.()
-      return booleanResponse(true)
+      return resultResponse(true)
     }
 
     const unavailable = this.#retryIfUnavailable()
@@ -670,7 +679,7 @@ async function servePortable(portable: PortableCalls, { method, params }: Body):
   const result = await (method === PORTABLE_METHODS.check
     ? portable.check(request)
     : portable.report(request))
-  return toLinkResponse({ kind: 'result', json: JSON.stringify(result) })
+  return resultResponse(result)
 }
 
 /** Converts a fault of the connection to the node into a response, and rethrows any other error. */
@@ -768,8 +777,8 @@ function parse(body: Uint8Array): Body | undefined {
   }
 }
 
-function booleanResponse(result = false): RpcResponse {
-  return toLinkResponse({ kind: 'result', json: String(result) })
+function resultResponse(result: unknown = false): RpcResponse {
+  return toLinkResponse({ kind: 'result', json: JSON.stringify(result) })
 }
 
 function failure(error: RpcError): RpcResponse {

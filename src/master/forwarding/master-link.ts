@@ -34,6 +34,7 @@ import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource, TrackedStatus } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
 import type { Spools } from '#base/io/storage/spools.ts'
+import type { FindingSets } from '#cluster/link/findings/sync.ts'
 import { withFilterStore } from '#cluster/link/filter-store.ts'
 
 /** The timeout of the master's own test calls, with which it has the node confirm portable calls. */
@@ -64,6 +65,8 @@ export interface MasterLinkDeps {
   /** Undefined if the node reports no pending transactions. */
   readonly pending?: PendingSource | undefined
   readonly subscribe?: Subscribe | undefined
+  /** The master's copies of the cluster's findings. Undefined if it keeps none. */
+  readonly findings?: FindingSets
   /** Undefined if the master takes no part in portable calls. */
   readonly portable?: PortablePolicy
 }
@@ -193,7 +196,7 @@ function forwarderOf(
   permits: ForwardPermits,
   portable: PortableCalls | undefined,
 ): ReturnType<typeof createForwarder> {
-  const { statusSource, client, pool, spools, clock, metrics } = deps
+  const { statusSource, client, pool, spools, findings, clock, metrics } = deps
   return createForwarder({
     client,
     pool,
@@ -202,6 +205,7 @@ function forwarderOf(
     metrics,
     permits,
     ...(portable && { portable }),
+    ...(findings && { findings }),
     callsMax: options.forwardedCallsMax,
     history: new HistoryCache({ clock, metrics, client: statusSource.now }),
     clientState: () => clientStateOf(deps),

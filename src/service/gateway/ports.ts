@@ -7,7 +7,7 @@ import { withSockets } from '#ethereum/rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#base/lib/url-format.ts'
 import { createWebSocketServer } from '#base/io/node/web-socket/server.ts'
 import { type HttpListener, type ServerCertificate } from '#base/io/net/http.ts'
-import { withoutConsumers } from '#cluster/status/reports/member-report.ts'
+import { withoutCallers } from '#cluster/status/reports/member-report.ts'
 import { createAudit } from '#gateway/auth/audit.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { GroupLimits } from '#gateway/rate-limit/group-limits.ts'
@@ -56,9 +56,8 @@ export async function openPorts(
         .then((facts) => json(200, JSON.stringify(facts)))
     }
 
-  // Omit the reports' `consumers` on the public port, because they reveal which contracts and API keys
-  // callers use.
-  const handlePublic = withStatusPages(() => runtime.collectReports().then(withoutConsumers))
+  // Omit from the reports on the public port which calls, contracts and API keys callers use.
+  const handlePublic = withStatusPages(() => runtime.collectReports().then(withoutCallers))
   const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
 
   // Open the public port. It picks up a renewed certificate while it runs.
@@ -76,12 +75,17 @@ export async function openPorts(
   const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
 
-  // Open the admin port. It checks no API keys or rate limits, and also serves each key's usage at `/keys`.
+  // Open the admin port. It checks no API keys or rate limits, serves each key's usage at `/keys`, and adds
+  // the calls that have differed to `/status`.
   const handle = withStatusPages(runtime.collectReports)
-  const handleAdmin: typeof rpc = (request) =>
-    request.target === '/keys'
-      ? access.usage().then((usage) => json(200, JSON.stringify(usage)))
-      : handle(request)
+  const adminPages = new Map<string, () => Promise<unknown>>([
+    ['/keys', () => access.usage()],
+    ['/status', gateway.freshStatus],
+  ])
+  const handleAdmin: typeof rpc = (request) => {
+    const page = request.method === 'GET' ? adminPages.get(request.target) : undefined
+    return page?.().then((content) => json(200, JSON.stringify(content))) ?? handle(request)
+  }
   const admin = await runtime.listen(
     { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort },
     handleAdmin,

@@ -8,6 +8,7 @@ import { spawn } from 'node:child_process'
 import { constants } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { CLEAR_FINDINGS_PATH } from '#master/admin-server.ts'
 import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
 import type { TextResponse } from '#service/runtime/ports/http-request.ts'
 
@@ -28,6 +29,8 @@ interface MaintenanceClient {
   post(body: object): Promise<{ readonly ok: true; readonly value: Record<string, string> } | Rejection>
   /** Fetches the maintenance status. Passing `lease` also reports that the work under it is still running. */
   status(lease?: string): Promise<MaintenanceStatus>
+  /** Ends the cluster's findings, and returns their number. */
+  clearFindings(): Promise<number>
 }
 
 interface Rejection {
@@ -159,8 +162,8 @@ async function withRetries<T>(send: () => Promise<T>): Promise<T> {
 
 /** Connects to the maintenance endpoint on a master's HTTP port. */
 export function createMaintenanceClient(url: string, secret: string | undefined): MaintenanceClient {
-  const send = async (query: string, body?: object): Promise<TextResponse> => {
-    const endpoint = new URL(`/maintenance${query}`, url)
+  const send = async (path: string, body?: object): Promise<TextResponse> => {
+    const endpoint = new URL(path, url)
     let response: TextResponse
     try {
       response = await sendAdminRequest(endpoint, {
@@ -193,7 +196,7 @@ export function createMaintenanceClient(url: string, secret: string | undefined)
 
   return {
     async post(body) {
-      const response = await send('', body)
+      const response = await send('/maintenance', body)
       const { text } = response
       if (response.status !== 200 && response.status !== HTTP_CONFLICT)
         throw new Fault(
@@ -205,8 +208,14 @@ export function createMaintenanceClient(url: string, secret: string | undefined)
       if (response.status === 200) return { ok: true, value }
       return { ok: false, reason: value['error'] ?? 'rejected' }
     },
+    async clearFindings() {
+      const { status, text } = await send(CLEAR_FINDINGS_PATH, {})
+      if (status !== 200 || !/^\d+$/.test(text.trim()))
+        throw new Fault('maintain/no-master', `${url} responded with HTTP ${status}: ${text.slice(0, 200)}`)
+      return Number(text)
+    },
     async status(lease) {
-      const response = await send(lease === undefined ? '' : `?lease=${lease}`)
+      const response = await send(lease === undefined ? '/maintenance' : `/maintenance?lease=${lease}`)
       if (response.status !== 200)
         throw new Fault('maintain/no-master', `${url} responded with HTTP ${response.status}`)
 

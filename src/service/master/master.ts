@@ -9,6 +9,8 @@ import { limitHeapGrowth } from '#base/io/node/memory/memory.ts'
 import { createUsageReader } from '#base/io/node/process/listener.ts'
 import { redactUrl, urlOf } from '#base/lib/url-format.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
+import { openFindingSets } from '#master/forwarding/stored-findings.ts'
+import type { FindingSets } from '#cluster/link/findings/sync.ts'
 import { ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
 import { createMaster, type Master } from '#master/master.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
@@ -86,6 +88,7 @@ export async function runMaster({
 
     // Serve status reports and the admin port first, so that both respond while the master is still starting.
     let started: Master | undefined
+    let findings: FindingSets | undefined
     const readClientUsage = createUsageReader(values.clientUrl)
     const describe = () => ({
       ...describeMaster(started),
@@ -100,6 +103,7 @@ export async function runMaster({
       random,
       renderMetrics: () => runtime.meter.render(),
       maintenance: () => started?.maintenance,
+      findings: () => findings,
     })
     const listener = await runtime.listen(
       {
@@ -141,6 +145,7 @@ export async function runMaster({
       metrics,
     })
     started = master
+    findings = await openFindingSets({ disk: folder, clock, log, scope })
 
     // Serve gateways with forwarded calls, subscriptions and pending transactions.
     const pending = createPendingSource(node.listenForPending(), { clock, random, metrics }, (task) =>
@@ -156,6 +161,7 @@ export async function runMaster({
         transport,
         pending,
         subscribe,
+        findings,
       },
       scope,
     )

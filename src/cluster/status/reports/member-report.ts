@@ -10,6 +10,7 @@ import { boundedArray, integer, parse, type Schema } from '#base/lib/schema.ts'
 import type { PeerStatus } from '#cluster/net/peers.ts'
 import type { NodeConsumer } from '#cluster/link/node-consumers.ts'
 import { type GatewayReport, isGatewayReport } from '#cluster/status/gateway-report.ts'
+import { withoutCalls } from '#cluster/link/without-calls.ts'
 
 /** The maximum number of members from which reports are collected. */
 export const MEMBERS_MAX = 2_048
@@ -274,12 +275,16 @@ export function parseClusterReports(json: string): ClusterReports {
 }
 
 /**
- * Removes `consumers` from the JSON of a cluster's reports. That field reveals what callers do, so a
- * gateway's public port omits it.
+ * Removes what callers do from the JSON of a cluster's reports, for a gateway's public port: `consumers`, and the
+ * calls that have differed.
  */
-export function withoutConsumers(json: string): string {
+export function withoutCallers(json: string): string {
   const collected = JSON.parse(json) as ClusterReports
-  const reports = collected.reports.map((report) => ({ ...report, consumers: undefined }))
+  const reports = collected.reports.map((report) => ({
+    ...report,
+    consumers: undefined,
+    gateway: report.gateway && withoutCalls(report.gateway),
+  }))
   return JSON.stringify({ ...collected, reports })
 }
 

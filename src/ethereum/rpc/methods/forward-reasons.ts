@@ -36,6 +36,7 @@ export const FORWARD_REASONS = {
   stand_in: 'no replica is available',
   suspect_state: 'masters differ about the state',
   preferred: 'listed in --prefer-node',
+  differs: 'the self-check has found that replicas differ',
   dev_node: 'compared with the dev node',
   other: 'reason not reported',
 } as const
