@@ -16,6 +16,7 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import { type KeyValue, reading, TABLES, type WriteTx } from '#base/io/storage/key-value.ts'
 import { REPAIR_KEY } from './base-state/repair-marker.ts'
+import { removeRootCheckMarker } from './base-state/root-check-marker.ts'
 import { VERIFIED_KEY } from './base-state/verified.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
 import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
@@ -181,6 +182,7 @@ function forgetState(tx: WriteTx, status: Status, next: Status): void {
   tx.remove('meta', BASE_KEY)
   tx.remove('meta', REPAIR_KEY)
   tx.remove('meta', VERIFIED_KEY)
+  removeRootCheckMarker(tx)
 }
 
 /**

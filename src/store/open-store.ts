@@ -33,6 +33,8 @@ import { isInGap, readGroup, readGroups, readProvenance } from './rows/body-rows
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
 import { readRepairMarker } from './base-state/repair-marker.ts'
 import { isVerified } from './base-state/verified.ts'
+import { readRootCheckMarker } from './base-state/root-check-marker.ts'
+import { readStateRange } from './state-range.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
 import { readLocalRows } from './base-state/local-layer.ts'
 import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
@@ -413,6 +415,9 @@ function bindView(
     first,
     baseMarker,
     repairMarker: () => readRepairMarker(tx),
+    rootCheckMarker: () => readRootCheckMarker(tx),
+    stateRange: (number, wanted) =>
+      readStateRange(tx, positionOf(number), { ...wanted, base: hasPartialState ? baseLayers() : undefined }),
     isVerified: () =>
       isVerified(tx, { hasPartialState, baseMarker, stateSyncMarker: () => baseLayers().syncMarker }),
     stateSyncMarker: () =>

@@ -22,6 +22,9 @@ import type { Compressor } from '#base/io/compress.ts'
 import type { PageCache } from '#base/io/storage/page-cache.ts'
 import type { StateSyncMarker } from './base-state/sync-marker.ts'
 import type { RepairMarker } from './base-state/repair-marker.ts'
+import type { RootCheckMarker } from './base-state/root-check-marker.ts'
+import type { Range } from './base-state/entries.ts'
+import type { WantedRange } from './state-range.ts'
 import type { JoinPoint } from './base-state/join-point.ts'
 import type { LocalRows } from './base-state/local-layer.ts'
 import type { BlockAnnex } from './codec/annex.ts'
@@ -98,6 +101,12 @@ export interface StoreView {
   repairMarker(): RepairMarker
   /** Reports whether the store has the full state, and that state has matched a root (base-state/verified.ts). */
   isVerified(): boolean
+  rootCheckMarker(): RootCheckMarker
+  /**
+   * Reads a range of the full state after block `number`, which must be within prunedTo..head and not below the
+   * block of the base state. Returns undefined if that part of the base state is unavailable.
+   */
+  stateRange(number: number, wanted: WantedRange): Range | undefined
   /**
    * Reads one page of the keys that blocks have changed, from a tagged key on, with their values after block
    * `number`.

@@ -14,6 +14,7 @@ import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 import type { WriteSpace } from '#base/io/storage/key-value.ts'
 import type { RepairMarker } from './base-state/repair-marker.ts'
+import type { RootCheckMarker } from './base-state/root-check-marker.ts'
 import type { VerifiedMarker } from './base-state/verified.ts'
 import type { BaseSnapshot } from './chunks/base-marker.ts'
 import type { BlockRows } from './rows/block-rows.ts'
@@ -190,6 +191,8 @@ export interface StoreWriter {
    * (base-state/repair-marker.ts).
    */
   repair(change: Partial<RepairMarker>): void
+  /** Records the progress or the result of a root check (base-state/root-check-marker.ts). */
+  setRootCheck(marker: RootCheckMarker): void
   /** Records that a root check has passed, or that the store needs one (base-state/verified.ts). */
   setVerified(marker: VerifiedMarker): void
 

@@ -6,12 +6,13 @@
  */
 import type { Part } from '#ethereum/chain/part.ts'
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
-import { isHealFrame, refOf } from '#ethereum/chain/block/frame.ts'
+import { isHealFrame, needsRootCheck, refOf } from '#ethereum/chain/block/frame.ts'
 import { assert, assertStored } from '#base/lib/assert.ts'
 import { concatBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { WriteTx } from '#base/io/storage/key-value.ts'
-import { updateRepairMarker } from './base-state/repair-marker.ts'
+import { markUnchecked, updateRepairMarker } from './base-state/repair-marker.ts'
+import { putRootCheckMarker } from './base-state/root-check-marker.ts'
 import { putVerifiedMarker } from './base-state/verified.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
 import { type OlderRows, olderRows } from './rows/older-rows.ts'
@@ -34,6 +35,7 @@ import { readFrame } from './stored-block.ts'
 import { keyedTo, nextWidening, widen, type Widening } from './history/segments.ts'
 import { keyChangeSets, undoInTrie } from './trie/block-trie.ts'
 import { followBlock, keysToUndo, undoByKeys } from './trie/follow-blocks.ts'
+import { readTrie } from './trie/trie-status.ts'
 import { setBaseSnapshot, sweep } from './chunks/sweep.ts'
 import { type BlockPruningContext, pruneBlocks } from './history/block-pruning.ts'
 import { isInGap } from './rows/body-rows.ts'
@@ -86,6 +88,9 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
       followBlock(tx, status, frame, context)
       putBlock(sinkInto(tx), frame, compress)
+
+      if (needsRootCheck(frame) && context.holds !== 'index' && readTrie(tx, status).kind !== 'verified')
+        markUnchecked(tx, { from: header.number, to: header.number })
     },
     undo() {
       const { head } = status.heads
@@ -121,6 +126,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
     sweep: (chunks, shouldContinue) => sweep(tx, { status, cache }, { chunks, shouldContinue }),
     repair: (change) => updateRepairMarker(tx, status, change),
+    setRootCheck: (marker) => putRootCheckMarker(tx, marker),
     setVerified: (marker) => putVerifiedMarker(tx, marker),
     setFinality(finality: Omit<Heads, 'head'>) {
       status.heads = { ...finality, head: status.heads.head }

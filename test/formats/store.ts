@@ -22,6 +22,7 @@ import { decodeJoinPoint, encodeJoinPoint } from '#store/base-state/join-point.t
 import { readRepairMarker, updateRepairMarker } from '#store/base-state/repair-marker.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { addCodes, hasCode, readSyncedValue } from '#store/base-state/synced-state.ts'
+import { putRootCheckMarker, readRootCheckMarker } from '#store/base-state/root-check-marker.ts'
 import { putVerifiedMarker, readVerifiedMarker } from '#store/base-state/verified.ts'
 import { putBaseMarker, readBaseMarker } from '#store/chunks/base-marker.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -349,11 +350,37 @@ const MARKERS = [
   ...markers<ReturnType<typeof readRepairMarker>>(
     'repair',
     { put: (tx, marker) => updateRepairMarker(tx, { ...STATUS }, marker), read: readRepairMarker },
-    each('verdict', membersOf('store/base-state/repair-marker.ts', 'const VERDICTS = '), (verdict) => ({
-      verdict,
-      attempts: 1,
-      copyNumberMin: 2,
-    })),
+    {
+      ...each('verdict', membersOf('store/base-state/repair-marker.ts', 'const VERDICTS = '), (verdict) => ({
+        verdict,
+        attempts: 1,
+        copyNumberMin: 2,
+      })),
+      unchecked: { verdict: 'trusted', attempts: 1, copyNumberMin: 2, unchecked: { from: 3, to: 4 } },
+    },
+  ),
+  ...markers(
+    'rootCheck',
+    { put: putRootCheckMarker, read: readRootCheckMarker },
+    {
+      full: {
+        cause: 'weekly',
+        pass: {
+          block: blockOf(1),
+          baseId: 'none',
+          startedAtMs: 2,
+          next: hashOf(3),
+          builder: {
+            trie: { open: [[0, 1, '0x80']], leaf: [hashOf(1), '0x01'] },
+            storage: { open: [] },
+            owner: [hashOf(2), '0x02'],
+          },
+        },
+        passedAtMs: 4,
+        accusableAtMs: 5,
+        failure: { baseId: 'none', reason: 'wrong' },
+      },
+    },
   ),
   ...markers<Parameters<typeof putTrie>[2]>(
     'trie',

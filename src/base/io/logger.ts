@@ -29,6 +29,7 @@ export const BACKGROUND_JOBS = [
   'audit-log',
   'self-check',
   'scrub',
+  'root-check',
   'served-head',
   'group-state',
   'control-join',

@@ -38,7 +38,7 @@ import { reportedSince } from '#ethereum/chain/fork/reported-rules.ts'
 import { initialConfig } from '#store/stored-config.ts'
 import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
 import { ClientPeer } from '#master/client/client-peer.ts'
-import type { ReadReplicaTrie } from '#master/prove/proofs/replica-state.ts'
+import { HealingFirst, type ReadReplicaTrie } from '#master/prove/proofs/healing-first.ts'
 
 /** A node whose head has jumped this far from block 0 has synced an existing chain. */
 const INITIAL_SYNC_BLOCKS_MIN = 100_000
@@ -55,6 +55,7 @@ export interface ChainSource extends ProvingChain {
   readonly peer: Pick<ClientPeer, 'request'>
   /** Reads the state trie of a replica, to heal a gap. */
   readonly readReplicaTrie: ReadReplicaTrie | undefined
+  readonly healingFirst?: Pick<HealingFirst, 'giveUp'>
   /**
    * Builds the generation record of a new feed. A rebase after a gap also takes its start block from this
    * record.
@@ -129,7 +130,8 @@ export async function identifyChain(
   const isFarBehind = (): boolean => startsOnStore && profile.now().head - feedHead() > OLD_BLOCK_DEPTH
 
   const sharedPeer = new ClientPeer(client, deps, signal)
-  const provers = await createProvers(client, { ...deps, isFarBehind, sharedPeer }, signal)
+  const healingFirst = new HealingFirst(given.readReplicaTrie)
+  const provers = await createProvers(client, { ...deps, isFarBehind, sharedPeer, healingFirst }, signal)
 
   // Only an attached feed can skip blocks, and a dev node never prunes the state of any.
   const maySkip = genesis === undefined && !chain.isDev
@@ -141,6 +143,7 @@ export async function identifyChain(
     prefetcher: given.prefetcher,
     peer: sharedPeer,
     readReplicaTrie: given.readReplicaTrie,
+    healingFirst,
     storeWaitMs: maySkip && local ? local.waitMs : Number.POSITIVE_INFINITY,
     retention: maySkip ? retention : undefined,
     provers: () => provers.filter((prover) => prover.isOffered?.() !== false) as [Prover, ...Prover[]],

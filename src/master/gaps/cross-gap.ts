@@ -41,7 +41,7 @@ export interface GapWalker extends Pick<Walker, 'advance' | 'head'> {
 export interface CrossGapDeps {
   readonly client: ExecutionClient
   readonly readBack: ReadBack
-  readonly chain: Pick<ChainSource, 'newFeed' | 'open' | 'retention' | 'wasCreatedTooEarly'>
+  readonly chain: Pick<ChainSource, 'newFeed' | 'open' | 'retention' | 'wasCreatedTooEarly' | 'healingFirst'>
   readonly createHealer: () => Pick<Healer, 'step'>
   readonly executor: ExecutorClient
   readonly publisher: Pick<Publisher, 'append' | 'restart'>
@@ -194,6 +194,9 @@ export function crossGaps(
     // checks that, because it is also the condition for a rebase.
     const mayHeal = isResponsible && (hasHealingBegun || readBack.mayRebase())
     if (mayHeal && (await healing.attempt(target.number - head.number, signal))) return 'gap'
+
+    // If the gap was left to healing, let the next walk execute its blocks on a replica's state after all.
+    if (mayHeal && !hasHealingBegun && chain.healingFirst?.giveUp(walk.head())) return 'gap'
 
     // Rebase if healing has failed and the peers have stalled for long enough. A peer that is healing gets more time,
     // because one step may be slow, but not unlimited time, because the step may also hang.

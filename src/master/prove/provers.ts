@@ -15,6 +15,7 @@ import { type ChangeSourceDeps, changeProvers } from './change-sources.ts'
 import type { LocalStore } from './local-store.ts'
 import { fetchAccessListKeys } from './proofs/access-list-keys.ts'
 import { devProver } from './proofs/dev-prover.ts'
+import type { HealingFirst } from './proofs/healing-first.ts'
 import { type ProofDeps, proofsProver } from './proofs/proofs-prover.ts'
 import { type FetchReplicaState, replicaProver } from './proofs/replica-state.ts'
 import { type Prover, unavailable } from './prover.ts'
@@ -33,6 +34,7 @@ export type ProverDeps = ProofDeps &
     readonly genesis?: GenesisBlock | undefined
     readonly store: LocalStore | undefined
     readonly fetchReplicaState?: FetchReplicaState | undefined
+    readonly healingFirst?: HealingFirst | undefined
   }
 
 /**
@@ -55,7 +57,7 @@ export async function createProvers(
     return [...local, devProver(client, deps)]
   }
 
-  const replica = fetchReplicaState ? [replicaProver(client, { fetchReplicaState, log })] : []
+  const replica = fetchReplicaState ? [replicaProver(client, { ...deps, fetchReplicaState })] : []
   return [...local, ...(await nodeProvers(client, deps)), ...replica, ...changeProvers(client, deps, signal)]
 }
 

@@ -75,7 +75,7 @@ test('scanStore finds and marks damage in every table', async (t) => {
     flipBit(path, table)
     const scan = () =>
       scrub(
-        path,
+        join(path, 'scrub-cursor'),
         () => scanStoreAt({ path, mode: 'reader', durable: true }),
         async () => {},
       )
@@ -102,7 +102,7 @@ test('the scrub finds each lost write of a page that is in use', async (t) => {
     writeFileSync(dataFile(path), image, { flag: 'r+' })
     rmSync(join(path, 'damaged'), { force: true })
     const scan = () => scanStoreAt({ path, mode: 'reader', durable: true })
-    await scrub(path, scan, async () => {}).catch(() => {})
+    await scrub(join(path, 'scrub-cursor'), scan, async () => {}).catch(() => {})
     return isMarked(path)
   }
   for (const durable of [true, false]) {
@@ -200,7 +200,7 @@ test('scrub continues an interrupted pass, and starts over without a valid curso
   let total = 0
   const run = (after = (): void => {}) =>
     scrub(
-      path,
+      join(path, 'scrub-cursor'),
       (cursor) => scanStore(kv, cursor),
       async (bytes) => ((total += bytes), after()),
     )

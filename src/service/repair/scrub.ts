@@ -4,7 +4,6 @@
  * cursor file in the same directory lets a pass continue after a restart.
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { fromHex, releaseIfLong, toHex } from '#base/lib/bytes.ts'
 import type { Fault } from '#base/lib/fault.ts'
 import { type KeyValue, reading, type Table, TABLES } from '#base/io/storage/key-value.ts'
@@ -25,7 +24,7 @@ const FIRST_KEY = Uint8Array.of(0)
 /** How often the cursor file is written. */
 const SAVE_INTERVAL_MS = 1_000
 
-interface Step {
+export interface Step {
   readonly bytes: number
   /** Where the next step begins. */
   readonly cursor: string
@@ -34,13 +33,12 @@ interface Step {
 /** Reads from a cursor to the end, in steps. It starts at the beginning if the cursor is empty or malformed. */
 export type Scan = (cursor: string) => Iterable<Step> | AsyncIterable<Step>
 
-/** Runs or continues one pass over `directory`, and awaits `pace` with the bytes of each step. */
-export async function scrub(
-  directory: string,
-  scan: Scan,
-  pace: (bytes: number) => Promise<void>,
-): Promise<void> {
-  const file = join(directory, 'scrub-cursor')
+/**
+ * Runs or continues one pass, and awaits `pace` with the bytes of each step.
+ *
+ * @param file the cursor file
+ */
+export async function scrub(file: string, scan: Scan, pace: (bytes: number) => Promise<void>): Promise<void> {
   const savedCursor = ifPossible(() => readFileSync(file, 'utf8')) ?? ''
 
   let savedMs = Number.NEGATIVE_INFINITY

@@ -1,6 +1,6 @@
 /**
  * The repair marker: the row that records whether the store's state can be trusted, and which copies of the base
- * state have been discarded because the state trie showed them to be wrong.
+ * state have been discarded because the state did not match its root.
  */
 import { utf8 } from '#base/lib/bytes.ts'
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
@@ -25,14 +25,21 @@ export interface RepairMarker {
    * discarded.
    */
   readonly copyNumberMin: number
+  /** The first and the last block that the store has applied without any check of their state roots. */
+  readonly unchecked?: { readonly from: number; readonly to: number } | undefined
+}
+
+/** Reports whether the store's state may be served: it is not known to be wrong, and awaits no root check. */
+export function isTrusted(marker: RepairMarker): boolean {
+  return !isUnderRepair(marker) && marker.unchecked === undefined
 }
 
 /**
- * Reports whether the store's state may be served. A root mismatch does not show which value is wrong, so no
- * state is served until the root matches again, even if the base state has been replaced.
+ * Reports whether the state has failed to match its root. That does not show which value is wrong, so no state
+ * is served until the root matches again, even if the base state has been replaced.
  */
-export function isTrusted({ verdict, attempts }: RepairMarker): boolean {
-  return verdict === 'trusted' && attempts === 0
+export function isUnderRepair({ verdict, attempts }: RepairMarker): boolean {
+  return verdict !== 'trusted' || attempts > 0
 }
 
 /** Reads the repair marker. A store without one is trusted. */
@@ -41,20 +48,31 @@ export function readRepairMarker(tx: Pick<ReadTx, 'get'>): RepairMarker {
   if (row === undefined) return { verdict: 'trusted', attempts: 0, copyNumberMin: 0 }
 
   const from = new ByteReader(row)
-  return { verdict: VERDICTS[from.u8()] ?? 'wrongBase', attempts: from.u32(), copyNumberMin: from.u32() }
+  return {
+    verdict: VERDICTS[from.u8()] ?? 'wrongBase',
+    attempts: from.u32(),
+    copyNumberMin: from.u32(),
+    ...(!from.ended && { unchecked: { from: from.u32(), to: from.u32() } }),
+  }
 }
 
 /**
- * Changes fields of the repair marker. If that changes the diagnosis, or whether the state may be served, it
+ * Changes fields of the repair marker. If that changes the diagnosis, or begins or ends a repair, it
  * sets `status.repairedAt` to the head, which keeps readers from using the state of older blocks.
  */
 export function updateRepairMarker(tx: WriteTx, status: Status, change: Partial<RepairMarker>): void {
   const before = readRepairMarker(tx)
   const after = { ...before, ...change }
 
-  if (after.verdict !== before.verdict || isTrusted(after) !== isTrusted(before))
+  if (after.verdict !== before.verdict || isUnderRepair(after) !== isUnderRepair(before))
     status.repairedAt = status.heads.head.number
   putMarker(tx, after)
+}
+
+/** Adds blocks to those whose state must not be served until the store has checked its root. */
+export function markUnchecked(tx: WriteTx, { from, to }: NonNullable<RepairMarker['unchecked']>): void {
+  const marker = readRepairMarker(tx)
+  putMarker(tx, { ...marker, unchecked: { from: Math.min(from, marker.unchecked?.from ?? from), to } })
 }
 
 /**
@@ -67,10 +85,14 @@ export function trustNewBase(tx: WriteTx): void {
     putMarker(tx, { ...marker, verdict: 'trusted', attempts: marker.attempts + 1 })
 }
 
-function putMarker(tx: WriteTx, { verdict, attempts, copyNumberMin }: RepairMarker): void {
+function putMarker(tx: WriteTx, { verdict, attempts, copyNumberMin, unchecked }: RepairMarker): void {
   const out = new ByteWriter()
   out.u8(VERDICTS.indexOf(verdict))
   out.u32(attempts)
   out.u32(copyNumberMin)
+  if (unchecked !== undefined) {
+    out.u32(unchecked.from)
+    out.u32(unchecked.to)
+  }
   tx.put('meta', REPAIR_KEY, out.done())
 }

@@ -13,6 +13,8 @@
  * (trie/bulk-trie.ts).
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { needsRootCheck } from '#ethereum/chain/block/frame.ts'
+import { markUnchecked, type RepairMarker } from '#store/base-state/repair-marker.ts'
 import { updateHashedState } from '#ethereum/chain/trie/state-trie.ts'
 import { assert, assertStored } from '#base/lib/assert.ts'
 import { equalBytes, fromHex, release, toHex } from '#base/lib/bytes.ts'
@@ -87,6 +89,8 @@ export class BulkRun implements BulkApply {
 
   /** The last added block that lies in a gap, or 0 if there is none. */
   #healingTo = 0
+  /** The first and the last added block whose state root no master has checked. */
+  #unchecked: RepairMarker['unchecked']
   #last: BlockRef
   /** The state root of the last block. It is undefined if that block is in a gap, where no root is known. */
   #lastRoot: Uint8Array | undefined
@@ -115,6 +119,7 @@ export class BulkRun implements BulkApply {
     parent,
     stateRoot,
     level,
+    source,
     chain,
     chainCount,
     ...values
@@ -140,6 +145,8 @@ export class BulkRun implements BulkApply {
 
     this.#last = block
     if (level === 'healing') this.#healingTo = block.number
+    if (needsRootCheck({ level, source }))
+      this.#unchecked = { from: this.#unchecked?.from ?? block.number, to: block.number }
     this.#lastRoot = level === 'healing' ? undefined : stateRoot
 
     this.#pending.push(chain)
@@ -224,6 +231,9 @@ export class BulkRun implements BulkApply {
       status.catchingUpTo = Math.max(this.#last.number, status.catchingUpTo ?? 0)
       status.healingTo = Math.max(status.healingTo, this.#healingTo)
       status.sequence += 1
+
+      if (this.#unchecked && this.#context.holds !== 'index' && readTrie(tx, status).kind !== 'verified')
+        markUnchecked(tx, this.#unchecked)
 
       // A store that started without a state cannot delete the slots in its base state, so it hides them with
       // a marker for each wiped account. Date all markers to the run's last block. The exact block does not

@@ -10,10 +10,12 @@
  * move first, so during a move a reader checks the wider segment first.
  */
 import { assert } from '#base/lib/assert.ts'
+import { compareBytes, concatBytes } from '#base/lib/bytes.ts'
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
+import { taggedBytes } from '#store/rows/rows.ts'
 import { findEntry, STATE_HISTORY, TRIE_HISTORY, valueOf } from './history-runs.ts'
-import { moveToRun } from './runs.ts'
+import { moveToRun, rowIn } from './runs.ts'
 
 /** Log2 of the number of blocks per segment, for each level. */
 const SHIFTS = [4, 7, 10, 13] as const
@@ -133,6 +135,31 @@ export function valueBefore(
     block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
   }
   return undefined
+}
+
+/** Lists the segments of state history that may have changes of the blocks after `number`. */
+export function segmentsAfter(tx: Pick<ReadTx, 'seek'>, number: number): number[] {
+  const segments: number[] = []
+  for (let level = 0; level < LEVELS; level++)
+    for (let next = segmentOf(number + 1, level); ; next++) {
+      const row = tx.seek('history', u32(next))
+      if (row === undefined || getU32(row.key, 0) >= segmentOf(0, level + 1)) break
+      next = getU32(row.key, 0)
+      segments.push(next)
+    }
+  return segments
+}
+
+/** Yields the tagged key of each entry in a segment of state history, in order, from the tagged key `from` on. */
+export function* keysInSegment(
+  tx: Pick<ReadTx, 'seek' | 'next'>,
+  segment: number,
+  from: Uint8Array,
+): Generator<Uint8Array> {
+  const run = u32(segment)
+  for (let row = tx.seek('history', concatBytes(run, from)); row && rowIn(run, row); row = tx.next('history'))
+    for (const entry of STATE_HISTORY.unpack(row))
+      if (compareBytes(entry, from) >= 0) yield entry.subarray(0, taggedBytes(entry, 0))
 }
 
 /** Returns the first block after the segment that a move in progress is filling. */

@@ -5,7 +5,7 @@
  * transferred between threads.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import { type Frame, type Level, refOf } from '#ethereum/chain/block/frame.ts'
+import { type Frame, type Level, refOf, type Source } from '#ethereum/chain/block/frame.ts'
 import { row } from '#ethereum/chain/delta/delta-builder.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import { putBlock } from './chain-rows.ts'
@@ -20,6 +20,7 @@ export interface BlockRows {
   readonly parent: BlockHash
   readonly timestamp: number
   readonly level: Level
+  readonly source: Source
   /** The state root in the block's header. */
   readonly stateRoot: Uint8Array
   /** The packed rows of the block, its receipts and its new bytecodes, and the number of those rows. */
@@ -60,6 +61,7 @@ export function blockRows(frame: Frame, compress: Compressor): BlockRows {
     parent: header.parentHash,
     timestamp: header.timestamp,
     level: frame.level,
+    source: frame.source,
     stateRoot: header.stateRoot.slice(),
     chain: chain.done(),
     chainCount: chain.count(),

@@ -132,7 +132,7 @@ function makeFrame(parent: Header, block: NextBlock): Frame {
     delta,
     deltaHash: deltaHash(delta),
     senders: 'recovered',
-    source: 'execute',
+    source: block.level === 'receipts' ? 'trace' : 'execute',
     level: block.level ?? 'root',
   }
 }

@@ -30,7 +30,6 @@ import { storageRootIn } from '#ethereum/chain/trie/state-trie.ts'
 import { rootHash } from '#ethereum/chain/trie/update.ts'
 import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
-import type { StoreView } from '#store/store-view.ts'
 
 /** Number of leaves between two progress reports. */
 const PROGRESS_INTERVAL = 10_000
@@ -66,7 +65,7 @@ export function checkTrie(
 
 /** Checks the trie at a view's head, if it has a verified one, and reports progress as a fraction. */
 export function checkViewTrie(
-  storeView: Pick<StoreView, 'trieRows'>,
+  storeView: { trieRows(): TrieReader | undefined },
   stateRoot: Uint8Array,
   { onProgress }: { readonly onProgress: (done: number, of: number) => void },
 ): Difference | undefined {

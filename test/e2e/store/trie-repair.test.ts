@@ -153,7 +153,7 @@ test('a replica whose only source is wrong stops copying from it, even across re
   r2.compare()
 })
 
-test('a replica goes out of service if the wrong value came with a block', async () => {
+test('a replica discards its own rows if the wrong value came with a block', async () => {
   const { world, r1 } = await synced()
   const block = world.builder.next(world.builder.first)
   const { slots } = block.frame?.delta ?? assert.fail()
@@ -163,7 +163,14 @@ test('a replica goes out of service if the wrong value came with a block', async
   world.replicas.delete(r1) // it has the wrong value
   r1.buildTrie()
   await world.clock.advance(10_000)
-  assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [false, ['replica/wrong-state', 'trie/mismatch']])
+  assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [false, ['trie/mismatch']])
+
+  // The state can start over only at a block that is settled.
+  for (let i = 0; i < 2; i++) world.reorg(0)
+  r1.follow()
+  await world.clock.advance(10_000)
+  assert.deepEqual([r1.store.keepsTrie(), r1.conditions, repairsOf(r1)], [true, [], 2])
+  r1.compare()
 })
 
 test('the trie builder reports that there is no state, or no disk space, until there is', async () => {

@@ -64,6 +64,14 @@ export function isProven(level: Level): boolean {
 }
 
 /**
+ * Returns whether a block was executed on a replica's state to fill a gap. Its header has a valid state root,
+ * unlike that of a dev node's block at the same level, but nothing has compared the delta with it.
+ */
+export function needsRootCheck({ level, source }: Pick<Frame, 'level' | 'source'>): boolean {
+  return level === 'receipts' && source === 'execute'
+}
+
+/**
  * The sources from which a delta can be computed:
  * - `bal`: the block's access list (EIP-7928).
  * - `witness`: executing the block on a witness.

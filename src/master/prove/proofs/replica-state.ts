@@ -1,9 +1,9 @@
 /**
  * Fills a gap from a replica: blocks whose parent state the node has pruned are executed on a replica's full
  * state. That state comes without proofs, so these frames have the level `receipts`: everything but the state
- * root is checked. A master waits some time for an unreachable replica, because every replica would lose its
- * synced state if the feed skipped the gap. If the blocks cannot be executed, a replica's trie serves to heal
- * the gap (gaps/healer.ts).
+ * root is checked, and replicas serve no later state until they have checked that themselves. If a replica has a
+ * trie, the gap is healed instead (gaps/healer.ts). A master waits some time for an unreachable replica, because
+ * every replica would lose its synced state if the feed skipped the gap.
  */
 import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
@@ -22,7 +22,8 @@ import { fetchBlock } from '#master/client/fetch.ts'
 import type { DecodedInput } from '#master/execute/messages.ts'
 import { createStateRequester, type StateRequester } from '#cluster/link/codec/state-sync.ts'
 import { attemptOf, PRUNED, type Prover } from '#master/prove/prover.ts'
-import type { TrieNodes, TrieNodesRequest } from '#store/trie/read-nodes.ts'
+import { accuseReplica } from '#cluster/link/accuse.ts'
+import type { HealingFirst, ReadReplicaTrie } from './healing-first.ts'
 
 const FILLING_GAP = "node has pruned the state for the next blocks; executing them on a replica's state"
 
@@ -32,17 +33,23 @@ const FILLING_GAP = "node has pruned the state for the next blocks; executing th
  *
  * @throws Fault master/no-replica while an unreachable replica may still come back
  */
-export type FetchReplicaState = (input: DecodedInput) => Promise<UnprovenState | undefined>
+export type FetchReplicaState = (input: DecodedInput) => Promise<ReplicaState | undefined>
+
+interface ReplicaState extends UnprovenState {
+  /** Makes the replica that has supplied this state check its state root. */
+  accuse(reason: string): Promise<boolean>
+}
 
 interface ReplicaProverDeps {
   readonly fetchReplicaState: FetchReplicaState
+  readonly healingFirst?: Pick<HealingFirst, 'takes'> | undefined
   readonly log: Logger
 }
 
 /** Creates the prover that executes blocks on a replica's state. */
 export function replicaProver(
   client: ExecutionClient,
-  { fetchReplicaState, log }: ReplicaProverDeps,
+  { fetchReplicaState, healingFirst, log }: ReplicaProverDeps,
 ): Prover {
   let lastNumber = Number.NEGATIVE_INFINITY
   return {
@@ -54,17 +61,24 @@ export function replicaProver(
     },
 
     async prove(input, executor) {
-      const block = withRecoveredSenders(input.block as Block)
-      const unprovenState = await fetchReplicaState({ ...input, block })
-      if (unprovenState === undefined) return PRUNED
+      const { number, parentHash } = (input.block as Block).header
+      const isFirstOfGap = number > lastNumber + 1
+      if (isFirstOfGap && (await healingFirst?.takes({ number: number - 1, hash: parentHash }))) return PRUNED
 
-      // Warn only at the first block of each gap.
-      const { number } = block.header
-      if (number > lastNumber + 1) log.warn(FILLING_GAP, { block: number })
+      const block = withRecoveredSenders(input.block as Block)
+      const fetched = await fetchReplicaState({ ...input, block })
+      if (fetched === undefined) return PRUNED
+
+      if (isFirstOfGap) log.warn(FILLING_GAP, { block: number })
       lastNumber = number
 
+      const { accuse, ...unprovenState } = fetched
       const outcome = await executor.request('execute', { ...input, block, unprovenState })
-      if (!('missing' in outcome)) return attemptOf(outcome)
+      if (!('missing' in outcome)) {
+        const attempt = attemptOf(outcome)
+        if (attempt.kind === 'mismatch') await accuse(`block ${number} fails on this replica's state`)
+        return attempt
+      }
       throw new Fault(
         'master/no-replica',
         'a replica returned incomplete state for a block: check that it runs the same release as this master',
@@ -120,10 +134,14 @@ export function createReplicaStateFetcher(
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
 
   return async ({ block, chainConfig = '' }) => {
-    const { found, reasons } = await call(async (request) => {
+    const { found, reasons } = await call(async (request, address) => {
       const { senders } = block
       const { rows } = await request('prestate', { rlp: encodeBlock(block), senders, chainConfig })
-      return rows.length === 0 ? undefined : decodePrestate(rows)
+      if (rows.length === 0) return undefined
+
+      const caller = { address, role: 'master', name: options.id, secret: options.secret } as const
+      const accuse = (reason: string) => accuseReplica({ ...caller, reason }, deps, signal)
+      return { ...decodePrestate(rows), accuse }
     })
     if (found !== undefined) return found
 
@@ -138,13 +156,6 @@ export function createReplicaStateFetcher(
     )
   }
 }
-
-/**
- * Reads trie nodes from a replica. Resolves with undefined if none has a trie.
- *
- * @throws Fault master/no-replica if one that may have a trie is not ready
- */
-export type ReadReplicaTrie = (request: TrieNodesRequest) => Promise<TrieNodes | undefined>
 
 /** Creates a function that reads from the first replica with a trie. Aborting the signal cancels requests in flight. */
 export function createReplicaTrieReader(
@@ -197,7 +208,7 @@ function createReplicaCaller(
     }
   }
 
-  return async <T>(read: (request: StateRequester) => Promise<T | undefined>) => {
+  return async <T>(read: (request: StateRequester, address: string) => Promise<T | undefined>) => {
     const reasons: string[] = []
     const addresses = stateFrom.length > 0 ? stateFrom : ((await findStateServers?.()) ?? [])
 
@@ -206,7 +217,7 @@ function createReplicaCaller(
       const done = new AbortController()
       try {
         const exchange = await connect(address, addresses.length, done.signal)
-        const found = await read(createStateRequester(exchange))
+        const found = await read(createStateRequester(exchange), address)
         if (found === undefined) continue
         last = address
         return { found, reasons }

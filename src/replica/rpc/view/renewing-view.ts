@@ -178,6 +178,9 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
     retainedTo: () => underlying.current.retainedTo(),
     baseMarker: () => underlying.current.baseMarker(),
     repairMarker: () => underlying.current.repairMarker(),
+    rootCheckMarker: () => underlying.current.rootCheckMarker(),
+    stateRange: (number, wanted) =>
+      underlying.current.stateRange(requireRetained(underlying, number), wanted),
     isVerified: () => underlying.current.isVerified(),
     stateSyncMarker: () => underlying.current.stateSyncMarker(),
     localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),

@@ -39,7 +39,7 @@ import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 import type { MemoryCheck } from '#base/io/memory-guard.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { BlockTracing, Spans, TracedBlocks } from './trace-cache.ts'
-import { isTrusted } from '#store/base-state/repair-marker.ts'
+import { isTrusted, isUnderRepair } from '#store/base-state/repair-marker.ts'
 
 /**
  * The most seeks in the state history that reading one key may take on an RPC thread. Older blocks take more.
@@ -617,13 +617,20 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
   }
 
   if (storeView.isInGap(number)) throw oldState(number, 'the node pruned it before a master could read it')
-  requireTrustedState(storeView)
+  requireTrustedState(storeView, number)
   return number
 }
 
-/** Forwards a call that reads state while the store does not match its state root. @throws ForwardRequired */
-export function requireTrustedState(storeView: StoreView): void {
-  if (!isTrusted(storeView.repairMarker())) throw notSynced()
+/**
+ * Forwards a call that reads state while the store does not match its state root, or has yet to check the root of
+ * a block up to `number`.
+ *
+ * @throws ForwardRequired
+ */
+export function requireTrustedState(storeView: StoreView, number = Number.POSITIVE_INFINITY): void {
+  const marker = storeView.repairMarker()
+  if (isTrusted(marker)) return
+  if (isUnderRepair(marker) || number >= (marker.unchecked?.from ?? 0)) throw notSynced()
 }
 
 /**

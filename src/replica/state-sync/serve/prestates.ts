@@ -14,8 +14,9 @@ import type { StateView } from '#ethereum/chain/state-view.ts'
 import { recordPrestate } from '#ethereum/evm/stateless/prestate.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { unpaced } from '#base/lib/pace.ts'
-import { hasMismatch, notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
+import { hasMismatch, notReady } from '#replica/state-sync/store-reads.ts'
 import { isEnd } from '#store/base-state/entries.ts'
+import { isUnderRepair } from '#store/base-state/repair-marker.ts'
 import { type BlockChanges, stateAfter } from '#store/branch-view.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { withView, type Store } from '#store/store.ts'
@@ -38,7 +39,10 @@ export function createPrestateHandler(store: Pick<Store, 'view'>): NonNullable<S
       // then be wrong. The error would go unnoticed, because no state root checks a frame that is built on a
       // prestate. It could even spread to a new generation, if this master is the first to write one.
       if (hasMismatch(storeView)) return { rows: [] }
-      requireTrusted(storeView)
+
+      // Decline during a repair, which cannot end before the gap does. Serve a state that only awaits its root
+      // check, because this gap's earlier blocks are the reason for that.
+      if (isUnderRepair(storeView.repairMarker())) return { rows: [] }
 
       // Ask the master to try again if the store is moving to another block in several transactions
       // (`catchingUpTo`), or has no base state yet, neither from a state sync (`mark`) nor from a snapshot.

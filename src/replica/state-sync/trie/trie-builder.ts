@@ -4,10 +4,8 @@
  * If the store is based on a snapshot that includes a trie, that trie is *imported*, which saves most of the
  * build.
  *
- * A store's state consists of its base state, usually the *copy* that state sync has downloaded, and its *own
- * rows*, which blocks have written. The root of the finished trie verifies both. If it differs from the
- * header's, the replica serves no state and *repairs* it: it discards the whole copy, and state sync
- * downloads it again. If that does not help, the store itself is replaced.
+ * The root of the finished trie verifies the store's state. If it differs from the header's, the state is
+ * repaired (repair/repair-state.ts).
  */
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { isDiskShortage, type SpaceClaim } from '#base/io/storage/disk-floor.ts'
@@ -17,11 +15,11 @@ import { type Conditions, createConditions } from '#base/telemetry/conditions.ts
 import { isEnd } from '#store/base-state/entries.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
-import { withView, type Store, type StoreWriter } from '#store/store.ts'
+import { withView, type Store } from '#store/store.ts'
 import { type TrieStatus, triePermille } from '#store/trie/trie-status.ts'
 import type { Clock } from '#base/io/clock.ts'
-import type { Logger } from '#base/io/logger.ts'
-import { isTrusted } from '#store/base-state/repair-marker.ts'
+import { type RepairDeps, repairState } from '#replica/state-sync/repair/repair-state.ts'
+import { isTrusted, isUnderRepair } from '#store/base-state/repair-marker.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 
 const TRIE_CONDITIONS = ['replica/wrong-state', 'trie/mismatch', 'trie/no-state', 'trie/stalled'] as const
@@ -42,11 +40,6 @@ const IDLE_INTERVAL_MS = 1_000
 /** How long gossip may take to find a source of state. */
 const NO_STATE_GRACE_MS = 15_000
 const LOG_EVERY_MS = 30_000
-/**
- * The most times that the copy is replaced. If the root still differs after that, either all sources of the
- * copy are wrong or a block has written a wrong value.
- */
-const REPAIR_ATTEMPTS_MAX = 2
 /** The reason to log for each way in which a build can show the copy to be wrong. */
 const FINDINGS = {
   mismatch: 'it does not match the state root',
@@ -60,23 +53,18 @@ export interface TrieBuilderOptions {
   readonly mayFindState: boolean
 }
 
-export interface TrieBuilderDeps {
-  readonly store: Pick<Store, 'view' | 'hasPartialState' | 'buildTrie' | 'rebuildTrie' | 'trieStatus'>
-  /** Commits a change. Returns false if the store cannot be written now. */
-  readonly commit: (change: (writer: StoreWriter) => void) => boolean
+export interface TrieBuilderDeps extends RepairDeps {
+  readonly store: RepairDeps['store'] & Pick<Store, 'buildTrie'>
   /** Reports whether the applier has caught up, and is between two commits. */
   readonly canWrite: () => boolean
   /** Imports the trie of the store's base snapshot, if it has one. It awaits `pace` before each write. */
   readonly importTrie?: ((pace: () => Promise<void>, signal: AbortSignal) => Promise<void>) | undefined
-  /** Called at every step while only replacing the whole store can help. */
-  readonly onWrongRows?: () => void
   /** Called when the state has matched its root. */
   readonly onVerified?: () => void
   readonly space: SpaceClaim
   readonly sharedStatus: Pick<SharedStatus, 'setTrieConditions' | 'setTrieSecondsLeft'>
   readonly condition: LabelledGauge<{ code: TrieCondition[] }>
   readonly clock: Clock
-  readonly log: Logger
   readonly meter: Meter
 }
 
@@ -173,47 +161,16 @@ class TrieBuilder {
         return pauseAfter(tookMs, Math.max(DUTY_CYCLE_PERCENT_MIN, this.#options.syncDutyCyclePercent))
       }
       case 'verified':
-        if (status.kind !== 'verified' || this.#conditions.has('trie/mismatch')) this.#trust(step.from)
+        if (status.kind !== 'verified' || !withView(store, (view) => isTrusted(view.repairMarker())))
+          this.#trust(step.from)
         return 'idle'
       case 'none':
       case 'waiting':
         return 'idle'
       default:
-        this.#repair(FINDINGS[step.kind])
+        repairState(FINDINGS[step.kind], this.#deps)
         return POLL_INTERVAL_MS
     }
-  }
-
-  /**
-   * Makes readers skip a wrong base state, and has it replaced. If that has failed too often, it marks the
-   * store's own rows as wrong instead. The store's *repair marker* keeps this verdict (`wrongBase` or
-   * `wrongRows`), and counts the attempts.
-   */
-  #repair(reason: string): void {
-    const { store, commit, log } = this.#deps
-    const { verdict, attempts, copy } = withView(store, (storeView) => ({
-      ...storeView.repairMarker(),
-      copy: storeView.stateSyncMarker(),
-    }))
-    if (verdict === 'wrongRows') return this.#deps.onWrongRows?.()
-
-    // Blame the store's own rows if new copies have not helped, or if it started at genesis and so has no copy.
-    if (!store.hasPartialState() || attempts >= REPAIR_ATTEMPTS_MAX) {
-      commit((writer) => writer.repair({ verdict: 'wrongRows' }))
-      return
-    }
-
-    // A store that is based on a snapshot has no copy to discard. It gets one attempt, which rebuilds the
-    // trie in case the imported one was wrong. After that, it must wait for a newer snapshot.
-    if (copy === undefined && verdict === 'wrongBase') return
-
-    // Discard the copy by requiring a higher copy number than its own. State sync numbers the copies that it
-    // downloads.
-    const discarded = copy && { copyNumberMin: copy.copyNumber + 1 }
-    if (!commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: attempts + 1, ...discarded })))
-      return
-    store.rebuildTrie()
-    log.warn('the copy of the state is wrong: replacing it', { reason })
   }
 
   /** Waits until the import may write again: the applier is between two commits, and the disk has space. */
@@ -290,7 +247,7 @@ class TrieBuilder {
    */
   #trust(block: number): void {
     const { commit, log } = this.#deps
-    commit((writer) => writer.repair({ verdict: 'trusted', attempts: 0 }))
+    commit((writer) => writer.repair({ verdict: 'trusted', attempts: 0, unchecked: undefined }))
     this.#deps.onVerified?.()
     log.info('state trie complete: its root matches the header', { block })
   }
@@ -310,11 +267,11 @@ class TrieBuilder {
   }
 
   /**
-   * Sets the conditions that report a state which does not match its root, from the diagnosis in the store.
+   * Sets the conditions that report a state which is not served, from the store's repair marker.
    */
   #reportRepairState(): void {
     const marker = withView(this.#deps.store, (storeView) => storeView.repairMarker())
-    this.#conditions.set('trie/mismatch', !isTrusted(marker))
+    this.#conditions.set('trie/mismatch', isUnderRepair(marker))
     this.#conditions.set('replica/wrong-state', marker.verdict === 'wrongRows')
   }
 }

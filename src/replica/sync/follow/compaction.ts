@@ -162,7 +162,7 @@ export class Compactor {
       if (task === 'prune') return { task, from: prunedTo, blocksFrom, hasWork: true }
 
       // Prune up to the start of the history window, but keep a block that is pinned because a snapshot is
-      // being taken of it, or the staged state is being checked against it.
+      // being taken of it, or a state is being checked against its root.
       const wanted = this.#historyLimit.oldest({ ...storeView, historyFrom: prunedTo })
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > prunedTo ? kept : undefined
@@ -175,10 +175,17 @@ export class Compactor {
 }
 
 /**
- * Checks whether the store's state has outgrown `bytesMax`, the limit of an on-demand replica, and can be
- * dropped now. It cannot while the head is in a gap.
+ * Checks whether the store's state must be dropped now. That applies only to an on-demand replica, whose
+ * limit is `bytesMax`. It drops a state that has outgrown the limit, or that awaits a root check, for which it lacks
+ * the full state. It waits until the head has left a gap.
  */
 export function mustDropState(store: Store, bytesMax: number | undefined): boolean {
-  if (bytesMax === undefined || store.stateBytes() <= bytesMax) return false
-  return withView(store, (storeView) => !storeView.isInGap(storeView.heads.head.number))
+  if (bytesMax === undefined) return false
+
+  const isTooLarge = store.stateBytes() > bytesMax
+  return withView(store, (storeView) => {
+    const { number } = storeView.heads.head
+    const isPastUnchecked = number > (storeView.repairMarker().unchecked?.to ?? number)
+    return (isTooLarge || isPastUnchecked) && !storeView.isInGap(number)
+  })
 }

@@ -49,6 +49,7 @@ import { startSnapshotSync } from '#service/snapshot/replica.ts'
 import type { Applier } from '#replica/sync/follow/applier.ts'
 import type { BaseOptions } from '#cluster/snapshot/options.ts'
 import { watchHolds } from '#service/snapshot/hold.ts'
+import { startRootChecks } from '#service/repair/root-check.ts'
 import { acceptReplacement, distrustReplacement, replaceWrongStore } from '#service/repair/wrong-state.ts'
 
 export interface ApplierThreadData {
@@ -166,9 +167,6 @@ await runThread('applier', async ({ scope, onCommand }) => {
   if (!isOnDemand) startBackfill({ ...options, window }, { ...taskDeps, members, meter, condition }, scope)
 
   const held = watchHolds(options.dataPath, { store, sharedStatus: status, log }, scope)
-  const restore = isOnDemand
-    ? undefined
-    : startSnapshotSync({ ...options, horizon, trie, window }, { ...taskDeps, kv, held }, scope)
 
   // If the store's own rows do not match the state root, a replica replaces the store. A master replaces the
   // whole directory of its local store instead, so these handlers do nothing for it.
@@ -183,6 +181,20 @@ await runThread('applier', async ({ scope, onCommand }) => {
     { ...taskDeps, kv, meter, condition, canWrite, onWrongRows, onVerified },
     scope,
   )
+
+  // Keep the store on its base snapshot during a root check, as while a snapshot is taken.
+  const isDiskLow = (): boolean => freeDiskBytes(options.dataPath) < floorOf('stateHistory', options)
+  const checkDeps = { ...taskDeps, meter, canWrite, isDiskLow, onWrongRows, onVerified }
+  const keepsState = !isOnDemand && holds !== 'index'
+  const isChecking = keepsState ? startRootChecks(options, checkDeps, scope) : undefined
+  const heldOrChecked: typeof held = () => held() ?? (isChecking?.() ? 'base' : undefined)
+  const restore = isOnDemand
+    ? undefined
+    : startSnapshotSync(
+        { ...options, horizon, trie, window },
+        { ...taskDeps, kv, held: heldOrChecked },
+        scope,
+      )
 
   scope.spawn('follow the feed', (signal) =>
     runApplier(
@@ -206,12 +218,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
         stateBytesMax: isOnDemand && syncLimits.onDemandStateBytesMax.value * (1 - createRandom().unit() / 4),
         onApplier(next) {
           applier = next
-          // If this store has replaced a wrong one, serve no state until the trie has verified it.
-          if (trie) distrustReplacement(path, store, commit)
+          // If this store has replaced a wrong one, serve no state until that has matched its root.
+          if (keepsState) distrustReplacement(path, store, commit)
         },
         restore,
         markDamaged: (reason) => markDamaged(path, reason),
-        isDiskLow: () => freeDiskBytes(options.dataPath) < floorOf('stateHistory', options),
+        isDiskLow,
         hasNoStateSource:
           options.masters.length === 0 && stateSyncPort === undefined && restore === undefined,
         compress,

@@ -9,6 +9,7 @@ import { importSnapshotTrie } from '#service/snapshot/replica.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { createSpaceClaim } from '#base/io/node/disk/free-space.ts'
 import { floorOf } from '#base/io/storage/disk-floor.ts'
+import { waitForTick } from '#base/io/ticks.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
@@ -25,6 +26,7 @@ import { withView, type Store } from '#store/store.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 
 const POLL_INTERVAL_MS = 50
+const TRUSTED_INTERVAL_MS = 1_000
 
 type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings & TrieBuilderOptions
 
@@ -50,8 +52,8 @@ export async function openBaseSources(
 }
 
 /**
- * Builds the trie in the background once the store is open. Without `--trie`, the builder runs only if an
- * earlier run has found the state to be wrong, so that this is still reported.
+ * Builds the trie in the background once the store is open. Without `--trie`, the builder runs only once
+ * the state is not trusted, in order to report that.
  */
 export function startTrieBuilder(
   options: Settings,
@@ -68,7 +70,8 @@ export function startTrieBuilder(
     // Wait until the applier has published the sequence number of a commit. Then check the repair marker,
     // which records whether the state has failed to match its root.
     while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
-    if (!options.trie && withView(store, (storeView) => isTrusted(storeView.repairMarker()))) return
+    while (!options.trie && withView(store, (storeView) => isTrusted(storeView.repairMarker())))
+      await waitForTick(clock, TRUSTED_INTERVAL_MS, signal)
 
     await runTrieBuilder(
       options,
