@@ -324,7 +324,19 @@ class StagedMaster implements Master {
 
     // Read the feed to its end, and join or begin the cluster.
     const feed = await joinCluster(
-      { options, deps, node, reader, checkpoint, nodeHead, reported, conditions, recentBlocks, blockTime },
+      {
+        options,
+        deps,
+        node,
+        reader,
+        checkpoint,
+        nodeHead,
+        reported,
+        conditions,
+        recentBlocks,
+        blockTime,
+        portable: this.#portable,
+      },
       pipeline,
       signal,
     )
@@ -426,7 +438,9 @@ class StagedMaster implements Master {
     const openFrames = () => createFrameReader((...args) => link.read(...args))
     const older = new OlderFrames(link, readBack)
 
-    pipeline.spawn('watch forks', (until) => watchForks({ deps, rules, reported, conditions }, until))
+    pipeline.spawn('watch forks', (until) =>
+      watchForks({ deps, rules, portable: this.#portable, reported, conditions }, until),
+    )
     pipeline.spawn('peer nodes', (until) =>
       peerClients({ options, deps, profile, clients, reported, clientCare }, until),
     )

@@ -30,6 +30,7 @@ import {
 import type { CallSource } from '#ethereum/rpc/compare/sources.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import type { Endpoint } from './endpoint.ts'
+import { PortableTrial } from './portable-trial.ts'
 import { judge, judgeGenerated, judgeOutcomes, type Verdict } from '#ethereum/rpc/compare/judge.ts'
 
 /**
@@ -89,6 +90,7 @@ export interface Observer {
 
 /** Sends requests to both the node and the gateway, and reports a `Verdict` for each call to the observer. */
 export class Comparison {
+  readonly portable = new PortableTrial()
   readonly #mode: Mode
   readonly #observer: Observer
   /** The last lookup of the common block, and when it finished. `atMs` is Infinity while it is in progress. */
@@ -164,9 +166,10 @@ export class Comparison {
       if (canRetry && cause !== undefined && cause !== 'stillBehind') continue
 
       const reason = skipReasonOf(cause, hasSubmission)
-      for (const { call, verdict, from } of outcomes) {
+      for (const { call, replies, verdict, from } of outcomes) {
         const isExplained = reason !== undefined && verdict.kind === 'different'
         this.#observer.verdict(call, isExplained ? { kind: 'skipped', reason } : verdict, { request, from })
+        await this.portable.add(call, { reply: replies[0], from }, pair)
       }
       return
     }

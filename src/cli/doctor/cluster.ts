@@ -9,14 +9,18 @@ import { type ClusterContext, requireMachine } from '#service/cluster-file/machi
 import { clusterOptions, type Process, repositoryOptions } from '#service/cluster-file/processes.ts'
 import { isOneHost, optionsIn } from '#service/cluster-file/topology.ts'
 import { withoutOverridden } from '#service/cluster-file/overrides.ts'
+import { obtainReports } from '#service/dashboard/collect.ts'
 import { environmentName, resolveOptions } from '#service/options/parse.ts'
 import { resolveSecret, secretOptions } from '#service/runtime/credentials/secret.ts'
 import { tlsOptions, transportFor } from '#service/runtime/credentials/tls.ts'
 import { gossipOptions } from '#cluster/gossip/options.ts'
+import { statusFromReports } from '#cluster/status/model/view-model.ts'
+import { faultCode } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { checkCertificates } from './certificates.ts'
 import { checkMachineResources } from './machine.ts'
+import type { Traffic } from './moving-calls.ts'
 import { checkPeer, type PeerDeps, suspectOwnNetwork } from './peers.ts'
 import { checkOwnProcess } from './ports.ts'
 import { attempt } from './report.ts'
@@ -28,13 +32,7 @@ export async function checkCluster(
   checkNode: () => Promise<readonly Finding[]>,
 ): Promise<Finding[]> {
   const { file, machine } = cluster
-  const environment = process.env
-  const shared = withoutOverridden(
-    { ...clusterOptions(file), ...repositoryOptions(file) },
-    (flag) => environment[environmentName(flag)],
-  )
-  const valuesOf: ValuesOf = <T extends OptionTable>(table: T): OptionValues<T> =>
-    resolveOptions(table, { args: [], environment, file: shared }).values
+  const valuesOf = valuesIn(file)
 
   const roles = rolesOf(machine)
   const usesFeed = roles.some((role) => !['gateway', 'dashboard', 'control'].includes(role))
@@ -55,6 +53,30 @@ export async function checkCluster(
     attempt('peers', () => checkProcesses(cluster, valuesOf)),
   ])
   return [...describeFile(file), ...groups.flat()]
+}
+
+/** Returns the merged report of the cluster's gateways, or undefined if none responds. */
+export async function fetchTraffic(file: ClusterFile): Promise<Traffic | undefined> {
+  try {
+    const values = valuesIn(file)({ ...secretOptions, ...tlsOptions, join: gossipOptions.join })
+    if (values.join.length === 0) return undefined
+    return statusFromReports(await obtainReports({ seeds: values.join, gatewayUrl: '' }, values), Date.now())
+      .report
+  } catch (error) {
+    if (faultCode(error) === undefined) throw error
+    return undefined // `checkProcesses` reports the cause
+  }
+}
+
+/** Returns the function that resolves options from the environment and the file. */
+function valuesIn(file: ClusterFile): ValuesOf {
+  const environment = process.env
+  const shared = withoutOverridden(
+    { ...clusterOptions(file), ...repositoryOptions(file) },
+    (flag) => environment[environmentName(flag)],
+  )
+  return <T extends OptionTable>(table: T): OptionValues<T> =>
+    resolveOptions(table, { args: [], environment, file: shared }).values
 }
 
 /**

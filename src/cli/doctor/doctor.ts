@@ -183,6 +183,7 @@ async function examine(
     isThorough: true,
     disk,
     file: cluster?.file,
+    fetchTraffic: cluster && (async () => (await import('./cluster.ts')).fetchTraffic(cluster.file)),
   })
   return { profile, findings: [...findings, ...checkBlockHistory(profile, cluster?.file)] }
 }

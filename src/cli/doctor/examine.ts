@@ -47,7 +47,7 @@ import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { describeMissingRules } from './missing-rules.ts'
 import { checkStateSync } from './state-sync.ts'
-import { checkPortableCalls } from './portable-calls.ts'
+import { checkPortableCalls, type RunningCluster } from './portable-calls.ts'
 import { checkBlockProof } from './prove-block.ts'
 import { createReadOnlyPeer } from './read-only-peer.ts'
 import { requireClient } from './require-client.ts'
@@ -65,6 +65,8 @@ export interface ExamineOptions {
   /** The volume whose free space is checked. The check is skipped for the node of a development chain. */
   readonly disk?: DiskPlan | undefined
   readonly file?: ClusterFile | undefined
+  /** Asks the gateways of `file` who serves their calls. */
+  readonly fetchTraffic?: RunningCluster['fetchTraffic'] | undefined
 }
 
 export interface Examination {
@@ -178,8 +180,12 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     if (isAcceptedRealChain) findings.push(...(await checkHead(client, clock.wallMs())))
     findings.push(...profileFindings.map(withFaultCode), ...proof)
 
-    if (isReady && options.isThorough) {
-      findings.push(...(await checkPortableCalls(client, hasTrustedRules, file)))
+    if (isReady && options.isThorough && subject) {
+      const chain = { ...subject.chain, version: profile.version, config: subject.feed.config, hasRules }
+      const { fetchTraffic } = options
+      findings.push(
+        ...(await checkPortableCalls(client, chain, file && fetchTraffic && { file, fetchTraffic })),
+      )
       findings.push(...(await checkFlashblocks(client, clock)))
     }
     if (isReady) findings.push(await checkOutage(client, profile, { hasRules }))

@@ -3,12 +3,20 @@
  * for portable calls), and reports which calls the node would still serve.
  */
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { optionsIn } from '#service/cluster-file/topology.ts'
+import { readKnownChains } from '#service/master/known-chains.ts'
+import { environmentName } from '#service/options/parse.ts'
 import type { CallProfile } from '#ethereum/chain/call-profile.ts'
+import { type ChainConfig, hasReached } from '#ethereum/chain/fork/rules.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHead } from '#master/client/fetch.ts'
+import { Listing, type ReportedNode } from '#master/forwarding/portable/listing.ts'
 import { probeBlock } from '#master/forwarding/portable/node-checks.ts'
+import type { PortableMode } from '#master/forwarding/portable/policy.ts'
 import type { Finding } from '#master/profile/findings.ts'
+import { fetchRulesEvidence } from '#master/rules/rules-evidence.ts'
+import { checkMovingCalls, type Traffic } from './moving-calls.ts'
 
 /**
  * The requests whose cost at the node no replica can bound without the chain's rules. Gateways forward them
@@ -23,43 +31,81 @@ const REFUSED = [
 ]
 const REFUSED_TRACES = `It also serves the traces and simulations that it offers. Only the following need --forward-methods unboundedCalls (docs/reference/chains.md#traces-without-a-rule-set): ${REFUSED.join('; ')}`
 
+/** The chain that a node is on, with the config that a master would choose for it. */
+interface Chain {
+  readonly chainId: bigint
+  readonly genesis: ReportedNode['genesis']
+  readonly version: string | undefined
+  readonly config: ChainConfig
+  /** False if a master would follow the chain without rules, whatever its forks. */
+  readonly hasRules: boolean
+}
+
+/** The cluster that the node belongs to. */
+export interface RunningCluster {
+  readonly file: Pick<ClusterFile, 'machines' | 'document'>
+  readonly fetchTraffic: () => Promise<Traffic | undefined>
+}
+
 /**
- * Returns the finding about portable calls.
+ * Returns the findings about portable calls: what the probe shows, and whether the chain is listed.
  *
- * @param areRulesTrusted whether the chain has trusted rules. If so, the finding matters only after an
- * unknown fork.
+ * @throws Fault master/client-error, and the errors of ExecutionClient.request
  */
 export async function checkPortableCalls(
   client: ExecutionClient,
-  areRulesTrusted: boolean,
-  file?: Pick<ClusterFile, 'machines'>,
+  chain: Chain,
+  cluster: RunningCluster | undefined,
 ): Promise<Finding[]> {
-  const head = await fetchHead(client)
-  if (head === undefined) return []
+  const block = await fetchHead(client)
+  if (block === undefined) return []
+
+  const { head, ownConfig, report } = await fetchRulesEvidence(client, chain.chainId)
+  const open = [...chain.config.unknownForks, ...(chain.config.untestedForks ?? [])]
+  const untrustedAhead = open.filter((fork) => !hasReached(head, fork))
+  const trust = { isTrusted: chain.hasRules && untrustedAhead.length === open.length, untrustedAhead }
 
   const topic = 'calls'
-  const when = areRulesTrusted ? 'After an unknown fork' : 'Without trusted rules'
+  const when = trust.isTrusted ? 'After an unknown fork' : 'Without trusted rules'
   const allAtNode = `${when}, the node serves every eth_call and estimate, and most traces of calls are refused unless --forward-methods has unboundedCalls`
+  const mode = modeOf(cluster?.file)
+  if (mode === 'off') return [{ topic, status: 'ok', text: `portable calls are off. ${allAtNode}` }]
 
-  const processes = file?.machines.flatMap((machine) => machine.processes) ?? []
-  if (processes.some(({ options }) => options['portable-calls']?.text === 'off'))
-    return [{ topic, status: 'ok', text: `portable calls are off. ${allAtNode}` }]
-
+  let profile: CallProfile
   try {
-    const profile = await probeBlock((method, params) => client.request(method, params), head)
-    const served = profile.hasEstimates ? 'eth_call and eth_estimateGas' : 'eth_call'
-    const kept = `${profile.hasEstimates ? '' : 'all estimates, and '}calls that: ${keptCalls(profile).join('; ')} (docs/internals/portable-calls.md#the-guard has all conditions)`
-    const text = `the probe of the node's EVM succeeds. ${when}, replicas serve ${served}. The node keeps ${kept}. ${REFUSED_TRACES}`
-
-    // If the probe does not confirm SLOAD, every call that reads storage goes to the node.
-    const isLimited = !areRulesTrusted && profile.unconfirmed.includes('SLOAD')
-    return [{ topic, status: isLimited ? 'limited' : 'ok', text }]
+    profile = await probeBlock((method, params) => client.request(method, params), block)
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     return [
-      { topic, status: areRulesTrusted ? 'unknown' : 'limited', text: `${error.message}. ${allAtNode}` },
+      { topic, status: trust.isTrusted ? 'unknown' : 'limited', text: `${error.message}. ${allAtNode}` },
     ]
   }
+
+  const listing = new Listing({ ...chain, config: chain.config.json, ownConfig, report }, readKnownChains())
+  const isEnabled = mode === 'on' || (!trust.isTrusted && listing.objection(head) === undefined)
+  const served = `${profile.hasEstimates ? 'eth_call and eth_estimateGas' : 'eth_call'}${isEnabled ? '' : ' if --portable-calls is on'}`
+  const kept = `${profile.hasEstimates ? '' : 'all estimates, and '}calls that: ${keptCalls(profile).join('; ')} (docs/internals/portable-calls.md#the-guard has all conditions)`
+  const text = `the probe of the node's EVM succeeds. ${when}, replicas serve ${served}. The node keeps ${kept}. ${REFUSED_TRACES}`
+
+  // If the probe does not confirm SLOAD, every call that reads storage goes to the node.
+  const isLimited = !trust.isTrusted && profile.unconfirmed.includes('SLOAD')
+  const probed: Finding = { topic, status: isLimited ? 'limited' : 'ok', text }
+  if (mode === 'on') return [probed]
+
+  const moving = await checkMovingCalls({ listing, head, trust }, async () => cluster?.fetchTraffic())
+  return moving === undefined ? [probed] : [probed, moving]
+}
+
+/** Returns the masters' value of `--portable-calls`. Where they differ, the one that serves least applies. */
+function modeOf(file: RunningCluster['file'] | undefined): PortableMode {
+  const flag = 'portable-calls'
+  const masters = file?.machines.flatMap(({ processes }) => processes.filter(({ role }) => role === 'master'))
+  const tables = masters?.length
+    ? masters.map(({ options }) => options)
+    : [file && optionsIn(file.document, 'master')]
+
+  const modes = tables.map((options) => process.env[environmentName(flag)] ?? options?.[flag]?.text ?? 'auto')
+  return (['off', 'auto'] as const).find((mode) => modes.some((one) => one.toLowerCase() === mode)) ?? 'on'
 }
 
 /**

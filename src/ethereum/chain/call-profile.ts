@@ -71,6 +71,12 @@ export interface CallProfile {
   readonly laterForks: readonly ScheduledFork[]
 }
 
+/**
+ * The fraction by which two estimates may differ. geth and reth both end their search within 1.5 % of the
+ * lowest sufficient limit.
+ */
+export const ESTIMATE_TOLERANCE = 0.016
+
 /** The opcodes that read a call's environment. */
 export const ENVIRONMENT = ['NUMBER', 'TIMESTAMP', 'COINBASE', 'PREVRANDAO', 'GASLIMIT', 'CHAINID', 'BASEFEE', 'BLOBBASEFEE', 'ORIGIN', 'BLOCKHASH'] as const // biome-ignore format: one table
 

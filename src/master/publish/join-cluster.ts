@@ -13,7 +13,7 @@ import type { StatusTracker } from '#master/forwarding/status-tracker.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
 import { createNotify, type Notify } from '#base/lib/notify.ts'
 import { retryRestore } from '#master/retry-restore.ts'
-import { reportForks } from '#master/status/next-fork.ts'
+import { type ForkParts, reportForks } from '#master/status/next-fork.ts'
 import { retryForever } from '#master/retry-forever.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
 import type { MasterConditions } from '#master/metrics.ts'
@@ -58,6 +58,7 @@ interface JoinParts {
   readonly node: WatchedNode
   readonly reader: FeedReader
   readonly checkpoint: CheckpointJoin
+  readonly portable: ForkParts['portable']
   readonly nodeHead: NodeHead
   readonly reported: ReportedState
   readonly conditions: MasterConditions
@@ -98,7 +99,7 @@ export async function joinCluster(parts: JoinParts, scope: Scope, signal: AbortS
   const rules = chain.rules()
   rules.onChange(() => {
     reported.announceRules()
-    reportForks({ deps, rules, reported, conditions })
+    reportForks({ deps, rules, portable: parts.portable, reported, conditions })
   })
 
   return { link, readBack, identity, publisher, localHead, rules }

@@ -319,7 +319,8 @@ test('a geth on mainnet that does not schedule Amsterdam raises fork/client-outd
     const metrics = createMasterMetrics(createMeterRegistry())
     const conditions = createConditions(MASTER_CONDITIONS, { log: silent, gauge: { set() {} } })
     const reported = createReportedState(conditions)
-    reportForks({ rules, reported, conditions, deps: { metrics } } as unknown as ForkParts)
+    const portable = { unservedFork: () => undefined }
+    reportForks({ rules, portable, reported, conditions, deps: { metrics } } as unknown as ForkParts)
     assert.ok(!conditions.has('fork/no-rules'))
     return conditions.has('fork/client-outdated')
   }

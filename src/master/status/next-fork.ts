@@ -6,6 +6,7 @@
 import { describeFork, isTimeFork } from '#ethereum/chain/fork/rules.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
 import type { FollowerDeps } from '#master/deps.ts'
+import type { PortablePolicy } from '#master/forwarding/portable/policy.ts'
 import type { MasterConditions } from '#master/metrics.ts'
 import type { RulesTracker } from '#master/rules/chain-config.ts'
 import type { ReportedState } from './reported-state.ts'
@@ -15,6 +16,7 @@ const CHECK_INTERVAL_MS = 5_000
 export interface ForkParts {
   readonly deps: Pick<FollowerDeps, 'clock' | 'metrics'>
   readonly rules: RulesTracker
+  readonly portable: Pick<PortablePolicy, 'unservedFork'>
   readonly reported: ReportedState
   readonly conditions: MasterConditions
 }
@@ -33,12 +35,14 @@ export async function watchForks(parts: ForkParts, signal: AbortSignal): Promise
 /**
  * Updates the fork conditions, their metrics and the status. `missing` is a fork that the chain's config
  * schedules but the node does not, which suggests an outdated node. `ahead` lists the coming forks that would
- * end the trust in the rules.
+ * end the trust in the rules, or portable calls.
  */
-export function reportForks({ deps: { metrics }, rules, reported, conditions }: ForkParts): void {
+export function reportForks({ deps: { metrics }, rules, portable, reported, conditions }: ForkParts): void {
   const untrusted = rules.untrusted()
   const [missing] = rules.now().missingAtClient
-  const ahead = rules.ahead()
+  const untrustedAhead = rules.ahead()
+  const unserved = portable.unservedFork({ isTrusted: untrusted === undefined, untrustedAhead })
+  const ahead = unserved === undefined ? untrustedAhead : [...untrustedAhead, unserved]
   const [next] = ahead
 
   reported.setUntrustedRules(untrusted)

@@ -83,6 +83,7 @@ function ownExamples(block: Block): Readonly<Record<string, unknown[][]>> {
     drover_getStorageRange: [[to, null, null, number]],
     drover_transactionStatus: [[transaction]],
     drover_callWithNearestRules: [['eth_call', [call, number]]],
+    drover_portableCall: [['eth_call', [call, number]]],
     debug_traceCall: [{ tracer: 'callTracer' }, {}].map((options) => [call, number, options]),
   }
 }

@@ -126,7 +126,7 @@ group('a cluster with two nodes', needs('geth'), () => {
       hasTrait(one.method, 'paged') ||
       (one.age !== 'sibling' &&
         !isAtHead(one) &&
-        !/^drover_(transactionStatus|callWithNearestRules)/.test(one.method))
+        !/^drover_(transactionStatus|callWithNearestRules|portableCall)/.test(one.method))
     await checkOutage(mustServe)
     await cluster.gateway.process.kill('SIGKILL')
     await cluster.gateway.process.start()

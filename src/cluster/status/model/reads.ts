@@ -8,7 +8,8 @@ import type { GatewayReport } from '#cluster/status/gateway-report.ts'
  */
 const LOCAL_SOURCES = ['gateway', 'cache', 'replica']
 /** How an operator lets replicas serve portable calls on a chain or fork that is not listed. */
-export const OPT_IN = 'To move calls to the replicas, compare them, and set portableCalls to on'
+export const OPT_IN =
+  'to let replicas serve them, run drover compare --file with your traffic, and set --portable-calls on if it advises that'
 const ONLY_ON_DEMAND = 'all replicas have --state on-demand: add one with --state sync'
 
 /** Summarizes the reads of the last minute. Returns null if the gateway does not report them. */
@@ -63,7 +64,7 @@ export function describePortable({
         ? 'No calls in the last minute.'
         : `${share} % of ${calls.toLocaleString('en')} calls stayed off the node in the last minute.`,
     off: problem
-      ? `The nodes serve all calls, because ${problem}. ${OPT_IN}.`
+      ? `The nodes serve all calls, because ${problem}. Next: ${OPT_IN}.`
       : 'Turned off by the setting portableCalls of a master.',
     suspended: 'Suspended, because several samples have differed. Restart the masters to resume.',
   }[state]

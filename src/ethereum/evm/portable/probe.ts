@@ -6,7 +6,12 @@
  * of each. The *block probe* is the set of programs that a master sends at each block. Its items are
  * *snippets*, small contracts that together cover every opcode.
  */
-import type { Program, ProgramAccount, ProgramCall } from '#ethereum/chain/call-profile.ts'
+import {
+  ESTIMATE_TOLERANCE,
+  type Program,
+  type ProgramAccount,
+  type ProgramCall,
+} from '#ethereum/chain/call-profile.ts'
 import { fromHex, type Hex } from '#base/lib/bytes.ts'
 import { TRANSACTION_GAS } from '#ethereum/evm/intrinsic-gas.ts'
 import { assemble, hexOf, numbered } from './assemble.ts'
@@ -227,12 +232,6 @@ const INPUT_BYTES: Readonly<Record<number, number>> = { 8: 0, 9: 209, 11: 256, 1
  * node.
  */
 export const PROBED_GAS = 2_000_000n
-
-/**
- * The fraction by which two estimates may differ. geth and reth both end their search within 1.5 % of the
- * lowest sufficient limit.
- */
-const ESTIMATE_TOLERANCE = 0.016
 
 export type EstimateName = 'transfer' | 'refund' | 'floor' | 'exactValue' | 'exactFee'
 

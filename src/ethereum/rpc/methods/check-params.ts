@@ -93,6 +93,7 @@ const OWN_CHECKS: Readonly<Record<string, Check>> = {
   eth_getStorageValues: (params) => checkSlotCount(readParams(params, required(slotsByAddress), AT)[0]),
   eth_simulateV1: (params) => checkSimulationSize(readParams(params, required(simulationRequest), AT)[0]),
   drover_callWithNearestRules: nearestRulesParams,
+  drover_portableCall: nearestRulesParams,
   debug_traceBlock: (params) =>
     tracedBlock(readParams(params, required(bytes), optional(traceConfig, {}))[0]),
   debug_traceCall: (params) => readParams(params, CALL, AT, optional(traceCallConfig, {})),

@@ -506,6 +506,13 @@ export const METHODS = {
     about:
       'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` under rules that are not trusted. The result may be wrong, and is only for `drover compare`',
   },
+  drover_portableCall: {
+    ...compute('call', 'state'),
+    forwarded: false,
+    ...alsoDoes('eth_call', 'eth_estimateGas'),
+    about:
+      'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` as a portable call, where those are not enabled. The result may be wrong, and is only for `drover compare`',
+  },
   drover_getLogs: {
     ...scan('search', 'receipts', 'readsHead', 'paged', 'revertsReorgs'),
     forwarded: false,

@@ -8,6 +8,7 @@ import { Listing, type ReportedNode } from './listing.ts'
 const FORK_TIME = 1_800_000_000
 const BEFORE = { number: 100, timestamp: FORK_TIME - 1 }
 const AFTER = { number: 101, timestamp: FORK_TIME }
+const UNTRUSTED = { isTrusted: false, untrustedAhead: [] }
 
 const ENTRY: KnownChain = {
   name: 'Some Chain',
@@ -66,16 +67,27 @@ for (const [where, node, key] of [
     const listing = listingOf(node)
 
     assert.equal(listing.objection(BEFORE), undefined)
-    assert.deepEqual(
-      listing.unlistedAfter(BEFORE).map((fork) => fork.key),
-      [key],
-    )
+    assert.equal(listing.unservedFork(BEFORE, UNTRUSTED)?.key, key)
     assert.match(
       listing.objection(AFTER) ?? '',
       new RegExp(`does not know the fork ${key} \\d+ of Some Chain`),
     )
-    assert.deepEqual(listing.unlistedAfter(AFTER), [])
+    assert.equal(listing.unservedFork(AFTER, UNTRUSTED), undefined)
   })
+
+test('under trusted rules, calls move only at a fork that ends the trust and is not listed', () => {
+  const third = { key: 'thirdTime', at: FORK_TIME }
+  const node = { ownConfig: { ...CONFIG, thirdTime: FORK_TIME } }
+  const ending = { isTrusted: true, untrustedAhead: [third] }
+
+  assert.deepEqual(listingOf(node).unservedFork(BEFORE, ending), third)
+  assert.deepEqual(listingOf({ ...node, chainId: 8n }).unservedFork(BEFORE, ending), third)
+  assert.equal(
+    listingOf(node, { forks: ['secondTime', 'thirdTime'] }).unservedFork(BEFORE, ending),
+    undefined,
+  )
+  assert.equal(listingOf(node).unservedFork(BEFORE, { isTrusted: true, untrustedAhead: [] }), undefined)
+})
 
 test("Listing keeps a chain's refused accounts with another client, and after an unlisted fork", () => {
   const node = { version: 'reth/v2.5.1', ownConfig: { ...CONFIG, thirdTime: 0 } }

@@ -27,6 +27,12 @@ export interface ReportedNode {
   readonly config: JsonObject
 }
 
+/** Whether the rules at a node's head are trusted, and the coming forks that would end that. */
+export interface TrustAtHead {
+  readonly isTrusted: boolean
+  readonly untrustedAhead: readonly ScheduledFork[]
+}
+
 /** What the table says about one node. */
 export class Listing {
   /** All forks that the node is known to schedule. */
@@ -55,22 +61,31 @@ export class Listing {
     const entry = this.#entry
     if (typeof entry === 'string') return entry
 
-    const unlisted = this.#unlistedForks(entry).findLast((fork) => hasReached(block, fork))
+    const active = this.forks.filter((fork) => hasReached(block, fork))
+    const unlisted = active.findLast(
+      ({ key }) => !entry.forks.includes(key) && !entry.otherForks.includes(key),
+    )
     if (unlisted !== undefined)
       return `this release does not know the fork ${describeFork(unlisted)} of ${entry.name}`
 
-    const hasBegun = this.forks.some((fork) => entry.forks.includes(fork.key) && hasReached(block, fork))
+    const hasBegun = active.some(({ key }) => entry.forks.includes(key))
     return hasBegun ? undefined : `this release knows ${entry.name} only from its fork ${entry.forks[0]} on`
   }
 
-  /** Lists the scheduled forks that the entry lacks, if a block is listed. The first of them ends the listing. */
-  unlistedAfter(block: ChainPoint): ScheduledFork[] {
-    const entry = this.#entry
-    return typeof entry === 'string' || this.objection(block) !== undefined ? [] : this.#unlistedForks(entry)
-  }
+  /**
+   * Returns the coming fork from which on blocks have no trusted rules and are not listed either, so that `auto` sends
+   * all calls to the nodes. Returns undefined if none is scheduled, or if that is so already at `head`.
+   */
+  unservedFork(head: ChainPoint, { isTrusted, untrustedAhead }: TrustAtHead): ScheduledFork | undefined {
+    const isServed = (block: ChainPoint): boolean =>
+      (isTrusted && !untrustedAhead.some((fork) => hasReached(block, fork))) ||
+      this.objection(block) === undefined
+    if (!isServed(head)) return undefined
 
-  #unlistedForks({ forks, otherForks }: KnownChain): ScheduledFork[] {
-    return this.forks.filter(({ key }) => !forks.includes(key) && !otherForks.includes(key))
+    return [...this.forks, ...untrustedAhead]
+      .filter((fork) => !hasReached(head, fork))
+      .sort((a, b) => a.at - b.at)
+      .find((fork) => !isServed({ ...head, [isTimeFork(fork) ? 'timestamp' : 'number']: fork.at }))
   }
 }
 

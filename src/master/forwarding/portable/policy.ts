@@ -11,7 +11,7 @@ import type { ScheduledFork } from '#ethereum/chain/fork/rules.ts'
 import type { ChainPoint } from '#ethereum/chain/fork/trust.ts'
 import { type ListedProfile, markUnlisted } from '#ethereum/chain/listed-profile.ts'
 import { assert } from '#base/lib/assert.ts'
-import { Listing, type ReportedNode } from './listing.ts'
+import { Listing, type ReportedNode, type TrustAtHead } from './listing.ts'
 
 export type PortableMode = 'auto' | 'on' | 'off'
 
@@ -75,11 +75,11 @@ export class PortablePolicy {
     return this.#listing()?.forks ?? []
   }
 
-  /** Lists the coming forks at which `auto` will turn portable calls off. */
-  unlistedAhead(): readonly ScheduledFork[] {
+  /** Returns the coming fork at which `auto` will send all calls to the nodes, if there is one. */
+  unservedFork(trust: TrustAtHead): ScheduledFork | undefined {
     const node = this.#node()
-    if (node === undefined || this.#settings.mode() !== 'auto') return []
-    return this.#listingOf(node).unlistedAfter(node.head)
+    if (node === undefined || this.#settings.mode() !== 'auto') return undefined
+    return this.#listingOf(node).unservedFork(node.head, trust)
   }
 
   /**

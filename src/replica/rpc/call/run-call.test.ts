@@ -114,6 +114,7 @@ const OUTCOMES = {
   drover_status: ['answered'], drover_getBlockDelta: ['answered', AT], drover_getStorageRange: ['answered', WHO],
   drover_getLogs: ['answered', {}], drover_transactionStatus: ['answered', TRANSACTION],
   drover_getStateChanges: ['answered', {}], drover_callWithNearestRules: ['answered', 'eth_call', [CALL]],
+  drover_portableCall: ['answered-32000', 'eth_call', [CALL]],
   web3_clientVersion: ['answered'], web3_sha3: ['answered', '0x'], net_listening: ['answered'], net_version: ['answered'],
   eth_chainId: ['answered'], eth_blockNumber: ['answered'], eth_syncing: ['answered'], eth_accounts: ['answered'], 'rpc.discover': ['answered'],
 

@@ -15,6 +15,7 @@ import { createAccessList } from './access-list.ts'
 import { ethCallMany } from './call-many.ts'
 import { callMethods } from './calls.ts'
 import { fillTransaction } from './fill-transaction.ts'
+import { createPortableTrial } from './portable-trial.ts'
 import { createNearestRulesCall } from './nearest-rules.ts'
 import { createSimulate } from './simulate.ts'
 import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
@@ -160,6 +161,7 @@ function executionMethods(suggestedTip: (context: RpcContext) => bigint) {
   return {
     ...calls,
     drover_callWithNearestRules: createNearestRulesCall(calls),
+    drover_portableCall: createPortableTrial(calls),
     eth_callMany: ethCallMany,
     eth_createAccessList: createAccessList(runner, suggestedTip),
     eth_fillTransaction: fillTransaction(runner, suggestedTip),
