@@ -12,7 +12,7 @@ import type { ServerCertificate } from '#base/io/net/http.ts'
 import type { Transport } from '#base/io/net/transport.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import { loadCredentials, type ReadText } from './accepted-credentials.ts'
-import { type AddressOptions, bypassOwnAddress } from '#service/runtime/ports/addresses.ts'
+import { type OptionalAddresses, bypassOwnAddress } from '#service/runtime/ports/addresses.ts'
 
 /** Options of every process that connects to other members or accepts their connections. */
 export const tlsOptions = {
@@ -68,7 +68,7 @@ export interface TlsSettings {
  *
  * @throws Fault options/tls, options/invalid
  */
-export function transportFor(settings: TlsSettings & Partial<AddressOptions>): Transport {
+export function transportFor(settings: TlsSettings & OptionalAddresses): Transport {
   const transport = createTransport(followIdentity(settings))
 
   // Dial this process's own advertised address locally, because behind a NAT it may be unreachable from the

@@ -15,6 +15,12 @@ export interface AddressOptions {
   readonly advertise?: string | undefined
 }
 
+/** The address options of a command that may have no internal port. */
+export interface OptionalAddresses {
+  readonly listen?: string | undefined
+  readonly advertise?: string | undefined
+}
+
 /** Returns true if the address is a wildcard for all addresses of its machine, such as `0.0.0.0:8556`. */
 export function isWildcard(address: string): boolean {
   return WILDCARD.test(address)
@@ -68,10 +74,7 @@ export function localAddressOf(bound: string): string {
  * its own address to reach its worker processes and its embedded member of the control store. Behind a NAT,
  * the advertised address may not be reachable from the inside.
  */
-export function bypassOwnAddress({
-  listen,
-  advertise,
-}: Partial<AddressOptions>): (address: string) => string {
+export function bypassOwnAddress({ listen, advertise }: OptionalAddresses): (address: string) => string {
   if (listen === undefined || listen.endsWith(':0')) return (address) => address
 
   const advertised = parseAdvertise({ listen, advertise })?.(listen)

@@ -7,11 +7,9 @@ import { isLocal, type Transport } from '#base/io/net/transport.ts'
 import { findOwnAddress, resolvesToLoopback, sourceAddressesFor } from '#base/io/node/net/own-address.ts'
 import { parseSocketAddress } from '#base/io/node/net/transport.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { withHost } from './addresses.ts'
+import { type OptionalAddresses, withHost } from './addresses.ts'
 
-export interface OwnNameSettings {
-  readonly listen?: string | undefined
-  readonly advertise?: string | undefined
+export interface OwnNameSettings extends OptionalAddresses {
   readonly join?: readonly string[] | undefined
 }
 
