@@ -258,7 +258,8 @@ const FORK_CHOICE = messages(
 async function sampleFeed() {
   const feed = new Feed()
   await feed.begin()
-  const [first, second, third] = feed.branch(undefined, 'a', 3) as [Frame, Frame, Frame]
+  const frames = feed.branch(undefined, 'a', 3).map((frame) => ({ ...frame, source: 'execute' }))
+  const [first, second, third] = frames as [Frame, Frame, Frame]
   const [begun, rest] = partsOf(third, 2) as [RecordBody, RecordBody]
   const lease = {
     kind: 'maintenanceLease',
