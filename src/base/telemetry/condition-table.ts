@@ -109,10 +109,11 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'state-sync/wrong-root': {
-    message: "a copy of reth's database did not have the state root, and was discarded without being served",
+    message:
+      "the state from another replica or from reth's database was wrong, and was discarded without being served",
     resolved: 'state sync is complete',
     remedy:
-      "the replica copies it once more. If that fails too, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode",
+      "the replica tries its other sources, and an accused replica checks itself. If two copies from reth fail, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode",
     ready: 'ready',
     level: 'warn',
   },

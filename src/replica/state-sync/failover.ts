@@ -15,6 +15,11 @@ import type { SourceCandidate } from './source.ts'
 const RETRY = { minMs: 250, maxMs: SYNC_BACKOFF_MAX_MS }
 /** Members start in any order, so failures are reported only after they have lasted this long. */
 const STALL_GRACE_MS = 15_000
+/**
+ * The pause before a replica that has supplied wrong state is tried again. It needs the time to check itself,
+ * and each further copy from it may waste hours.
+ */
+const ACCUSED_RETRY = { minMs: 60_000, maxMs: 6 * 3_600_000 }
 /** Pause after a source had nothing new. */
 const POLL_INTERVAL_MS = 1_000
 /**
@@ -66,6 +71,8 @@ interface FailoverDeps {
 export class Failover {
   readonly #deps: FailoverDeps
   readonly #records = new Map<string, SourceRecord>()
+  /** The replicas that have supplied wrong state, by link address. A range that arrives does not clear them. */
+  readonly #accused = new Map<string, Required<Omit<SourceRecord, 'fault'>>>()
   #failingSinceMs: number | undefined
   #hasNoSource = false
 
@@ -80,7 +87,26 @@ export class Failover {
       if (!sources.some(({ name }) => name === known)) this.#records.delete(known)
 
     const nowMs = this.#deps.clock.nowMs()
-    return sources.find(({ name }) => (this.#records.get(name)?.retryAtMs ?? nowMs) <= nowMs)
+    const isDue = (record: SourceRecord | undefined): boolean => (record?.retryAtMs ?? nowMs) <= nowMs
+    return sources.find(
+      ({ name, peer = '' }) => isDue(this.#records.get(name)) && isDue(this.#accused.get(peer)),
+    )
+  }
+
+  /** Records that the replica at this link address has supplied wrong state. */
+  accused(peer: string): void {
+    const backoff = this.#accused.get(peer)?.backoff ?? new Backoff(ACCUSED_RETRY)
+    this.#accused.set(peer, { backoff, retryAtMs: this.#deps.clock.nowMs() + backoff.nextMs() })
+  }
+
+  /** True if a replica has supplied wrong state since this replica last had the full state. */
+  get hasAccused(): boolean {
+    return this.#accused.size > 0
+  }
+
+  /** Forgets the accused replicas, because the state is complete. */
+  completed(): void {
+    this.#accused.clear()
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
  * State sync source that copies the full state, in ranges of keys, from another replica, even one that is
- * still syncing. Its ranges carry no proofs: a member has the cluster secret and is trusted like the feed.
+ * still syncing. Its ranges carry no proofs, so the syncer stages and checks them (staging/peer-copy.ts).
  *
  * The other replica may have downloaded its copy before this store's start block. This store then lacks the
  * changes in between, but the other store has a row for every key that blocks have changed. So those rows are
@@ -42,9 +42,10 @@ interface Deps {
 }
 
 /** Creates the source that syncs from the replica to which `sendRequest` is connected. */
-export function memberSource(name: string, sendRequest: StateRequester, deps: Deps): Source {
+export function memberSource(address: string, sendRequest: StateRequester, deps: Deps): Source {
   return {
-    name,
+    name: address,
+    origin: { kind: 'peer', address },
     codes: async (hashes) => (await sendRequest('codes', { hashes })).codes,
     async *ranges(from, preparing) {
       const { since, readAt, ...packed } = await sendRequest('range', { from })
@@ -107,10 +108,7 @@ async function fillOverlay(
       continue
     }
 
-    if (startedWith === undefined) {
-      copy.write((tx) => tx.remove('meta', CURSOR_KEY))
-      clearOverlay(copy)
-    }
+    if (startedWith === undefined) discardOverlay(copy)
     copy.write((tx) => {
       putOverlay(tx, rows)
       recordReadBlock(tx, readAt)
@@ -119,6 +117,12 @@ async function fillOverlay(
     from = next
     startedWith = first
   }
+}
+
+/** Removes the overlay, so that the next range that needs it fetches it again. */
+export function discardOverlay(copy: KeyValue): void {
+  copy.write((tx) => tx.remove('meta', CURSOR_KEY), 'reserve')
+  clearOverlay(copy)
 }
 
 /** Reads the overlay's cursor, if it has one. `madeFor` is the block since which the overlay has all changes. */

@@ -2,7 +2,10 @@
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Meter } from '#base/io/meter.ts'
-import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
+import { readStagedMarker } from '#store/base-state/staged-state.ts'
+import { readSyncMarker, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { isEnd, type Range, fractionBelow } from '#store/base-state/entries.ts'
 import { type Store, withView } from '#store/store.ts'
 import { compareBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
@@ -10,11 +13,14 @@ import { accountIn, Tag } from '#store/rows/rows.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { EtaEstimator } from './eta.ts'
 import type { Source, SourceCandidate } from './source.ts'
+import { shareDone, shareHashed } from './staging/check.ts'
 
 const LOG_EVERY_MS = 30_000
 /** The most contracts whose size is queried for the progress estimate. All others count as average. */
 const CONTRACTS_MAX = 1_024
 const CONTRACTS_PER_BLOCK = 4
+/** The approximate time to hash one staged leaf, and to load it. */
+const SECONDS_PER_LEAF = { hashing: 2.2e-6, loading: 1e-6 }
 
 export type Progress = ReturnType<typeof createProgress>
 
@@ -23,7 +29,11 @@ export function createProgress({
   log,
   meter,
   store,
+  copy,
+  sharedStatus,
 }: {
+  readonly copy: KeyValue
+  readonly sharedStatus: Pick<SharedStatus, 'setStagedProgress'>
   readonly store: Pick<Store, 'view'>
   readonly clock: Clock
   readonly log: Logger
@@ -31,7 +41,7 @@ export function createProgress({
 }) {
   const ratio = meter.gauge(
     'drover_replica_state_sync_progress_ratio',
-    'State sync progress: the fraction of the hashed key space that has been synced.',
+    'State sync progress: the fraction of the state that has been copied and verified.',
   )
   const left = meter.gauge(
     'drover_replica_state_sync_remaining_seconds',
@@ -54,13 +64,49 @@ export function createProgress({
     return true
   }
 
+  /** Returns true if the staged state is a copy from other replicas. Its leaves are counted as they are staged. */
+  const hasPeerCopy = (): boolean => reading(copy, readStagedMarker).peers.length > 0
+
+  /** Estimates the time to hash and load what remains of a copy from other replicas. */
+  const secondsToVerify = (synced: Uint8Array): number => {
+    const hashed = shareHashed(reading(copy, readStagedMarker))
+    const { hashing, loading } = SECONDS_PER_LEAF
+    return Math.ceil(
+      estimate.totalLeaves() * (hashing * (1 - hashed) + loading * (1 - fractionBelow(synced))),
+    )
+  }
+
   /**
-   * Shows the progress that is stored with the download: the key that it has reached, and the remaining time.
+   * Shows the progress that is stored with the download: the key that the synced state has reached, any copy
+   * from other replicas that is staged, and the remaining time. Returns the share that is done.
    */
-  const show = ({ next, secondsLeft }: Pick<StateSyncMarker, 'next' | 'secondsLeft'>): void => {
-    ratio.set(fractionBelow(next))
+  const show = ({ next, secondsLeft }: Pick<StateSyncMarker, 'next' | 'secondsLeft'>): number => {
+    const staged = reading(copy, readStagedMarker)
+    const isStaging = staged.peers.length > 0 && !isEnd(next)
+    const share = isStaging ? shareDone(staged, next) : fractionBelow(next)
+
+    ratio.set(share)
     left.set(secondsLeft)
     estimate.resume(secondsLeft)
+    sharedStatus.setStagedProgress(
+      isStaging ? { permille: Math.floor(1_000 * share), secondsLeft } : undefined,
+    )
+    return share
+  }
+
+  /** Shows a step of a copy from other replicas, which will take `secondsToCopy` more until it is all staged. */
+  const showStaged = (message: string, secondsToCopy: number, source?: string): void => {
+    const { next } = reading(copy, readSyncMarker) as StateSyncMarker
+    const secondsLeft = secondsToCopy + secondsToVerify(next)
+    const share = show({ next, secondsLeft })
+    if (isTimeToLog()) log.info(message, { source, percent: Math.floor(1_000 * share) / 10, secondsLeft })
+  }
+
+  /** Returns the seconds that the download needs after this range, or 0 if they are not known yet. */
+  const measure = (range: Range): number => {
+    const ms = clock.nowMs() - lastMs
+    lastMs += ms
+    return estimate.update(range, ms)
   }
 
   return {
@@ -70,6 +116,7 @@ export function createProgress({
     showChunks({ permille, secondsLeft } = { permille: 0, secondsLeft: 0 }): void {
       ratio.set(permille / 1_000)
       left.set(secondsLeft)
+      sharedStatus.setStagedProgress(undefined)
     },
 
     sampleSizes: createSizeSampler(store, estimate),
@@ -97,11 +144,24 @@ export function createProgress({
         log.info("fetching state changes since the source replica's sync, before the state itself")
     },
 
-    /** Returns the seconds that remain after this range, or 0 if they are not known yet. */
+    /** Returns the seconds that remain after this range of the synced state, or 0 if they are not known yet. */
     estimate(range: Range): number {
-      const ms = clock.nowMs() - lastMs
-      lastMs += ms
-      return estimate.update(range, ms)
+      if (!hasPeerCopy()) return measure(range)
+
+      lastMs = clock.nowMs()
+      return secondsToVerify(range.to)
+    },
+
+    /** Records a range that has been staged. */
+    staged(range: Range, source: string): void {
+      leaves.add(range.entries.length)
+      showStaged('syncing state', measure(range), source)
+    },
+
+    /** Records a step of the check of the staged state. */
+    checking(): void {
+      lastMs = clock.nowMs()
+      showStaged('verifying the copied state', 0)
     },
 
     /** Records a range that has been stored. */
@@ -109,12 +169,12 @@ export function createProgress({
       { to, entries }: Range,
       { source, secondsLeft }: { readonly source: string; readonly secondsLeft: number },
     ): void {
-      leaves.add(entries.length)
-      show({ next: to, secondsLeft })
+      if (!hasPeerCopy()) leaves.add(entries.length)
+      const share = show({ next: to, secondsLeft })
 
       if (isEnd(to)) return log.info('state sync complete', { source })
       if (!isTimeToLog()) return
-      log.info('syncing state', { source, percent: Math.floor(1_000 * fractionBelow(to)) / 10, secondsLeft })
+      log.info('syncing state', { source, percent: Math.floor(1_000 * share) / 10, secondsLeft })
     },
   }
 }

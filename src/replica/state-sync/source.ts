@@ -14,11 +14,7 @@ import { notReady } from './store-reads.ts'
 export interface Source {
   /** Identifies the source in log lines. */
   readonly name: string
-  /**
-   * True if its ranges come from the staged state, the verified copy of reth's database
-   * (store/base-state/staged-state.ts).
-   */
-  readonly isStaged?: true
+  readonly origin: Origin
   /**
    * Yields consecutive ranges of accounts and slots from the key `from` on, each with the block at which it
    * was read. It yields none if the source has nothing new yet. The iterator may be abandoned while a request
@@ -44,12 +40,25 @@ export interface Source {
   readonly pause?: () => Promise<void>
 }
 
+/** Why a source's ranges can be trusted, or whom to accuse if they turn out to be wrong. */
+export type Origin =
+  /** Each range has come with a Merkle proof. */
+  | { readonly kind: 'proven' }
+  /** The ranges come from the staged state (store/base-state/staged-state.ts), which has matched a state root. */
+  | { readonly kind: 'staged' }
+  /** The ranges come from an imported dump, which has matched a state root. */
+  | { readonly kind: 'dump' }
+  /** The ranges come from the replica at this link address, and must be staged and checked. */
+  | { readonly kind: 'peer'; readonly address: string }
+
 /** A source that state sync may try. */
 export interface SourceCandidate {
   /** Identifies the candidate in log lines. It is unique among the candidates. */
   readonly name: string
   /** True if it reads from this machine's disk. */
   readonly isLocal?: boolean
+  /** The link address of the source, if it is a replica. */
+  readonly peer?: string
   /** The round trip time to the source, once it has been measured. */
   readonly roundTrip?: RoundTripView | undefined
   /** Opens the source. Aborting the signal closes it. */

@@ -83,6 +83,8 @@ export interface SourceDeps extends CallDeps {
   readonly copy: KeyValue
   readonly dump: VerifiedDump
   readonly reth?: RethSource | undefined
+  /** Returns how often a replica has supplied wrong state during this download. */
+  readonly wrongCopies?: () => number
 }
 
 /**
@@ -97,6 +99,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
 
   const member = (address: string): SourceCandidate => ({
     name: `replica ${address}`,
+    peer: address,
     async open(signal) {
       const sendRequest = await call(address, signal)
       const pause = createThrottle(syncDutyCyclePercent, deps.clock, signal)
@@ -115,7 +118,8 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
     // `attempts` counts the repairs, which replace the downloaded state, since it last matched its state
     // root.
     const { attempts } = withView(deps.store, (storeView) => storeView.repairMarker())
-    const isRepairing = attempts > 0
+    const wrongCopies = deps.wrongCopies?.() ?? 0
+    const isRepairing = attempts + wrongCopies > 0
 
     // Look for reth's database even if another replica is elected, because the election prefers a replica
     // that has found it can read one.
@@ -126,14 +130,16 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
       return database.isUsable ? [database, ...peers()] : [...peers(), database]
     }
 
-    // If an earlier download has failed to match the state root, try nodes first, whatever `--state` is,
-    // because all replicas may have had the same wrong copy and discarded it. Also rotate the replicas,
-    // because that copy probably came from the first one.
+    // If an earlier download has failed to match the state root, use every source, whatever `--state` is,
+    // because all replicas may have the same wrong value. Try the nodes first, unless only one replica has
+    // been accused so far, which the failover skips. Also rotate the replicas, because a copy that is being
+    // repaired probably came from the first one.
     if (isRepairing) {
       const replicas = [...new Set([...stateFrom, ...(state?.full ?? [])])].map(member)
       const first = attempts % Math.max(1, replicas.length)
-      const all = [...dump, ...nodes(), ...replicas.slice(first), ...replicas.slice(0, first)]
-      return orNone(all, 'no master or replica has been discovered')
+      const rotated = [...replicas.slice(first), ...replicas.slice(0, first)]
+      const others = attempts === 0 && wrongCopies === 1 ? [...rotated, ...nodes()] : [...nodes(), ...rotated]
+      return orNone([...dump, ...others], 'no master or replica has been discovered')
     }
 
     // Begin with the sources that the operator has provided. The elected replica then tries the nodes. Any

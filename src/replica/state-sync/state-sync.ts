@@ -4,6 +4,7 @@
  * *syncer* (syncer.ts) does the download, into a database of its own (`copy`). See
  * docs/internals/replica.md#state-sync.
  */
+import { accuseReplica } from '#cluster/link/accuse.ts'
 import type { Exchange } from '#cluster/net/exchange.ts'
 import { createConditions } from '#base/telemetry/conditions.ts'
 import type { LabelledGauge } from '#base/io/meter.ts'
@@ -32,9 +33,11 @@ const CONDITIONS = [
 const POLL_INTERVAL_MS = 250
 /** How often to check whether a source has appeared. Gossip offers one at most this often. */
 const SOURCE_INTERVAL_MS = 1_000
+/** The attempts to deliver an accusation, which outlast a restart of the accused replica. */
+const ACCUSATION = { attemptsMax: 10, intervalMs: 30_000 }
 
 export interface StateSyncDeps
-  extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onProblem' | 'reth'> {
+  extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onProblem' | 'onWrongState' | 'reth'> {
   /** The files that may be reth's database. */
   readonly rethFiles?: RethFiles
   readonly sharedStatus: SharedStatus
@@ -93,7 +96,14 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     const onMismatch = (reason: string): void => conditions.set('state-sync/wrong-root', true, { reason })
     const files = deps.rethFiles
     const reth = files && new RethSource(options.syncDutyCyclePercent, { ...deps, store, files, onMismatch })
-    const sources = createSources(options, { ...deps, store, reth })
+    let wrongCopies = 0
+    const sources = createSources(options, { ...deps, store, reth, wrongCopies: () => wrongCopies })
+    const onWrongState: StateSyncerDeps['onWrongState'] = (peers, reason) => {
+      wrongCopies++
+      onMismatch(reason)
+      for (const address of peers)
+        scope.spawn('accuse a replica', (until) => accuse({ ...options, address, reason }, deps, until))
+    }
 
     // Do not start the syncer before it has a source, unless the store is based on a snapshot
     // (`baseProgress`) or an earlier run has begun to sync. A source is a node, a dump, or a replica that has
@@ -111,8 +121,10 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
         store,
         sources,
         onProblem,
+        onWrongState,
         version: () => [sharedStatus.sequence(), sharedStatus.conditions()].join(),
         onComplete() {
+          wrongCopies = 0
           conditions.set('state-sync/wrong-root', false)
           deps.dump.remove()
         },
@@ -136,4 +148,17 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     if (scope.signal.aborted) throw notReady('replica is shutting down')
     return serve(request)
   }
+}
+
+/** Reports to a replica that the state which it has supplied is wrong. */
+async function accuse(
+  { id, secret, address, reason }: SourceOptions & { readonly address: string; readonly reason: string },
+  deps: StateSyncDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  for (let attempt = 0; attempt < ACCUSATION.attemptsMax; attempt++) {
+    if (await accuseReplica({ address, role: 'replica', name: id, secret, reason }, deps, signal)) return
+    await deps.clock.sleep(ACCUSATION.intervalMs, signal)
+  }
+  deps.log.warn('cannot report wrong state to a replica: run `drover check` on it', { address })
 }

@@ -8,14 +8,16 @@
  * a kill or a lost connection costs at most two ranges.
  *
  * Invariant: a range is stored only after its bytecode, and only if the block at which it was read is
- * canonical in this store.
+ * canonical in this store. It enters the synced state only with a proof, or as part of a state that has matched
+ * a state root. Other replicas' ranges are therefore staged first (staging/peer-copy.ts).
  */
-import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
+import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import type { SpaceClaim } from '#base/io/storage/disk-floor.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { FaultCode } from '#base/lib/fault-codes.ts'
 import { anySignal } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -23,16 +25,24 @@ import type { Meter } from '#base/io/meter.ts'
 import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { addCodes, addRange, resetSyncedState, hasCode } from '#store/base-state/synced-state.ts'
 import { type StateSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
-import { FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
+import { FIRST_KEY, fractionBelow, HASH_BYTES, isEnd, type Range } from '#store/base-state/entries.ts'
 import { clearOverlay } from '#store/base-state/local-layer.ts'
-import { discardStagedState, stagedBytes } from '#store/base-state/staged-state.ts'
+import { discardStagedState, readStagedMarker, stagedBytes } from '#store/base-state/staged-state.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { withView, type Store } from '#store/store.ts'
 import { createJoinPointUpdater, type JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { Failover, type SyncProblem } from './failover.ts'
 import { CODES_MAX, PIPELINE_DEPTH } from './limits.ts'
+import { discardOverlay } from './member-source.ts'
 import { createProgress, type Progress } from './progress.ts'
 import type { Source, SourceCandidate } from './source.ts'
+import {
+  type PeerCopyDeps,
+  stagedCandidate,
+  stagePeerRange,
+  stagingCursor,
+  verifyPeerCopy,
+} from './staging/peer-copy.ts'
 import { notReady, requireApplied } from './store-reads.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { waitForTick } from '#base/io/ticks.ts'
@@ -42,8 +52,11 @@ const POLL_INTERVAL_MS = 250
 const COMPLETE_POLL_INTERVAL_MS = 1_000
 /** The longest time between two checks of a complete copy, even if `version` stays the same. */
 const UNCHANGED_MS_MAX = 10_000
+/** The faults which show that a replica's state is wrong, even before its root is known. */
+const WRONG_STATE_CODES: readonly FaultCode[] = ['state-sync/no-code', 'state-sync/malformed']
 
-export interface StateSyncerDeps {
+export interface StateSyncerDeps extends PeerCopyDeps {
+  readonly sharedStatus: Pick<SharedStatus, 'setStagedFrom' | 'setStagedProgress'>
   /** Returns a value that changes with each block and each condition of the replica. */
   readonly version?: () => string
   /** The store, which must have caught up with its feed. It reads the synced state from `copy`. */
@@ -70,9 +83,17 @@ export interface StateSyncerDeps {
 /** Runs state sync, and then keeps a join point up to date. Throws the signal's reason when it is aborted. */
 export async function runStateSyncer(
   joinPointInterval: typeof JOIN_POINT_INTERVAL,
-  deps: StateSyncerDeps,
+  given: StateSyncerDeps,
   signal: AbortSignal,
 ): Promise<never> {
+  const deps: StateSyncerDeps = {
+    ...given,
+    sources: () => [stagedCandidate(given) ?? [], given.sources()].flat(),
+    onWrongState(peers, reason) {
+      for (const peer of peers) failover.accused(peer)
+      given.onWrongState(peers, reason)
+    },
+  }
   const { clock } = deps
   const progress = createProgress(deps)
   const updateJoinPoint = createJoinPointUpdater(joinPointInterval, deps)
@@ -105,6 +126,7 @@ export async function runStateSyncer(
     discardStagedState(deps.copy)
     updateJoinPoint()
     deps.onComplete?.()
+    failover.completed()
     failover.succeeded()
   }
 
@@ -132,10 +154,14 @@ export async function runStateSyncer(
 
       if (candidate !== undefined) {
         const source = await candidate.open(anySignal(signal, attempt.signal))
-        await syncFrom(source, mark, { ...deps, progress, failover, candidate })
+        await syncFrom(source, mark, { ...deps, progress, failover, candidate, signal })
       }
     } catch (error) {
       if (signal.aborted || !(error instanceof Fault)) throw error
+      if (candidate?.peer !== undefined && WRONG_STATE_CODES.includes(error.code)) {
+        deps.onWrongState([candidate.peer], error.message)
+        discardOverlay(deps.copy) // it may have the wrong value
+      }
       failover.failed(error, candidate)
       progress.interrupted()
     } finally {
@@ -206,38 +232,90 @@ function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
   return resetSyncedState(copy, first, copyNumberMin)
 }
 
-/** Downloads ranges from one source until the state is complete, the source has nothing new, or a better one appears. */
-async function syncFrom(
-  source: Source,
-  mark: StateSyncMarker,
-  deps: StateSyncerDeps & {
-    readonly progress: Progress
-    readonly failover: Failover
-    readonly candidate: SourceCandidate
-  },
-): Promise<void> {
+interface AttemptDeps extends StateSyncerDeps {
+  readonly progress: Progress
+  readonly failover: Failover
+  readonly candidate: SourceCandidate
+  readonly signal: AbortSignal
+}
+
+/** Where the ranges of a download go: to the staged state, or to the synced state. */
+interface Target {
+  /** The key at which the download starts. */
+  readonly from: Uint8Array
+  /** Returns the key at which the synced state ends once `range` is stored. */
+  syncedTo(range?: Range): Uint8Array
+  store(range: Range & { readonly readAt: BlockRef }): void
+}
+
+/**
+ * Gets state from one source. If its ranges must be staged, it does that and returns, or checks and loads the
+ * staged state if that is complete already.
+ */
+async function syncFrom(source: Source, mark: StateSyncMarker, deps: AttemptDeps): Promise<void> {
+  const { copy, progress, failover, signal } = deps
+  const toSyncedState = (from: Source): Target => ({
+    from: mark.next,
+    syncedTo: (range) => range?.to ?? mark.next,
+    store({ readAt, ...range }) {
+      // Free any staged state once another source has taken over, so that its pages can be reused.
+      if (from.origin.kind !== 'staged') discardStagedState(copy)
+
+      // A mismatch may also come from the store's own rows, which proofs and dumps do not cover. Leave the copy
+      // unverified then, so that the replica checks its root.
+      const isVerified = from.origin.kind === 'staged' || !failover.hasAccused
+      const secondsLeft = progress.estimate(range)
+      addRange(copy, range, { readAt, secondsLeft, isVerified })
+      progress.added(range, { source: from.name, secondsLeft })
+    },
+  })
+  const toStagedState = (from: Uint8Array): Target => ({
+    from,
+    syncedTo: () => mark.next,
+    store(range) {
+      // Free what is left of a copy of reth's database.
+      if (reading(copy, readStagedMarker).peers.length === 0) discardStagedState(copy)
+
+      stagePeerRange(range, source, copy)
+      progress.staged(range, source.name)
+    },
+  })
+
+  const staged = stagingCursor(source, mark.next, copy)
+  if (staged === undefined) return download(source, toSyncedState(source), deps)
+  if (!isEnd(staged)) return download(source, toStagedState(staged), deps)
+
+  const onStep = (): void => {
+    deps.space.check(0)
+    failover.succeeded(deps.candidate)
+    progress.checking()
+  }
+  const verified = await verifyPeerCopy(source, { onStep, signal }, deps)
+  if (verified !== undefined) await download(verified, toSyncedState(verified), deps)
+}
+
+/** Downloads ranges from one source until it has sent the last one or has nothing new, or a better one appears. */
+async function download(source: Source, target: Target, deps: AttemptDeps): Promise<void> {
   const { store, copy, progress, failover, candidate } = deps
   const preparing = (): void => {
     // Claim the disk space now for a local source, which may stage the whole state before its first range.
-    if (candidate.isLocal) deps.space.hold(bytesFrom(mark.next, progress, deps))
+    if (candidate.isLocal) deps.space.hold(bytesFrom(target.syncedTo(), progress, deps))
     deps.space.check(0)
     failover.succeeded(candidate)
     progress.preparing(candidate)
   }
 
   progress.resume()
-  for (let { next } = mark; !isEnd(next) && !failover.hasBetterThan(candidate);) {
+  for (let next = target.from; !isEnd(next) && !failover.hasBetterThan(candidate);) {
     const from = next
     await progress.sampleSizes(source, from)
     const ranges = source.ranges(from, preparing)[Symbol.asyncIterator]()
     for (let step = await ranges.next(); !step.done;) {
-      const { readAt, ...range } = step.value
+      const range = step.value
 
-      // Discard any staged state once another source has taken over, so that its pages can be reused.
-      if (!source.isStaged) discardStagedState(copy)
       // Claim the disk space only now that a range has arrived. A replica that is waiting for another one on the same
       // volume must leave the space to that one.
-      deps.space.hold(bytesFrom(range.to, progress, deps))
+      deps.space.hold(bytesFrom(target.syncedTo(range), progress, deps))
       await source.pause?.()
 
       // Request the bytecode before the next range, because a node serves a peer's requests one after
@@ -248,10 +326,8 @@ async function syncFrom(
       ahead?.catch(() => {}) // it is never awaited if another step fails first
       await codes
 
-      requireApplied(store, readAt)
-      const secondsLeft = progress.estimate(range)
-      addRange(copy, range, { readAt, secondsLeft })
-      progress.added(range, { source: source.name, secondsLeft })
+      requireApplied(store, range.readAt)
+      target.store(range)
       failover.succeeded(candidate)
 
       next = range.to
@@ -283,6 +359,8 @@ async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): P
   reading(copy, (tx) => {
     for (const { slot, value } of entries) {
       const hash = slot.length === 0 ? codeHashIn(value) : undefined
+      if (hash !== undefined && hash.length < HASH_BYTES)
+        throw new Fault('state-sync/malformed', `${source.name} has sent an account that cannot be decoded`)
       if (hash !== undefined && !hasCode(tx, hash)) wanted.set(toHex(hash), hash)
     }
   })

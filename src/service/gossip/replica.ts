@@ -266,6 +266,7 @@ class ReplicaGossip {
     this.#member.announce({
       state: this.#sharedStatus.conditions().includes('trie/mismatch') ? undefined : state,
       rethPermille: state === 'syncing' ? rethPermille : undefined,
+      stagedPermille: state === 'syncing' ? this.#sharedStatus.stagedProgress()?.permille : undefined,
     })
   }
 

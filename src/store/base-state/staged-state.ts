@@ -54,11 +54,15 @@ const OVERLAY_ROWS_MAX = 16_384
  * entries do not survive a garbage collection.
  */
 const HASHING = { reads: 32, packs: 16 }
+/** The number of peers that a range's row names. Their addresses must fit into that row. */
+const PEERS_MAX = 5
 
 interface StagedRange {
   readonly to: Hex
   /** The block at which this range and all before it were read, or a descendant of those blocks. */
   readonly readAt: BlockRef
+  /** The replicas from which this range and those before it came, if any. */
+  readonly peers?: readonly string[]
 }
 
 /**
@@ -76,6 +80,8 @@ export interface StagedMarker {
   readonly next: Uint8Array
   /** The newest block at which a range was read. */
   readonly readAt: BlockRef | undefined
+  /** The link addresses of the replicas that have supplied ranges. Empty in a copy of reth's database. */
+  readonly peers: readonly string[]
   readonly check: StagedCheck | undefined
 }
 
@@ -83,17 +89,23 @@ export interface StagedMarker {
 export function readStagedMarker(tx: Pick<ReadTx, 'get' | 'seekBefore'>): StagedMarker {
   const last = parse<StagedRange>(tx.seekBefore(RANGES, END_KEY)?.value)
   const check = parse<StagedCheck>(getParts(tx, CHECK, CHECK_KEY))
-  return { next: last ? fromHex(last.to) : FIRST_KEY, readAt: last?.readAt, check }
+  return { next: last ? fromHex(last.to) : FIRST_KEY, readAt: last?.readAt, peers: last?.peers ?? [], check }
 }
 
-/** Appends the next range. `block` must be on the same chain as the marker's `readAt`. */
-export function stageRange(kv: KeyValue, { from, to, entries }: Range, block: BlockRef): void {
+/**
+ * Appends the next range. `block` must be on the same chain as the marker's `readAt`.
+ *
+ * @param peer the replica that has supplied the range, if any
+ */
+export function stageRange(kv: KeyValue, { from, to, entries }: Range, block: BlockRef, peer?: string): void {
   kv.write((tx) => {
-    const before = readStagedMarker(tx).readAt
+    const { readAt: before, peers: earlier } = readStagedMarker(tx)
+    const peers =
+      peer === undefined || earlier.includes(peer) ? earlier : [...earlier, peer].slice(-PEERS_MAX)
     const readAt = before !== undefined && before.number > block.number ? before : block
 
     pack(entries, (bytes, _, last) => tx.append(PACKS, keyOf(last), bytes))
-    tx.append(RANGES, from, utf8(JSON.stringify({ to: toHex(to), readAt } satisfies StagedRange)))
+    tx.append(RANGES, from, utf8(JSON.stringify({ to: toHex(to), readAt, peers } satisfies StagedRange)))
   })
 }
 

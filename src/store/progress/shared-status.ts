@@ -65,6 +65,8 @@ const FIELDS = {
   stagedFrom: 37,
   badBlock: 38,
   badProducerBytes: 39,
+  stagedPermille: 40,
+  stagedSeconds: 41,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 /** The space for the id of the master that published a bad frame. A longer id is truncated. */
@@ -180,6 +182,9 @@ export interface SharedStatus {
   /** The progress of a copy from reth's database, or undefined unless the replica needs one and can read that file. */
   rethProgress(): DownloadProgress | undefined
   setRethProgress(progress: DownloadProgress | undefined): void
+  /** The progress of a copy from other replicas, including its check, or undefined if none is staged. */
+  stagedProgress(): DownloadProgress | undefined
+  setStagedProgress(progress: DownloadProgress | undefined): void
 
   /** True if the replica lacks the full state, but has a source from which to get it. */
   awaitsState(): boolean
@@ -243,6 +248,9 @@ export interface RejoinProgress {
 }
 
 export const NO_REJOIN_PROGRESS: RejoinProgress = { feedHead: -1, common: -1 }
+
+/** The downloads whose progress is shared. Each has two fields. */
+type Download = 'history' | 'base' | 'reth' | 'staged'
 
 /** The completed share of a download in thousandths, and its estimated remaining time. */
 interface DownloadProgress {
@@ -352,6 +360,19 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     return bits === 0n ? undefined : conditionsIn(bits)[0]
   }
 
+  /** Reads the progress of a download, whose share is stored plus one. */
+  const getProgress = (download: Download): DownloadProgress | undefined => {
+    const permille = get(`${download}Permille`) - 1
+    return permille < 0 ? undefined : { permille, secondsLeft: get(`${download}Seconds`) }
+  }
+  const setProgress = (
+    download: Download,
+    { permille, secondsLeft } = { permille: -1, secondsLeft: 0 },
+  ): void => {
+    set(`${download}Seconds`, Math.min(secondsLeft, SECONDS_LEFT_MAX))
+    set(`${download}Permille`, permille + 1)
+  }
+
   /** Reads a block number that is stored plus one. Returns Infinity if it is not set. */
   const pinned = (field: keyof typeof FIELDS): number => (get(field) || Number.POSITIVE_INFINITY) - 1
   /** Returns the number from `announceAhead` while its record is not applied, and otherwise 0. */
@@ -423,30 +444,14 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     },
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
-    backfillProgress() {
-      const permille = get('historyPermille') - 1
-      return permille < 0 ? undefined : { permille, secondsLeft: get('historySeconds') }
-    },
-    setBackfillProgress({ permille, secondsLeft }) {
-      set('historySeconds', Math.min(secondsLeft, SECONDS_LEFT_MAX))
-      set('historyPermille', permille + 1)
-    },
-    baseProgress() {
-      const permille = get('basePermille') - 1
-      return permille < 0 ? undefined : { permille, secondsLeft: get('baseSeconds') }
-    },
-    setBaseProgress({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
-      set('baseSeconds', Math.min(secondsLeft, SECONDS_LEFT_MAX))
-      set('basePermille', permille + 1)
-    },
-    rethProgress() {
-      const permille = get('rethPermille') - 1
-      return permille < 0 ? undefined : { permille, secondsLeft: get('rethSeconds') }
-    },
-    setRethProgress({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
-      set('rethSeconds', Math.min(secondsLeft, SECONDS_LEFT_MAX))
-      set('rethPermille', permille + 1)
-    },
+    backfillProgress: () => getProgress('history'),
+    setBackfillProgress: (progress) => setProgress('history', progress),
+    baseProgress: () => getProgress('base'),
+    setBaseProgress: (progress) => setProgress('base', progress),
+    rethProgress: () => getProgress('reth'),
+    setRethProgress: (progress) => setProgress('reth', progress),
+    stagedProgress: () => getProgress('staged'),
+    setStagedProgress: (progress) => setProgress('staged', progress),
     awaitsState: () => get('awaitsState') === 1,
     setAwaitsState: (awaits) => set('awaitsState', Number(awaits)),
     isSyncedStateOpen: () => get('syncedStateOpen') === 1,

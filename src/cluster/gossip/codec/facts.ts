@@ -68,6 +68,11 @@ export const memberRecordSchema = v.object({
    */
   rethPermille: v.optional(integer()),
   /**
+   * Set by a `syncing` replica that completes a copy from other replicas, and so hands on nothing before its
+   * check: its progress in thousandths.
+   */
+  stagedPermille: v.optional(integer()),
+  /**
    * Set by a replica that has the full state, from any source, and so serves keys to replicas that lack it.
    */
   isComplete: v.optional(v.literal(true)),

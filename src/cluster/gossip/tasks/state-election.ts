@@ -18,10 +18,10 @@ import type { MembershipView } from '#cluster/gossip/membership/membership-view.
 /** Time without progress after which a following replica downloads from the node itself. */
 const STALL_MS = 90_000
 /**
- * Replaces `STALL_MS` while the followed replica copies reth's database, whose progress is known only in
- * thousandths.
+ * Replaces `STALL_MS` while the followed replica stages its copy, as it does with reth's database. That
+ * progress is known only in thousandths.
  */
-const RETH_STALL_MS = 3_600_000
+const STAGED_STALL_MS = 3_600_000
 /** How long a replica ignores the other replicas after such a stall. */
 const ALONE_MS = 900_000
 /** The progress that is assumed for a replica that cannot read reth's database. */
@@ -68,7 +68,7 @@ export class StateElection {
     })
     const leaderPermille = Math.max(
       NO_ACCESS,
-      ...leaders.map(({ record }) => record.rethPermille ?? NO_ACCESS),
+      ...leaders.map(({ record }) => record.stagedPermille ?? record.rethPermille ?? NO_ACCESS),
     )
 
     // Stop following for a while if neither this replica nor the most advanced one that it could follow has
@@ -77,7 +77,7 @@ export class StateElection {
     if (progress === undefined || hasMoved || !this.#isFollowing) this.#movedMs = nowMs
     this.#progress = progress
     this.#leaderPermille = leaderPermille
-    const stallMs = leaderPermille === NO_ACCESS ? STALL_MS : RETH_STALL_MS
+    const stallMs = leaderPermille === NO_ACCESS ? STALL_MS : STAGED_STALL_MS
     if (nowMs - this.#movedMs >= stallMs) this.#aloneUntilMs = nowMs + ALONE_MS
 
     this.#isFollowing = leaders.length > 0 && nowMs >= this.#aloneUntilMs

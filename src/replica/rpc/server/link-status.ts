@@ -124,12 +124,12 @@ function stateProgress(
 
 /**
  * Reports the progress of state sync, which is normally the fraction of the key space below the next key to
- * sync. A copy from reth's database does most of its work before that key advances, so the copy's own
- * progress is reported while it is further along.
+ * sync. A copy from other replicas or from reth's database does most of its work before that key advances, so
+ * the copy's own progress is reported while it is further along.
  */
 function stateSyncProgress({ next, secondsLeft }: StateSyncMarker, sharedStatus: SharedStatus): SyncProgress {
   const synced = { permille: Math.floor(1_000 * fractionBelow(next)), secondsLeft }
-  const staged = sharedStatus.rethProgress()
+  const staged = sharedStatus.stagedProgress() ?? sharedStatus.rethProgress()
   return { what: 'state', ...(staged && staged.permille > synced.permille ? staged : synced) }
 }
 

@@ -80,6 +80,7 @@ export function importSource(
 
       return {
         name,
+        origin: { kind: 'dump' },
         async *ranges(from) {
           await clock.sleep(0, signal) // lets this thread serve other members
           yield { ...readRange(staged, { from, packsMax: PACKS_MAX }), readAt }

@@ -10,23 +10,19 @@
  */
 import { type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { equalBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { equalBytes, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
-import { reading, type ReadTx } from '#base/io/storage/key-value.ts'
-import { FIRST_KEY, fractionBelow, isEnd } from '#store/base-state/entries.ts'
-import {
-  discardStagedState,
-  readStagedMarker,
-  readStagedRange,
-  releaseStagedBelow,
-} from '#store/base-state/staged-state.ts'
+import { reading } from '#base/io/storage/key-value.ts'
+import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
+import { discardStagedState, readStagedMarker } from '#store/base-state/staged-state.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
 import { withView } from '#store/store.ts'
 import type { Source, SourceCandidate } from '#replica/state-sync/source.ts'
+import { createStagedLoader, pinHistory, shareDone } from '#replica/state-sync/staging/check.ts'
 import { notReady } from '#replica/state-sync/store-reads.ts'
 import { findDatabase, type FoundDatabase, type RethFiles } from './find-database.ts'
 import { damaged, readCommit } from './mdbx.ts'
@@ -45,14 +41,7 @@ const WAIT_MS_MAX = 180_000
 const REJOIN_MS = 300_000
 /** Complete copies with a wrong root before the source gives up. Each may take hours. */
 const COPIES_MAX = 2
-/**
- * The staged rows that have been loaded are freed only after this many ranges, because each commit waits for
- * the disk.
- */
-const RANGES_PER_RELEASE = 8
 const LOG_EVERY_MS = 30_000
-/** Roughly the share of the time that each phase takes. */
-const WEIGHTS = { copying: 0.3, hashing: 0.5, loading: 0.2 }
 
 export interface RethSourceDeps extends StagingDeps {
   readonly files: RethFiles
@@ -136,25 +125,18 @@ export class RethSource {
     const report = () => this.#report()
 
     let readAt: BlockRef | undefined
-    let loaded = 0
+    const load = createStagedLoader(copy)
     this.#start = undefined
 
     return {
       name: NAME,
-      isStaged: true,
+      origin: { kind: 'staged' },
       async *ranges(from, preparing) {
         readAt ??= await stage(preparing)
         if (readAt === undefined) return
         report()
         await pause()
-
-        // Free the staged rows below `from`, which have been loaded. That is safe only once a range has been
-        // stored. From then on, a reorg that removes `readAt`, the block at which the staged state was
-        // verified, restarts state sync and discards all staged state, so the freed rows are never needed
-        // again.
-        loaded++
-        if (loaded % RANGES_PER_RELEASE === 0) releaseStagedBelow(copy, from)
-        yield { ...readStagedRange(copy, from), readAt }
+        yield { ...load(from), readAt }
       },
       slotCount: async () => undefined,
       codes: (hashes) => this.#watched(() => this.#codes(path, hashes, signal)),
@@ -171,13 +153,16 @@ export class RethSource {
     path: string,
     run: { isWanted(): boolean; preparing(): void; pause(): Promise<void>; readonly signal: AbortSignal },
   ): Promise<BlockRef | undefined> {
-    const { files, clock } = this.#deps
+    const { files, copy, sharedStatus, clock } = this.#deps
     for (; run.isWanted(); await run.pause()) {
       // Open the file for each step, so that one which the operator has replaced is not held open.
       using file = files.open(path)
+
+      // Do not continue a copy from other replicas, because a mismatch could then be blamed on neither source.
+      if (reading(copy, readStagedMarker).peers.length > 0) discardStagedState(copy)
       const step = stageState(file, this.#deps)
       if (step.kind === 'mismatch') throw this.#discard(step.block)
-      this.#pinHistory()
+      pinHistory(copy, sharedStatus)
 
       if (step.kind === 'waiting') {
         this.#waitingSinceMs ??= clock.nowMs()
@@ -198,17 +183,6 @@ export class RethSource {
         this.#logRarely("copying state from reth's database", { path, ...this.#report() })
     }
     return undefined
-  }
-
-  /**
-   * Keeps the applier from pruning the state of the block against whose root the staged state is checked. The
-   * check begins by copying the store's rows at that block (its `overlay` phase), which may take longer than
-   * the store keeps state history.
-   */
-  #pinHistory(): void {
-    const { copy, sharedStatus } = this.#deps
-    const { check } = reading(copy, readStagedMarker)
-    sharedStatus.setStagedFrom(check?.phase === 'overlay' ? check.block.number : undefined)
   }
 
   /** Reads bytecode from the database, retrying while reth's commits overlap the read, and checks its hashes. */
@@ -305,7 +279,9 @@ export class RethSource {
       return undefined
     }
 
-    const share = reading(copy, shareDone)
+    const share = reading(copy, (tx) =>
+      shareDone(readStagedMarker(tx), readSyncMarker(tx)?.next ?? FIRST_KEY),
+    )
     if (this.#start === undefined || share <= this.#start.share) this.#start = { share, atMs: clock.nowMs() }
 
     const done = share - this.#start.share
@@ -325,16 +301,4 @@ export class RethSource {
     this.#loggedMs = clock.nowMs()
     log.info(message, fields)
   }
-}
-
-/**
- * Returns the share of all three phases that is done. Each phase goes in key order, so its progress is the
- * fraction of the key space below its `next` key.
- */
-function shareDone(tx: ReadTx): number {
-  const { next, check } = readStagedMarker(tx)
-  if (check?.phase === 'verified')
-    return 1 - WEIGHTS.loading * (1 - fractionBelow(readSyncMarker(tx)?.next ?? FIRST_KEY))
-  const hashed = check?.phase === 'hashing' ? fractionBelow(fromHex(check.next)) : 0
-  return WEIGHTS.copying * fractionBelow(next) + WEIGHTS.hashing * hashed
 }

@@ -40,6 +40,7 @@ const CONTRACTS_MAX = 512
 export function clientSource(name: string, sendRequest: SnapRequester, blockToRead: () => Header): Source {
   return {
     name,
+    origin: { kind: 'proven' },
     async *ranges(from) {
       const at = blockToRead()
       try {

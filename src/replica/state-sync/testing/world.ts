@@ -17,6 +17,7 @@ import { fractionBelow } from '#store/base-state/entries.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
 import { withView } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -127,6 +128,9 @@ export class World {
  */
 export class Replica {
   readonly warnings: string[] = []
+  /** The replicas that this one has accused, in order. */
+  readonly accused: string[] = []
+  readonly status = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   readonly copy: KeyValue
   readonly store
   readonly request
@@ -195,13 +199,15 @@ export class Replica {
       meter: createMeterRegistry(),
       sources: () => [
         ...(typeof this.preferred === 'function' ? this.preferred() : this.preferred),
-        server ? this.#member(server) : this.peer('the node', this.#world.node),
+        server ? this.member('a member', server) : this.peer('the node', this.#world.node),
       ],
       copy: { ...copy, clear },
       log: this.#log,
       onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
       space: this.#world.space,
       needsTrie: this.needsTrie,
+      sharedStatus: this.status,
+      onWrongState: (peers: readonly string[]) => this.accused.push(...peers),
     }
 
     void runStateSyncer({ minMs: BLOCK_MS, maxMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
@@ -275,17 +281,14 @@ export class Replica {
     return { name, open }
   }
 
-  #member(server: Replica): SourceCandidate {
+  /** Returns a source that syncs from another replica. */
+  member(address: string, server: Pick<Replica, 'request'>): SourceCandidate {
     const { node, clock } = this.#world
     const open: SourceCandidate['open'] = async (signal) => {
       const later = () => clock.sleep(node.delayMs(), signal)
-      return memberSource(
-        'a member',
-        (name, request) => later().then(() => server.request(name, request)),
-        this,
-      )
+      return memberSource(address, (name, request) => later().then(() => server.request(name, request)), this)
     }
-    return { name: 'a member', open }
+    return { name: address, peer: address, open }
   }
 
   /** Verifies a dump of `block` and offers it to the syncer, as `drover state import` does. */
