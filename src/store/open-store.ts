@@ -59,6 +59,7 @@ import {
   readIdentity,
   readHasPartialState,
   readMachine,
+  readRestart,
   readStatus,
   type Status,
 } from './meta.ts'
@@ -418,7 +419,9 @@ function bindView(
     rootCheckMarker: () => readRootCheckMarker(tx),
     stateRange: (number, wanted) =>
       readStateRange(tx, positionOf(number), { ...wanted, base: hasPartialState ? baseLayers() : undefined }),
+    // Do not open the base state during a restart, because the new start block is not stored yet.
     isVerified: () =>
+      readRestart(tx) === undefined &&
       isVerified(tx, { hasPartialState, baseMarker, stateSyncMarker: () => baseLayers().syncMarker }),
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,

@@ -64,14 +64,16 @@ export function toReaderView(tx: ReadTx, status: Readonly<Status>, parts: Parts)
 
 /**
  * Returns a text that changes whenever anything but a new block may have changed a value: a reorg, a restart
- * of the store at a newer block, a state that is found to be wrong or is repaired, or a new base state.
+ * of the store at a newer block, a state that is found to be wrong or is repaired, a new base state, or the loss
+ * of trust in the keys that were fetched on demand.
  */
 function revisionOf(tx: ReadTx, status: Readonly<Status>, base: BaseLayers | undefined): string {
   // The repair fields change when a wrong state root is found, and as the state is replaced to correct it. `undone`
   // counts the blocks that the store has undone, and the base marker identifies the snapshot that is the base state.
   const { verdict, attempts, copyNumberMin } = readRepairMarker(tx)
   const repair = [verdict, attempts, copyNumberMin, status.repairedAt]
-  return [status.diffLayers.undone, ...repair, identifyCopy(base?.syncMarker), readBaseMarker(tx)?.id].join()
+  const bases = [identifyCopy(base?.syncMarker), readBaseMarker(tx)?.id, base?.drops]
+  return [status.diffLayers.undone, ...repair, ...bases].join()
 }
 
 /**

@@ -431,8 +431,14 @@ const STATE: Format = {
       values: [
         'values',
         { feed: 'f', block: blockOf(5), keys: [bytesOf(1)] },
-        { head: 2, values: [bytesOf(3)], codes: [bytesOf(4)] },
+        { head: 2, values: [bytesOf(3)], codes: [bytesOf(4)], stateId: undefined },
       ],
+      verifiedValues: [
+        'values',
+        { feed: 'f', block: blockOf(5), keys: [bytesOf(1)] },
+        { head: 2, values: [bytesOf(3)], codes: [bytesOf(4)], stateId: 's' },
+      ],
+      stateId: ['stateId', {}, { stateId: 's' }],
       slotCount: ['slotCount', { account: bytesOf(1) }, { slots: 2 }],
       ...each('blocks', membersOf('cluster/link/codec/state-sync.ts', 'const CLAIMS = '), (claim) => [
         'blocks',

@@ -480,6 +480,19 @@ const fetched = rows(
   },
 )
 
+const fromReplica = rows(
+  'fromReplica',
+  (kv) => {
+    const base = openBaseStore(kv)
+    base.drop()
+    base.insert(hashOf(1), [{ kind: 'slot', ...SLOT }], 'replica')
+  },
+  (kv) => {
+    const base = openBaseStore(kv)
+    assertSame([base.isEmpty(), base.reader(hashOf(1)).drops()], [true, 2])
+  },
+)
+
 export const STORE_FORMATS: Format[] = [
   {
     name: 'store',
@@ -491,5 +504,9 @@ export const STORE_FORMATS: Format[] = [
     version: constantOf('store/base-state/sync-marker.ts', 'FORMAT'),
     samples: [synced],
   },
-  { name: 'fetchedState', version: constantOf('store/base-state/base.ts', 'FORMAT'), samples: [fetched] },
+  {
+    name: 'fetchedState',
+    version: constantOf('store/base-state/base.ts', 'FORMAT'),
+    samples: [fetched, fromReplica],
+  },
 ]

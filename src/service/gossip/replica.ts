@@ -68,10 +68,10 @@ export interface JoinedReplica {
   /** Returns the peers that gossip has discovered so far. Undefined without `--join`. */
   readonly found: (() => DiscoveredPeers) | undefined
   /**
-   * Calls `listener` regularly with the replicas from which missing keys can be fetched. The list is empty
+   * Calls `listener` regularly with the replicas from which missing keys can be fetched. The list is undefined
    * once this replica has the full state.
    */
-  watchStatePeers(listener: (addresses: readonly string[]) => void): void
+  watchStatePeers(listener: (addresses: readonly string[] | undefined) => void): void
 }
 
 /** What a replica decides once, at its start, about what it discovers through gossip. */
@@ -236,9 +236,9 @@ class ReplicaGossip {
     }
   }
 
-  /** Returns the replicas from which missing keys can be fetched, or none if this replica has the full state. */
-  statePeers(): readonly string[] {
-    if (this.#syncedRatio === 1 || this.#hasWholeSnapshot()) return []
+  /** Returns the replicas from which missing keys can be fetched, or undefined if this replica has the full state. */
+  statePeers(): readonly string[] | undefined {
+    if (this.#syncedRatio === 1 || this.#hasWholeSnapshot()) return undefined
 
     const discovered = this.#plan.discovers ? completeReplicas(this.#member.membership) : []
     return [...this.#configured.stateFrom, ...discovered]

@@ -12,6 +12,7 @@ import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
 import { floorOf } from '#base/io/storage/disk-floor.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
+import { KeySuppliers } from '#replica/rpc/state-fetch/key-suppliers.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { createStateFetcher, type ExecutionClientRpc } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
@@ -33,8 +34,8 @@ export interface MissingStateFetcher {
   connect(): MessagePort
   /** Creates the supplier with which one call fetches the state that it lacks, and waits for that state. */
   readonly supply: (account: FetchAccount) => StateSupplier
-  /** Replaces the addresses of the complete replicas. */
-  setPeers(addresses: readonly string[]): void
+  /** Replaces the addresses of the complete replicas. They are undefined if this replica needs none. */
+  setPeers(addresses: readonly string[] | undefined): void
 }
 
 /**
@@ -84,8 +85,9 @@ export function startMissingStateFetcher(
   )
 
   const isDiskLow = (): boolean => freeDiskBytes(path) < floorBytes
+  const base = openBaseStore(kv, replicaRpcLimits.fetchedStateBytesMax.value)
   const fetcher = createStateFetcher({
-    base: openBaseStore(kv, replicaRpcLimits.fetchedStateBytesMax.value),
+    base,
     // Send no request while the disk is low, because the fetched state could not be stored.
     request: async (...call) => (isDiskLow() ? undefined : request(...call)),
     log,
@@ -93,20 +95,24 @@ export function startMissingStateFetcher(
   })
   const fromNode = createStateSupplierFactory({ request, fetcher, isDiskLow, clock })
 
+  const connect = (address: string, signal: AbortSignal) =>
+    callMember({ id: replica.id, secret: runtime.secret, address }, runtime, signal)
+  const shared = { connect, clock, log, signal: scope.signal }
+  const suppliers = new KeySuppliers({ ...shared, base, hasPeer: status.hasStatePeer })
   const peers = new StatePeers({
-    clock,
+    ...shared,
     random: runtime.random,
-    log,
-    connect: (address, signal) =>
-      callMember({ id: replica.id, secret: runtime.secret, address }, runtime, signal),
+    onSupplied: (address, stateId) => suppliers.supplied(address, stateId),
     onChange: status.setHasStatePeer,
     onRequest: () => peerRequests.add(1),
-    signal: scope.signal,
   })
 
   return {
     supply: createPeerSupplierFactory({ peers, fetcher, fromNode, isDiskLow, clock }),
-    setPeers: (addresses) => peers.update(addresses),
+    setPeers(addresses) {
+      peers.update(addresses ?? [])
+      suppliers.listed(addresses)
+    },
     connect() {
       const { port1, port2 } = new MessageChannel()
       port1.on('message', (keys: MissingKeys) => {

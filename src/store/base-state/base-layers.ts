@@ -18,7 +18,7 @@ import type { BaseMarker } from '#store/chunks/base-marker.ts'
 import { codeKey, kindOf } from '#store/chunks/keys.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { getParts } from '#store/parts.ts'
-import type { BaseReader, ReadonlyBaseStore } from './base.ts'
+import type { BaseReader, DropCount, ReadonlyBaseStore } from './base.ts'
 import { END_KEY, isEnd, type Range, splitKey } from './entries.ts'
 import { readRepairMarker, type RepairMarker } from './repair-marker.ts'
 import { decodeRange, readPacks, readSyncedValue } from './synced-state.ts'
@@ -50,14 +50,14 @@ export class BaseLayers implements BaseReader {
 
   readonly #copy: ReadTx | undefined
   readonly #chunks: ChunkReader | undefined
-  readonly #openBase: () => BaseReader | undefined
+  readonly #openBase: () => (BaseReader & DropCount) | undefined
   readonly #repair: RepairMarker
   readonly #verifiedCodes: Set<string>
 
   /** The newest block at which a part of the synced state or the snapshot was read. */
   readonly #readAt: number
   readonly #hasSnapshot: boolean
-  #base: BaseReader | undefined
+  #base: (BaseReader & DropCount) | undefined
 
   constructor(
     { copy, base, chunks, verifiedCodes = new Set() }: BaseSources,
@@ -138,6 +138,11 @@ export class BaseLayers implements BaseReader {
     const isComplete = this.syncMarker !== undefined && isEnd(this.syncMarker.next)
 
     return isComplete && this.#repair.verdict === 'trusted' ? this.#copy : undefined
+  }
+
+  /** Counts how often the keys that were fetched on demand have been dropped. A complete synced state needs none. */
+  get drops(): number | undefined {
+    return this.completeCopy ? undefined : this.#openBase()?.drops()
   }
 
   release(): void {

@@ -3,9 +3,12 @@
  * replica needs it if its main store started at a recent block without that block's state. Keys are hashed
  * with keccak-256, as in Ethereum's tries.
  *
- * Every row was proven against a header of the chain and never changes. One row serves all blocks, because a
+ * Every row was proven against a header of the chain, or came from a replica whose state is verified. One row serves all blocks, because a
  * key that no block has changed has the same value in each of them. A key that has changed is never read from
  * here: the main store has its value, or has recorded that its account's storage was cleared.
+ *
+ * Rows from another replica are valid only while it vouches for them, which a process that is not running cannot
+ * find out. A store with such rows is therefore dropped when it is opened.
  *
  * Callers decide what is fetched, so the store has a size limit. It evicts in key order, which is random eviction
  * because keys are hashes, frees whole pages, and needs no write for a read.
@@ -25,6 +28,10 @@ import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 const FORMAT = 1
 /** The key of the `meta` row that holds the store's name: its format and start block (`nameOf`). */
 const NAME_KEY = utf8('name')
+/** The key of the `meta` row that is present if another replica has supplied rows. */
+const FROM_REPLICA_KEY = utf8('from-replica')
+/** The key of the `meta` row that counts how often all rows have been dropped, in decimal. */
+const DROPS_KEY = utf8('drops')
 /** The row of an account that does not exist. */
 const ABSENT = new Uint8Array(0)
 const CACHED_TABLES = ['accounts', 'storage', 'code'] as const
@@ -33,18 +40,29 @@ const EVICTED_ROWS = 256
 
 export interface BaseStore extends ReadonlyBaseStore {
   /**
-   * Inserts proven values for a store whose start block is `first`. Existing rows are kept, unless they
+   * Inserts values for a store whose start block is `first`. Existing rows are kept, unless they
    * belong to a different start block.
    */
-  insert(first: BlockHash, found: readonly FetchedValue[]): void
+  insert(first: BlockHash, found: readonly FetchedValue[], source?: KeySource): void
+  /** Makes every key missing, in one small transaction. The next insertion frees the rows. */
+  drop(): void
+  isEmpty(): boolean
 }
+
+/** Where fetched values have come from. A node's have proofs. */
+export type KeySource = 'node' | 'replica'
 
 export interface ReadonlyBaseStore {
   /**
    * Opens a reader for a store whose start block is `first`. If the rows belong to a different start block,
    * the reader reports every key as missing.
    */
-  reader(first: BlockHash): BaseReader
+  reader(first: BlockHash): BaseReader & DropCount
+}
+
+export interface DropCount {
+  /** Counts how often the rows have been dropped. Values that were read before a drop must not stay cached. */
+  drops(): number
 }
 
 /** Reads base state from one read transaction. The caller must release it within a second. */
@@ -76,21 +94,36 @@ export function openBaseStore(kv: KeyValue, bytesMax = Number.POSITIVE_INFINITY)
   const bytes = (): number => CACHED_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0)
 
   // Empty a store that is already above the limit, because evicting a large excess row by row would block the thread.
-  if (bytes() > bytesMax) emptyTables(kv)
+  if (bytes() > bytesMax) emptyTables(kv, DROPS_KEY)
+
+  // Without its name, the store has no rows for any reader.
+  const drop = (): void => {
+    kv.write((tx) => {
+      tx.remove('meta', NAME_KEY)
+      tx.remove('meta', FROM_REPLICA_KEY)
+      tx.put('meta', DROPS_KEY, utf8(String(dropsIn(tx) + 1)))
+    }, 'reserve')
+    checkedName = undefined
+  }
+  if (reading(kv, (tx) => tx.get('meta', FROM_REPLICA_KEY) !== undefined)) drop()
 
   return {
     ...openReadonlyBaseStore(kv),
 
-    insert(first, found) {
+    drop,
+    isEmpty: () => reading(kv, nameIn) === undefined,
+
+    insert(first, found, source = 'node') {
       // Discard the rows if they belong to another start block.
       const name = nameOf(first)
       if (checkedName !== name && reading(kv, nameIn) !== name) {
-        emptyTables(kv)
+        emptyTables(kv, DROPS_KEY)
         kv.write((tx) => tx.put('meta', NAME_KEY, utf8(name)))
       }
       checkedName = name
 
       kv.write((tx) => {
+        if (source === 'replica') tx.insert('meta', FROM_REPLICA_KEY, Uint8Array.of(1))
         for (const one of found) insertValue(tx, one)
       })
 
@@ -108,7 +141,8 @@ export function openReadonlyBaseStore(kv: Pick<KeyValue, 'read'>): ReadonlyBaseS
   return {
     reader(first) {
       const tx = kv.read()
-      return nameIn(tx) === nameOf(first) ? bind(tx) : bindEmpty(tx)
+      const reader = nameIn(tx) === nameOf(first) ? bind(tx) : bindEmpty(tx)
+      return { ...reader, drops: () => dropsIn(tx) }
     },
   }
 }
@@ -138,6 +172,11 @@ function nameOf(first: BlockHash): string {
 function nameIn(tx: ReadTx): string | undefined {
   const row = tx.get('meta', NAME_KEY)
   return row && fromUtf8(row)
+}
+
+function dropsIn(tx: Pick<ReadTx, 'get'>): number {
+  const row = tx.get('meta', DROPS_KEY)
+  return row === undefined ? 0 : Number(fromUtf8(row))
 }
 
 /** Creates a reader that finds no key, and releases `tx` when it is released. */

@@ -35,6 +35,11 @@ const flag: Field<boolean> = {
 }
 const block: Field<BlockRef> = { write: rlpOfBlockRef, read: rlpBlockRef }
 const text: Field<string> = { write: utf8, read: (item, what) => fromUtf8(rlpBytes(item, what)) }
+/** A text that earlier releases do not send. It must be the last field of its message. */
+const laterText: Field<string | undefined> = {
+  write: (value) => text.write(value as string),
+  read: (item, what) => (item === undefined ? undefined : text.read(item, what)),
+}
 const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]> = {
   write: (all) => all.map(({ key, value }) => [key, value]),
   read: rlpPairs,
@@ -76,12 +81,15 @@ const MESSAGES = {
    * Served by a complete replica: the values of `keys` in the state after `block`, and the code that they
    * refer to. The response may cover only the first keys. A key is an address, an address and a slot, or a
    * code hash. A value is empty if the key is absent or is a code hash. There are no values if the replica
-   * lacks that block, and `head` then shows whether it is behind.
+   * lacks that block, and `head` then shows whether it is behind. `stateId` is as in the request of that name.
+   * Release 0.4.0, which does not verify its state, sends none.
    */
   values: {
     request: { feed: text, block, keys: list },
-    response: { head: number, values: list, codes: list },
+    response: { head: number, values: list, codes: list, stateId: laterText },
   },
+  /** Served by a replica: a text that changes when it finds a mismatch in its state, and when it verifies it. */
+  stateId: { request: {}, response: { stateId: text } },
   /**
    * Served by a replica, for a master that heals a gap: nodes of its state trie after `block`. Each row of
    * `wanted` has a hashed key whose path passes through a trie node, and that trie node's hash. `root` is
@@ -205,7 +213,8 @@ export function createStateResponder(handlers: StateHandlers, otherwise?: Exchan
 }
 
 function write(fields: Fields, values: Readonly<Record<string, unknown>>): RlpItem {
-  return Object.entries(fields).map(([name, field]) => field.write(values[name]))
+  const present = Object.entries(fields).filter(([name]) => values[name] !== undefined)
+  return present.map(([name, field]) => field.write(values[name]))
 }
 
 function read(fields: Fields, item: RlpItem | undefined): unknown {

@@ -125,7 +125,7 @@ export async function openLink(
       handle: (body, context) => rpcHandler.handle(body, context),
       forward: createFilterStore(clock),
       state: createStateResponder(
-        { values: createKeyServer(store, sharedStatus), accuse, ...joinPoints },
+        { ...createKeyServer(store, sharedStatus), accuse, ...joinPoints },
         deps.serveState,
       ),
       status,

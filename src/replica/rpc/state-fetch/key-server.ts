@@ -3,18 +3,19 @@
  * replica has one. Its reads must not block that thread, so they run as trials: a read that needs a page from
  * disk is repeated once the page has been loaded (base/io/storage/page-cache.ts).
  *
- * Invariant: all values of a response are those after the one block that the request names.
+ * Invariant: all values of a response are those after the one block that the request names, in a state that
+ * is verified (store/base-state/verified.ts).
  */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { Trials, TRIALS_MAX } from '#base/io/storage/page-cache.ts'
 import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
-import { isEnd } from '#store/base-state/entries.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 import { hasWrongBase, type SharedStatus } from '#store/progress/shared-status.ts'
 import { type Store, withView } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
-import { hasMismatch, notReady, requireTrusted } from '#replica/state-sync/store-reads.ts'
+import { hasMismatch, notReady } from '#replica/state-sync/store-reads.ts'
 import { PEER_KEY_BYTES, PEER_KEYS_MAX } from './missing-keys.ts'
 
 /** A response ends with the key whose code takes it past this size. */
@@ -23,26 +24,34 @@ export const CODE_BYTES_MAX = 2 * 1024 * 1024
 const CODE_HASH_AT = 40
 /** The value that is sent for an absent key, and for a code hash, whose code is sent separately. */
 const NOTHING = new Uint8Array(0)
+/** The state id of a replica that has neither verified its state nor found it wrong. */
+export const UNCHECKED = 'unchecked'
+/** The state id of a replica that has found its state wrong, or has read that masters differ about a block. */
+const SUSPECT = 'suspect'
 
 /**
  * Creates the handler of `values` requests, in which another replica asks for a list of accounts, slots and
  * code at one block. The response may cover only the first few keys, and has none if this replica lacks the
- * block.
+ * block. Also creates the handler of `stateId` requests, with which that replica finds out whether it may keep
+ * the values (key-suppliers.ts).
  *
- * The handler throws Fault state-sync/not-ready unless this replica is complete and its state can be trusted,
- * and Fault state-sync/malformed for an invalid request.
+ * The first handler throws Fault state-sync/not-ready unless this replica is complete and its state is
+ * verified, and Fault state-sync/malformed for an invalid request.
  */
 export function createKeyServer(
   store: Pick<Store, 'view'>,
   sharedStatus: SharedStatus,
-): NonNullable<StateHandlers['values']> {
-  /**
-   * The last commit that was checked for a *mismatch*: a block for which two masters have derived different
-   * changes.
-   */
-  let checkedSequence: number | undefined
+): Required<Pick<StateHandlers, 'values' | 'stateId'>> {
+  // Compute the id only once for each commit, because that decodes the fork choice state.
+  let known: { readonly sequence: number; readonly stateId: string } | undefined
+  const stateIdOf = (storeView: StoreView): string => {
+    const { sequence } = storeView
+    if (known?.sequence !== sequence || known.stateId === UNCHECKED)
+      known = { sequence, stateId: identifyState(storeView) }
+    return known.stateId
+  }
 
-  return async ({ feed, block, keys }) => {
+  const values: StateHandlers['values'] = async ({ feed, block, keys }) => {
     if (keys.length > PEER_KEYS_MAX || keys.some(({ length }) => !KEY_LENGTHS.includes(length)))
       throw new Fault('state-sync/malformed', 'request has too many keys, or one of the wrong length')
     if (!sharedStatus.isReady()) throw notReady('replica is catching up')
@@ -50,15 +59,11 @@ export function createKeyServer(
     const reads = new KeyReads(keys)
     const trials = new Trials()
     for (;;) {
-      const { head, pageCache, isCold } = withView(store, (storeView) => {
-        const { heads, pageCache, sequence, historyFrom, catchingUpTo } = storeView
-        requireComplete(storeView, sharedStatus)
+      const { head, stateId, pageCache, isCold } = withView(store, (storeView) => {
+        const { heads, pageCache, historyFrom, catchingUpTo } = storeView
+        const stateId = stateIdOf(storeView)
+        requireComplete(storeView, stateId, sharedStatus)
         if (storeView.identity().feed !== feed) throw notReady('replica follows another feed')
-
-        // Check for a mismatch only once for each commit, because the check decodes the fork choice state.
-        if (sequence !== checkedSequence && hasMismatch(storeView))
-          throw notReady('masters differ about a block, so its state may be wrong')
-        checkedSequence = sequence
 
         // A block can be read if the store is not in the middle of a commit of several transactions
         // (`catchingUpTo`), and the block is within the state history, canonical and not in a gap.
@@ -68,42 +73,40 @@ export function createKeyServer(
           storeView.hashAt(block.number) === block.hash &&
           !storeView.isInGap(block.number)
         const isCold = hasBlock && reads.advance(storeView, block.number, trials)
-        return { head: heads.head.number, pageCache, isCold }
+        return { head: heads.head.number, stateId, pageCache, isCold }
       })
 
       // Respond once no read has needed the disk, or the trials are used up. Otherwise wait for the pages,
       // and repeat.
-      if (!isCold || trials.discarded === TRIALS_MAX) return { head, ...reads.result() }
+      if (!isCold || trials.discarded === TRIALS_MAX) return { head, stateId, ...reads.result() }
       trials.next()
       await pageCache.loaded(trials)
     }
   }
+
+  return { values, stateId: () => ({ stateId: withView(store, stateIdOf) }) }
 }
 
 const KEY_LENGTHS: readonly number[] = Object.values(PEER_KEY_BYTES)
 
-/** @throws Fault state-sync/not-ready unless the store has the full state, and that state can be trusted */
-function requireComplete(storeView: StoreView, sharedStatus: SharedStatus): void {
-  requireTrusted(storeView)
-  if (hasWrongBase(sharedStatus)) throw notReady('its state does not match the state root')
-
-  const lacksState = storeView.hasPartialState && !hasWholeBase(storeView, sharedStatus)
-  if (storeView.holds === 'index' || lacksState) throw notReady('replica does not have the full state')
+/**
+ * Returns the state id. That of a verified state names the store's start block, which changes if the store is
+ * replaced, and the head at the last mismatch or repair.
+ */
+function identifyState(storeView: StoreView): string {
+  if (!isTrusted(storeView.repairMarker()) || hasMismatch(storeView)) return SUSPECT
+  return storeView.isVerified() ? `${storeView.first().hash} ${storeView.repairedAt}` : UNCHECKED
 }
 
-/**
- * Returns true if the base state is complete: the store's snapshot (`baseMarker`) has been fully downloaded,
- * or state sync has reached the last key.
- */
-function hasWholeBase(storeView: StoreView, sharedStatus: SharedStatus): boolean {
-  if (storeView.baseMarker()) return sharedStatus.baseProgress()?.permille === 1_000
+/** @throws Fault state-sync/not-ready unless the store has the full state, and that state is verified */
+function requireComplete(storeView: StoreView, stateId: string, sharedStatus: SharedStatus): void {
+  if (stateId === SUSPECT || hasWrongBase(sharedStatus))
+    throw notReady('its state does not match the state root, or masters differ about a block')
 
-  // The progress of state sync cannot be read during a commit of several database transactions. Count the
-  // store as complete then, because it serves no block during such a commit anyway.
-  if (storeView.catchingUpTo !== undefined) return true
-
-  const marker = storeView.stateSyncMarker()
-  return marker !== undefined && isEnd(marker.next)
+  const lacksChunks = storeView.baseMarker() !== undefined && sharedStatus.baseProgress()?.permille !== 1_000
+  if (storeView.holds === 'index' || lacksChunks) throw notReady('replica does not have the full state')
+  if (stateId === UNCHECKED)
+    throw notReady('replica does not have the full state, or has not verified it yet')
 }
 
 /** The reads of one request. A value that has been read is kept while others wait for the disk. */

@@ -14,7 +14,7 @@ import { faultCode, messageOf } from '#base/lib/fault.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { LabelledCounter } from '#base/io/meter.ts'
-import type { BaseStore, FetchedValue } from '#store/base-state/base.ts'
+import type { BaseStore, FetchedValue, KeySource } from '#store/base-state/base.ts'
 import type { MissingKey, MissingKeys } from './missing-keys.ts'
 import { provenAccount } from './proven-keys.ts'
 import { RecentMisses } from './recent-misses.ts'
@@ -52,8 +52,6 @@ export type ExecutionClientRpc = (
   params: readonly unknown[],
   options?: FetchOptions,
 ) => Promise<unknown>
-
-type KeySource = 'node' | 'replica'
 
 export interface StateFetcher {
   /**
@@ -120,7 +118,7 @@ export function createStateFetcher({
 
   const store: StateFetcher['store'] = (first, found, source = 'node') => {
     try {
-      base.insert(first, found)
+      base.insert(first, found, source)
     } catch (error) {
       return failed(error)
     }

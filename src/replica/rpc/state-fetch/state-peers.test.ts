@@ -49,6 +49,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { ColdDisk } from '#test/support/cold-disk.ts'
 import { CODE_BYTES_MAX, createKeyServer } from './key-server.ts'
+import { KeySuppliers, POLL_INTERVAL_MS, SILENT_MS_MAX } from './key-suppliers.ts'
 import { type MissingKeys, PEER_KEYS_MAX } from './missing-keys.ts'
 import { createPeerSupplierFactory, UNPAID_ROUNDS } from './peer-supplier.ts'
 import { createStateFetcher } from './state-fetcher.ts'
@@ -137,15 +138,15 @@ function readyStatus() {
 }
 
 const serve = (store: Pick<Store, 'view'> = complete, sharedStatus = readyStatus()): Exchange =>
-  createStateResponder({ values: createKeyServer(store, sharedStatus) })
+  createStateResponder(createKeyServer(store, sharedStatus))
 
 type Call = readonly [method: string, ...params: unknown[]]
 const call = (name: Contract, n: number): Call => ['eth_call', inputOf(name, n), 'latest']
 
 /** A replica with a compute worker. Without `exchanges` it is complete, and otherwise it has those peers. */
-function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) {
+function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor, baseKv = memoryKeyValue()) {
   dropInstances()
-  const base = openBaseStore(memoryKeyValue())
+  const base = openBaseStore(baseKv)
   const store = exchanges ? partialStore(applied, base, joined) : complete
   const sharedStatus = readyStatus()
   const timers = createVirtualClock()
@@ -153,7 +154,18 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
   const errors: unknown[] = []
   const log = { ...silent, error: (...logged: unknown[]) => void errors.push(logged) }
   const { signal } = new AbortController()
+  const suppliers = new KeySuppliers({
+    base,
+    connect: async (address) =>
+      createStateRequester((bytes) => (exchanges?.[Number(address)] ?? lost)(bytes)),
+    hasPeer: sharedStatus.hasStatePeer,
+    clock: timers,
+    log,
+    signal,
+  })
+  suppliers.listed(Object.keys(exchanges ?? []))
   const peers = new StatePeers({
+    onSupplied: (address, stateId) => suppliers.supplied(address, stateId),
     connect: async (address) =>
       createStateRequester((bytes) => (counts.peer++, (exchanges?.[Number(address)] ?? lost)(bytes))),
     onChange: sharedStatus.setHasStatePeer,
@@ -217,7 +229,7 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor) 
     assert.ok('items' in response)
     return response.items.filter((item) => item.kind === 'forward' && item.reason === 'missing_state').length
   }
-  return { send, handedOver, counts, atNode, timers, peers, meter: deps.meter }
+  return { send, handedOver, counts, atNode, timers, peers, suppliers, base, meter: deps.meter }
 }
 
 function servedHeadOf({ heads }: StoreView): HeadContext {
@@ -320,6 +332,13 @@ const MISMATCH = encodeFeedProgress({
   lastDigest: new Uint8Array(32),
   machine: encodeState({ state: { mismatch: {}, producers: new Map() } as FeedState, side: [] }),
 })
+/** Responds as release 0.4.0 does. */
+const withoutStateId = createStateResponder({
+  values: async (request) => ({
+    ...(await createStateRequester(serve())('values', request)),
+    stateId: undefined,
+  }),
+})
 const SNAPSHOT = { block: refOf(chain.genesis.header) } as BaseMarker
 
 for (const [name, exchange] of Object.entries<Exchange>({
@@ -335,8 +354,10 @@ for (const [name, exchange] of Object.entries<Exchange>({
   'follows another feed': serve(altered({ identity: () => ({ ...chain.identity, feed: 'other' }) })),
   'has an older release': createStateResponder({}),
   'sends a malformed value': createStateResponder({
-    values: () => ({ head: 0, values: [new Uint8Array(5)], codes: [] }),
+    values: () => ({ head: 0, values: [new Uint8Array(5)], codes: [], stateId: '' }),
   }),
+  'has not verified its state': serve(altered({ isVerified: () => false })),
+  'has a release that does not verify its state': withoutStateId,
   'is gone': lost,
 }))
   test(`a peer that ${name} leaves the keys to the next one, or to the node if there is none`, async () => {
@@ -483,4 +504,86 @@ test('without a peer, all keys of a call are requested together, once it has mis
   await send(call('sum', 30))
   const slots = atNode.flatMap(([, keys]) => keys as Hex[])
   assert.ok(atNode.length <= 2 && slots.length >= 20, JSON.stringify(atNode))
+})
+
+/** Creates a peer whose store has a wrong balance for one holder, until `repair` is called. */
+function wrongPeer() {
+  const kv = memoryKeyValue()
+  const store = openStore(kv, { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  for (const frame of frames) store.commit((writer) => writer.apply(frame))
+
+  const flip = (): void =>
+    kv.write((tx) => {
+      const row = tx.get('accounts', keccak256(holder(HOLDERS)))?.slice() ?? assert.fail()
+      tx.put('accounts', keccak256(holder(HOLDERS)), row.with(-1, Number(row.at(-1)) ^ 1))
+    })
+  flip()
+
+  const exchange = serve({ view: () => openStore(kv, { compress: stored }).view() })
+  const distrust = () => store.commit((writer) => writer.repair({ verdict: 'wrongBase', attempts: 1 }))
+  const repair = (): void => {
+    distrust()
+    flip()
+    store.commit((writer) => writer.repair({ verdict: 'trusted', attempts: 0 }))
+  }
+  return { exchange, distrust, repair }
+}
+const BALANCE: Call = ['eth_getBalance', toHex(holder(HOLDERS)), 'latest']
+
+for (const event of ['distrust', 'repair'] as const)
+  test(`a key from a peer is dropped after a mismatch there, also if the poll sees only its ${event}`, async () => {
+    const right = await replica().send(BALANCE)
+    const peer = wrongPeer()
+    const { send, timers, peers } = replica([peer.exchange, serve()])
+    const wrong = await send(BALANCE)
+    assert.notEqual(wrong, right)
+
+    await timers.advance(10 * POLL_INTERVAL_MS)
+    assert.equal(await send(BALANCE), wrong)
+
+    peer[event]()
+    await timers.advance(POLL_INTERVAL_MS)
+    assert.deepEqual([await send(BALANCE), peers.isAvailable], [right, true])
+  })
+
+test('keys from a peer do not survive a restart, because that peer may have found a mismatch meanwhile', async () => {
+  const kv = memoryKeyValue()
+  await replica([wrongPeer().exchange], frames, undefined, kv).send(BALANCE)
+  assert.equal(await replica([], frames, undefined, kv).send(BALANCE), 'missing_state')
+})
+
+test('keys outlast a short silence of their supplier, and a long one only while there is no other peer', async () => {
+  for (const hasOther of [true, false]) {
+    const exchanges = [serve()]
+    const { send, timers, peers, base } = replica(exchanges)
+    await send(BALANCE)
+    exchanges[0] = lost
+    peers.update(hasOther ? ['1'] : [])
+
+    await timers.advance(SILENT_MS_MAX[hasOther ? 'withPeer' : 'alone'] - POLL_INTERVAL_MS)
+    assert.equal(base.isEmpty(), false)
+    await timers.advance(POLL_INTERVAL_MS)
+    assert.equal(base.isEmpty(), true)
+  }
+})
+
+test('keys of unknown origin stay until a peer has checked its state', async () => {
+  for (const [exchanges, isDropped] of [
+    [[], false],
+    [[serve(altered({ isVerified: () => false }))], false],
+    [[serve()], true],
+    [
+      [serve(altered({ repairMarker: () => ({ verdict: 'wrongBase', attempts: 1, copyNumberMin: 0 }) }))],
+      true,
+    ],
+  ] as const) {
+    const kv = memoryKeyValue()
+    openBaseStore(kv).insert(chain.genesis.header.hash, [
+      { kind: 'account', address: holder(1), account: undefined },
+    ])
+    const { timers, base } = replica([...exchanges], frames, undefined, kv)
+    await timers.advance(2 * SILENT_MS_MAX.alone)
+    assert.equal(base.isEmpty(), isDropped)
+  }
 })

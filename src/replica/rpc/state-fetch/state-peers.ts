@@ -1,7 +1,7 @@
 /**
  * Fetches missing keys from complete replicas, called peers here (key-server.ts). The values come without
- * proofs. A peer knows the cluster secret, so it is trusted here just as it is when its whole state is
- * copied.
+ * proofs. They are therefore accepted only from a peer that has verified its state, and are dropped if it later
+ * finds a mismatch (key-suppliers.ts).
  *
  * A peer that fails, refuses or stays behind is *suspended*: it gets only periodic empty requests, called
  * probes, until it responds and has caught up. While any peer is not suspended, the replica asks no node for
@@ -19,6 +19,7 @@ import type { Logger } from '#base/io/logger.ts'
 import type { Random } from '#base/io/random.ts'
 import type { StateRequester, ValuesRequest, ValuesResponse } from '#cluster/link/codec/state-sync.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
+import { notReady } from '#replica/state-sync/store-reads.ts'
 import { PEER_KEY_BYTES, type PeerKeys } from './missing-keys.ts'
 
 /** The limit on requests in flight. Each needs its own connection. */
@@ -40,6 +41,8 @@ export interface StatePeersDeps {
   readonly connect: (address: string, signal: AbortSignal) => Promise<StateRequester>
   /** Reports whether there is a peer to ask, whenever that may have changed. */
   readonly onChange: (isAvailable: boolean) => void
+  /** Called with the state id of a peer whose values are about to be stored. It may throw a Fault. */
+  readonly onSupplied: (address: string, stateId: string) => void
   readonly onRequest?: () => void
   readonly clock: Clock
   readonly random: Pick<Random, 'unit'>
@@ -143,7 +146,14 @@ export class StatePeers {
     try {
       for (const block of wanted.blocks) {
         const response = await this.#send(peer, { feed: wanted.feed, block, keys })
-        if (response.values.length > 0) return fetchedValues(keys, response)
+        const { stateId } = response
+        if (stateId === undefined) throw notReady('its release does not verify its state')
+
+        if (response.values.length > 0) {
+          const found = fetchedValues(keys, response)
+          this.#deps.onSupplied(peer.address, stateId)
+          return found
+        }
         isBehind = response.head < block.number
       }
       return isBehind ? 'behind' : undefined
@@ -170,7 +180,7 @@ export class StatePeers {
       const response = await this.#send(peer, { feed, block, keys: [] }).catch((error: unknown) => {
         if (!(error instanceof Fault)) throw error
       })
-      if (response !== undefined && response.head >= block.number) setSuspended(false)
+      if (response?.stateId !== undefined && response.head >= block.number) setSuspended(false)
       else clock.after(PROBE_INTERVAL_MS, () => void probe())
     }
 

@@ -112,25 +112,25 @@ for (const [name, alter] of Object.entries({
   wrong: (value: Uint8Array) => (value.length > 0 ? value.with(-1, 0x55) : value),
   truncated: (value: Uint8Array) => value.slice(0, 1),
 }))
-test(`${name} values among a peer's own rows are dropped with the copy`, async () => {
-  const world = new World(0)
-  const peer = await completeReplica(world)
-  world.replicas.add(peer)
-  await world.blocks(20)
+  test(`${name} values among a peer's own rows are dropped with the copy`, async () => {
+    const world = new World(0)
+    const peer = await completeReplica(world)
+    world.replicas.add(peer)
+    await world.blocks(20)
 
-  const lying = (async (name: 'rows', wanted: { from: Uint8Array }) => {
-    const response = await peer.request(name, wanted)
-    if (name !== 'rows') return response
-    return { ...response, rows: response.rows.map((row) => ({ ...row, value: alter(row.value) })) }
-  }) as Replica['request']
-  const replica = new Replica(world)
-  replica.follow()
-  replica.preferred = [replica.member('wrong', { request: lying })]
-  replica.start(peer)
+    const lying = (async (name: 'rows', wanted: { from: Uint8Array }) => {
+      const response = await peer.request(name, wanted)
+      if (name !== 'rows') return response
+      return { ...response, rows: response.rows.map((row) => ({ ...row, value: alter(row.value) })) }
+    }) as Replica['request']
+    const replica = new Replica(world)
+    replica.follow()
+    replica.preferred = [replica.member('wrong', { request: lying })]
+    replica.start(peer)
 
-  await world.untilSynced()
-  assert.deepEqual(replica.accused, ['wrong'])
-})
+    await world.untilSynced()
+    assert.deepEqual(replica.accused, ['wrong'])
+  })
 
 test('a peer that stays wrong is copied at growing intervals, and again once it is repaired', async () => {
   const world = new World(0)
