@@ -140,13 +140,16 @@ test('a repair survives kills and reorgs', async () => {
   assert.equal(repairsOf(r2), 1)
 })
 
-test('a replica whose only source is wrong stops copying from it, even across restarts', async () => {
+test('a replica whose copies keep going wrong stops replacing them, even across restarts', async () => {
   const { world, r1 } = await synced()
-  rewriteCopy(r1.copy, wrongSlot)
-  world.replicas.delete(r1)
   const r2 = new Replica(world)
-  for (let i = 0; i < 2; i++) {
-    r2.start(r1).buildTrie()
+  for (let i = 0; i < 3; i++) {
+    r2.stop()
+    r2.start(r1)
+    while (r2.share() !== 1) await world.clock.advance(1_000)
+    r2.stop()
+    rewriteCopy(r2.copy, wrongSlot)
+    r2.buildTrie()
     await world.clock.advance(30_000)
   }
   assert.deepEqual([repairsOf(r2), r2.conditions], [2, ['replica/wrong-state', 'trie/mismatch']])
@@ -235,10 +238,11 @@ test('a second copy of the state is verified too, and a large trie is deleted in
   assert.ok(r1.store.keepsTrie())
   const source = new Replica(world).start()
   await world.clock.advance(30_000)
-  rewriteCopy(source.copy, wrongSlot)
-  world.replicas.delete(source)
   emptyTables(r1.copy)
-  await r1.start(source).untilVerdict('wrongBase')
+  r1.start(source)
+  while (r1.share() !== 1) await world.clock.advance(1)
+  rewriteCopy(r1.copy, wrongSlot)
+  await r1.untilVerdict('wrongBase')
   r1.start()
   await world.clock.advance(30_000)
   assert.ok(r1.store.keepsTrie())
