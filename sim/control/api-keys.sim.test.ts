@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import type { Fields } from '#base/io/logger.ts'
 import {
   addApiKey,
+  type ApiKeys,
   changeApiKey,
   watchApiKeys,
   listApiKeys,
@@ -50,6 +52,64 @@ test('watchApiKeys reloads the keys after etcd is restored from a backup', async
   assert.equal(names, 'b')
   stop.abort()
   await Promise.allSettled([following])
+})
+
+/** Watches the keys on an etcd that has `a` and `c`, after `b` was revoked. `replace` puts another in its place. */
+async function watchAfterRevocation(t: TestContext) {
+  const { world, incarnation, open } = onEtcd(t)
+  const first = new EtcdModel(world)
+  const other = new EtcdModel(world)
+  const before = open(first)
+  for (const name of 'abc') await addApiKey(before, name, KEY)
+  await removeApiKey(before, 'b')
+
+  let etcd = first
+  let names = ''
+  const errors: unknown[] = []
+  const log = {
+    ...incarnation.log,
+    error: (_: string, fields?: Fields) => void errors.push(fields?.['keys']),
+  }
+  const control = open({ post: (...call) => etcd.post(...call), close() {} })
+  const onKeys = (keys: ApiKeys) => (names = [...keys.keys()].sort().join(''))
+  watchApiKeys(onKeys, { ...incarnation, log, control }, t.signal).catch(() => {}) // ends with the test
+  await incarnation.clock.sleep(500)
+  assert.equal(names, 'ac')
+
+  return {
+    errors,
+    store: open(other),
+    replace() {
+      etcd = other
+      first.faultChance = 1
+    },
+    served: () => incarnation.clock.sleep(5_000).then(() => names),
+  }
+}
+
+test('watchApiKeys revives no revoked key, and misses no revocation, on a restored etcd that has caught up', async (t) => {
+  const { store, replace, served, errors } = await watchAfterRevocation(t)
+  for (const name of 'abc') await addApiKey(store, name, KEY)
+  await removeApiKey(store, 'a')
+  for (let i = 0; i < 10; i++) await store.write([{ key: 'other', value: String(i) }])
+
+  replace()
+  assert.equal(await served(), 'c')
+  assert.deepEqual(errors, [['keys/b']])
+
+  await changeApiKey(store, 'b', { rate: 1 })
+  assert.equal(await served(), 'bc')
+})
+
+test('watchApiKeys does not take an empty, recreated etcd for a store without keys', async (t) => {
+  const { store, replace, served } = await watchAfterRevocation(t)
+  replace()
+  assert.equal(await served(), 'ac')
+
+  await addApiKey(store, 'a', KEY)
+  assert.equal(await served(), 'ac')
+  await removeApiKey(store, 'a')
+  assert.equal(await served(), 'c')
 })
 
 test('addApiKey and changeApiKey reject a key that would make the table too large to read', async (t) => {

@@ -26,12 +26,14 @@ type Step = Partial<{
 type Body = Range &
   Transaction & {
     serializable: boolean
+    revision?: number
     ID: string
     TTL: number
     create_request: Range & { start_revision: string }
   }
 
 const NO_LEASE = { code: NOT_FOUND, message: 'requested lease not found' }
+const FUTURE_REVISION = { code: 11, message: 'mvcc: required revision is a future revision' }
 const TTL_SECONDS_MIN = 2
 const WATCH_POLL_MS = 100
 
@@ -89,7 +91,9 @@ export class EtcdModel implements EtcdGateway {
         0,
         this.#states.length - 1 - (body.serializable ? this.#random.between(0, 8) : 0),
       )
-      return { header: this.#header(revision), kvs: this.#pairs(revision).filter((pair) => isIn(pair, body)) }
+      const readAt = body.revision ?? revision
+      if (readAt > revision) return FUTURE_REVISION
+      return { header: this.#header(revision), kvs: this.#pairs(readAt).filter((pair) => isIn(pair, body)) }
     }
     if (path === 'lease/revoke') return this.#revoke(body.ID)
     if (path === 'lease/grant')

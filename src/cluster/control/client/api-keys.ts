@@ -10,6 +10,7 @@ import { type Logger, createProblemLog } from '#base/io/logger.ts'
 import { boundedArray, findProblem, integer, matching } from '#base/lib/schema.ts'
 import { isOriginPattern, ORIGIN_FORMS } from '#base/lib/origins.ts'
 import { controlLimits } from './limits.ts'
+import { ServedKeys } from './served-keys.ts'
 
 const KEYS = 'keys/'
 const RETRY_MS = 1_000
@@ -146,7 +147,8 @@ export async function listApiKeys(control: Control, onInvalid: (reason: string) 
 
 /**
  * Calls `onKeys` with all API keys, once at the start and again after each change, until the signal is
- * aborted. Keeps retrying while the control store is down.
+ * aborted. Keeps retrying while the control store is down. A store that is restored from a backup brings back no
+ * revoked key (served-keys.ts).
  */
 export async function watchApiKeys(
   onKeys: (keys: ApiKeys) => void,
@@ -159,11 +161,21 @@ export async function watchApiKeys(
     resolved: 'API keys are readable again',
   })
 
+  const served = new ServedKeys()
   const read = async (): Promise<number> => {
-    const { items, revision } = await control.list(KEYS)
-    onKeys(parseKeys(items, (error) => log.error('skipping invalid API key', { error })))
+    const listing = await control.list(KEYS)
+    onKeys(parseKeys(served.update(listing), (error) => log.error('skipping invalid API key', { error })))
     failureLog.resolved()
-    return revision
+
+    const differing = served.differing()
+    if (differing.length > 0) {
+      log.error(
+        "the control store has lost changes of API keys: repeat them, or restart this gateway to accept the store's keys",
+        { keys: differing },
+      )
+      log.recordJob?.('api-keys', 'failed')
+    }
+    return listing.revision
   }
 
   while (!signal.aborted) {

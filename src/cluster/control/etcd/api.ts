@@ -89,7 +89,7 @@ export class EtcdApi {
    * Makes one attempt at a call. A distant member gets more time than `timeoutMs`.
    *
    * @returns the response, or undefined if the call refers to a lease that has ended, or to a compacted revision.
-   * @throws Fault net/*, control/no-leader, control/full, control/etcd
+   * @throws Fault net/*, control/no-leader, control/full, control/store-mismatch, control/etcd
    */
   async call(path: string, body: object, timeoutMs: number): Promise<EtcdResponse | undefined> {
     const member = this.#members.current()
@@ -161,6 +161,8 @@ function parseResponse(document: unknown, address: string): EtcdResponse | undef
   if (code === OUT_OF_RANGE && message.includes('compacted')) return undefined
 
   const description = `etcd at ${address} returned an error: ${message}`
+  if (code === OUT_OF_RANGE && message.includes('future revision'))
+    throw new Fault('control/store-mismatch', `${description}: it was restored or recreated`)
   if (message.includes('space exceeded')) throw new Fault('control/full', description)
   if (TRANSIENT_CODES.includes(code)) throw new Fault('control/no-leader', description)
   throw new Fault('control/etcd', description)

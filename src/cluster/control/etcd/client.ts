@@ -50,13 +50,15 @@ export function openEtcdControl(
   const range = async (keys: object, read: ReadConsistency): Promise<Listing> => {
     const needed = atLeast
     const response = await call('kv/range', { ...keys, serializable: read === 'any' })
-    const revision = Number(response?.header?.revision)
+    if (response === undefined)
+      throw new Fault('control/unavailable', 'etcd has discarded the revision that it read')
+    const revision = Number(response.header?.revision)
 
     // Repeat the read through the leader if this member is behind a revision that the client has seen.
     if (read === 'any' && revision < needed) return range(keys, 'linearizable')
 
     trackRevision(revision)
-    return { revision, items: (response?.kvs ?? []).map(itemOf).sort(byKey) }
+    return { revision, items: (response.kvs ?? []).map(itemOf).sort(byKey) }
   }
 
   return {
