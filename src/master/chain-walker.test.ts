@@ -316,6 +316,32 @@ test('ChainWalker reports a gap once the node has kept saying that it pruned the
     }
 })
 
+test('ChainWalker takes no null from a syncing or restarted node for a pruned block', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  let nowMs = 0
+  let state: 'synced' | 'syncing' | 'down' = 'syncing'
+  const request = async (method: string) => {
+    if (state === 'down') throw new Fault('master/client-lost', 'it is restarting')
+    if (method !== 'eth_syncing') return { result: null }
+    return { result: state === 'syncing' && { currentBlock: '0x3e8', highestBlock: '0x100000' } }
+  }
+  const clock = { ...createVirtualClock(), nowMs: () => nowMs }
+  const walk = new ChainWalker(refAt(7), {
+    ...{ clock, canSkip: true, fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
+    client: retryingClient({ request } as unknown as ExecutionClient, clock),
+    executor: { request: nothing, close: nothing },
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+
+  const outcomes = []
+  for (state of ['syncing', 'syncing', 'synced', 'down', 'synced', 'synced'] as const) {
+    outcomes.push(await walk.advance(refAt(1_000), new AbortController().signal).catch(faultCode))
+    nowMs += FOLLOW_FAILURE_TIMEOUT_MS
+  }
+  assert.deepEqual(outcomes, ['left', 'left', 'left', 'master/client-lost', 'left', 'gap'])
+})
+
 /**
  * Rejects block 2, and retries it once its state is pruned and the node is at `head`. Returns the second outcome.
  *

@@ -19,6 +19,8 @@ import type { Clock } from '#base/io/clock.ts'
 import { type Logger, type ProblemLog, createProblemLog } from '#base/io/logger.ts'
 import type { ExecutionClient } from './client/client.ts'
 import { type ClientHead, fetchHeader, fetchRef } from './client/fetch.ts'
+import { isRefusal } from './client/transient-errors.ts'
+import { describeSync } from './profile/probe.ts'
 import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import { ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import type { MasterMetrics } from './metrics.ts'
@@ -170,7 +172,11 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       const outcome = await this.#advance(target, signal)
       if (outcome !== 'left' || !(await this.#isPruned(target))) return outcome
     } catch (error) {
-      if (faultCode(error) !== 'master/client-error') throw error
+      if (faultCode(error) !== 'master/client-error') {
+        // Count anew after an outage, because a node that has just restarted may lack blocks for a moment.
+        if (!isRefusal(error)) this.#pruned = undefined
+        throw error
+      }
       if (!(await this.#isPruned(target, error as Fault))) throw error
     }
 
@@ -196,8 +202,9 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       if ('error' in outcome) return classifyError(outcome.error) === 'prunedHistory'
 
       // Some nodes return null for a pruned block. Near the head, null does not count, because a reorg is the
-      // likelier cause.
-      return outcome.result === null && target.number > number + FROM_FEED_BLOCKS
+      // likelier cause. Nor does it count from a node that is syncing, which may still download the block.
+      if (outcome.result !== null || target.number <= number + FROM_FEED_BLOCKS) return false
+      return (await describeSync(client, target.number)) === undefined
     }
 
     // Check the next block. Unless the node has rejected a call, also check the local head's own block,

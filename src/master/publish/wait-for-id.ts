@@ -6,8 +6,9 @@
  * There is nothing to wait for if the other process announced its shutdown, or ran in this data directory,
  * whose lock this process now holds. A restart is therefore not delayed.
  */
+import { orAborted } from '#base/lib/abort.ts'
 import { openScope } from '#base/lib/scope.ts'
-import type { FeedLink } from '#master/feed/feed-link.ts'
+import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
 import type { MasterConditions } from '#master/metrics.ts'
@@ -25,7 +26,7 @@ interface WaitParts {
   readonly deps: Pick<FollowerDeps, 'clock' | 'log'>
   readonly conditions: MasterConditions
   readonly link: FeedLink
-  readonly readBack: ReadBack
+  readonly readBack: Pick<ReadBack, 'otherHolder'>
 }
 
 /**
@@ -53,8 +54,10 @@ export async function waitForId(
       await Promise.race([deps.clock.sleep(options.heartbeatMs, signal), scope.failed])
 
       // Count an interval as silent only if the feed is reachable, because no master can write to it otherwise.
+      // It must also have delivered all its records, because a throttled reader receives them late.
+      const isAtEnd = await readsToEnd(link, signal)
       const now = readBack.otherHolder()
-      silent = now === seen && !conditions.has('feed/unreachable') ? silent + 1 : 0
+      silent = now === seen && isAtEnd && !conditions.has('feed/unreachable') ? silent + 1 : 0
       if (now !== seen && now !== undefined) {
         needed = SILENT_HEARTBEATS_IF_SEEN_RUNNING
         conditions.set('master/id-in-use', true, { id: options.id })
@@ -66,4 +69,16 @@ export async function waitForId(
   }
 
   conditions.set('master/id-in-use', false)
+}
+
+/** Reads the feed to its end, and returns false if the connection has failed. `FeedLink.follow` reconnects. */
+async function readsToEnd(link: FeedLink, signal: AbortSignal): Promise<boolean> {
+  try {
+    await orAborted(link.readToEnd(), signal)
+    signal.throwIfAborted()
+    return true
+  } catch (error) {
+    if (!isTransient(error)) throw error
+    return false
+  }
 }
