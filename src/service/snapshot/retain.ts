@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import { datadirOption } from '#service/options/datadir.ts'
 import { requireTrimSecret } from '#service/runtime/feed.ts'
 import { trimSecretOptions } from '#service/runtime/credentials/secret.ts'
+import { rememberRepository, requireSameRepository } from './known-repository.ts'
 import { replayAsMaster } from './master.ts'
 import { openLocalChunks } from './locations.ts'
 import { printLine, formatDuration } from './progress.ts'
@@ -80,6 +81,7 @@ export async function lastAtMs(repository: SnapshotTask['repository']): Promise<
 export async function retain(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope, retry } = task
   const trimSecret = requireTrimSecret(values)
+  await requireSameRepository(repository.first, values.dataPath, task.log)
   const { chainId } = await chooseSnapshot(repository)
   await using lock = await lockForWriting(repository, task)
   const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
@@ -87,7 +89,7 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   // Rely on the newest snapshot that has had a full check. Later snapshots may yet fail their check, and the
   // cluster would then have to recover from this one. If none has had it, take the newest, which is verified
   // below.
-  const usable = await usableSnapshots((await repository.list()).found, feed)
+  const usable = await usableSnapshots(await repository.listAll(), feed)
   const [newest] = usable
   const checked = usable.find(isChecked) ?? newest
 
@@ -117,6 +119,7 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   if (restoreMs !== undefined) {
     const result: TestRestore = { id: checked.id, atMs: Date.now(), restoreMs }
     await retry(() => repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result))))
+    rememberRepository(repository.first, values.dataPath)
     if (!isTested)
       printLine(
         `restored and verified snapshot ${shortId(checked)} of block ${checked.block.number} (restored in ${formatDuration(restoreMs)})`,

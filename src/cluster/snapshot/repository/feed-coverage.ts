@@ -13,7 +13,7 @@ import { hasLost } from '#cluster/feed/codec/truncation.ts'
 
 const READ_BYTES_MAX = 4 << 20
 /**
- * How many of the feed's last records are searched for heartbeats. It is enough for a few from each master.
+ * How many records are searched for a heartbeat or a timestamp. It is enough for a few from each master.
  */
 const RECENT_RECORDS = 64
 
@@ -110,24 +110,28 @@ export async function* recordsBetween(feed: RecordLog, from: number, end: number
 /**
  * Returns when a record was written, in Unix milliseconds by its master's clock. A record without a
  * timestamp, such as an operator's, uses that of one of the next few. Undefined if none of them has one.
+ * @throws Fault feed/too-old, feed/lost
  */
 export async function writtenAtMs(feed: RecordLog, position: number): Promise<number | undefined> {
-  for (const { bytes } of await feed.read(position, { maxBytes: READ_BYTES_MAX / 4 })) {
-    const time = decodeRecord(bytes).writtenAtMs
-    if (time !== undefined) return time
-  }
+  const end = Math.min(position + RECENT_RECORDS, (await feed.bounds()).next)
+  for await (const records of readRange(feed, position, end, undefined, 1))
+    for (const { bytes } of records) {
+      const time = decodeRecord(bytes).writtenAtMs
+      if (time !== undefined) return time
+    }
   return undefined
 }
 
 /**
- * Finds the first position written at or after `wallMs` (Unix milliseconds), by binary search. Records
- * without a timestamp count as old.
+ * Finds the first position written at or after `wallMs` (Unix milliseconds), by binary search. A record whose
+ * time is unknown counts as new, so the result may be too low, but the records below it are all older.
+ * @throws Fault feed/too-old, feed/lost
  */
 export async function positionAt(feed: RecordLog, wallMs: number): Promise<number> {
   let { first: low, next: high } = await feed.bounds()
   while (low < high) {
     const middle = Math.floor((low + high) / 2)
-    if (((await writtenAtMs(feed, middle)) ?? 0) < wallMs) low = middle + 1
+    if (((await writtenAtMs(feed, middle)) ?? Infinity) < wallMs) low = middle + 1
     else high = middle
   }
   return low

@@ -18,7 +18,7 @@ import { openScope } from '#base/lib/scope.ts'
 import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { snapshotLimits } from '#cluster/snapshot/limits.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
-import { collectFault, type Repository } from './repository.ts'
+import { collectFault, incompleteListing, type Repository } from './repository.ts'
 import type { Retry } from './retry.ts'
 
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
@@ -123,7 +123,10 @@ export async function lockRepository(
   }
 
   await renew()
-  const conflict = await findConflictingLock(objects, own, kind)
+  const conflict = await findConflictingLock(objects, own, kind).catch(async (error: unknown) => {
+    await release()
+    throw error
+  })
   if (conflict !== undefined) {
     await release()
     throw new Fault(
@@ -150,7 +153,10 @@ export async function lockRepository(
   }
 }
 
-/** Returns the name of a live lock that conflicts with the lock `own`, if any. Removes expired locks on the way. */
+/**
+ * Returns the name of a live lock that conflicts with the lock `own`, if any. Removes expired locks on the way.
+ * @throws Fault snapshot/storage if the listing lacks `own`, because it may then lack other locks too
+ */
 async function findConflictingLock(
   objects: ObjectStore,
   own: string,
@@ -158,7 +164,9 @@ async function findConflictingLock(
 ): Promise<string | undefined> {
   const locks = await objects.list('locks')
   // Take the current time from the lock that was just written, so that only the storage's clock matters.
-  const nowMs = locks.find(({ file }) => file === own)?.writtenAtMs ?? 0
+  const nowMs = locks.find(({ file }) => file === own)?.writtenAtMs
+  if (nowMs === undefined) throw incompleteListing(objects, `locks/${own}`)
+
   for (const { file, writtenAtMs } of locks) {
     if (nowMs - writtenAtMs > TTL_MS) await objects.remove(`locks/${file}`)
     else if (file !== own && EXCLUDES[kind].test(file)) return file

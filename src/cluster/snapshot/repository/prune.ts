@@ -5,8 +5,12 @@
  * A feed that can be joined at a snapshot can also be joined at every later one. It is therefore enough to
  * keep the newest complete snapshots of each feed, without querying the feed. A snapshot is complete if all
  * chunks that a restore needs are stored.
+ *
+ * A manifest that a listing omits would lose its chunks. So the listing counts only if it shows a *probe*, an
+ * object that was written just before, and that sorts after all manifests.
  */
 import { Fault } from '#base/lib/fault.ts'
+import type { ObjectInfo } from '#base/io/storage/object-store.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import {
   allBlobsOf,
@@ -15,11 +19,14 @@ import {
   type Draft,
   isChecked,
   type Manifest,
+  manifestName,
 } from '#store/chunks/manifest.ts'
 import { chunksOf } from './history.ts'
 import type { Lock } from './lock.ts'
-import { inParallel, type Repository } from './repository.ts'
+import { collectFault, inParallel, type Repository } from './repository.ts'
 import { readUnfinished } from './unfinished.ts'
+
+const PROBE = 'probe'
 
 export interface PruneOptions {
   /** How many complete snapshots to keep. At least 1. */
@@ -53,7 +60,7 @@ export async function prune(
       `${repository.first.address} has node backups, which this release cannot restore: back the node up anew (docs/operations/upgrade.md#back-up-a-node), and delete the folder clients there`,
     )
 
-  const snapshots = await repository.list()
+  const { snapshots, chunks } = await listWithProbe(repository)
   const [fault] = snapshots.faults
   if (fault !== undefined)
     throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
@@ -77,9 +84,24 @@ export async function prune(
 
   const unfinishedBase = unfinished?.kind === 'base' ? unfinished.run : []
   const used = [...needed.flatMap(allBlobsOf), ...history, ...unfinishedBase]
-  const freedBytes = await removeUnusedChunks(repository, used, remove)
+  const freedBytes = await removeUnusedChunks(repository, used, { remove, chunks })
 
   return { removed: old.length, kept: kept.length, freedBytes }
+}
+
+/**
+ * Lists the chunks and the snapshots. The probe is written before the first listing and must be in the second, so both
+ * are also of the same file system, even if a directory's mount comes or goes.
+ */
+async function listWithProbe(repository: Repository) {
+  const { first } = repository
+  await first.put(manifestName(PROBE), Uint8Array.of(0))
+  try {
+    const chunks = await first.list('chunks')
+    return { chunks, snapshots: await repository.list(PROBE) }
+  } finally {
+    await collectFault([], first.remove(manifestName(PROBE)))
+  }
 }
 
 /**
@@ -104,7 +126,8 @@ async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   const names: string[] = []
   for (const folder of ['manifests', 'trials'])
     for (const { file } of await first.list(folder))
-      if (/^([0-9a-f]{64}|last|unfinished|failed)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
+      if (/^([0-9a-f]{64}|probe|last|unfinished|failed)\.[0-9a-f-]{36}$/.test(file))
+        names.push(`${folder}/${file}`)
   return names
 }
 
@@ -140,14 +163,17 @@ function newest<T>(all: readonly T[], count: number, isComplete: (one: T) => boo
   return last === undefined ? all : all.slice(0, all.indexOf(last) + 1)
 }
 
-/** Deletes the chunks that are not in `used`, including unfinished writes. Returns the bytes freed. */
+/**
+ * Deletes the chunks that are not in `used`, including unfinished writes. Returns the bytes freed.
+ * @param options.chunks the only chunks that may be deleted. By default, they are listed now.
+ */
 export async function removeUnusedChunks(
   { first }: Repository,
   used: readonly Blob[],
-  remove = first.remove,
+  { remove = first.remove, chunks }: { remove?: typeof first.remove; chunks?: readonly ObjectInfo[] } = {},
 ): Promise<number> {
   const hashes = new Set(used.map(({ hash }) => hash))
-  const others = (await first.list('chunks')).filter(
+  const others = (chunks ?? (await first.list('chunks'))).filter(
     ({ file }) => /^[0-9a-f]{64}/.test(file) && !hashes.has(file),
   )
   await inParallel(others, ({ file }) => remove(chunkName(file)))

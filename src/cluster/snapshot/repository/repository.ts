@@ -101,14 +101,18 @@ export class Repository {
   /**
    * Lists the manifests, newest first, except those that any location has withdrawn. `faults` has an entry
    * for each location and each manifest that cannot be read.
+   *
+   * @param probe a file that was just written beside the manifests. A listing without it is a fault.
    */
-  async list(): Promise<{ found: Manifest[]; faults: Fault[] }> {
+  async list(probe?: string): Promise<{ found: Manifest[]; faults: Fault[] }> {
     const found = [] as Manifest[]
     const faults = [] as Fault[]
 
     const files = new Set<string>()
     for (const location of this.locations)
       for (const { file } of (await collectFault(faults, location.list('manifests'))) ?? []) files.add(file)
+    if (probe !== undefined && !files.has(probe))
+      faults.push(incompleteListing(this.first, `manifests/${probe}`))
 
     for (const id of files) {
       if (!HASH.test(id) || files.has(id + WITHDRAWN)) continue
@@ -121,6 +125,18 @@ export class Repository {
       found: found.sort((a, b) => b.block.number - a.block.number || b.takenAtMs - a.takenAtMs),
       faults,
     }
+  }
+
+  /**
+   * Like `list`, for a caller that deletes what no snapshot needs. It skips a damaged manifest, but fails if the
+   * storage does not return one, because that snapshot may be intact.
+   * @throws Fault snapshot/storage, snapshot/damaged
+   */
+  async listAll(): Promise<Manifest[]> {
+    const { found, faults } = await this.list()
+    const unanswered = faults.find(({ code, detail }) => code === 'snapshot/storage' || detail['isMissing'])
+    if (unanswered !== undefined) throw unanswered
+    return found
   }
 
   /**
@@ -252,9 +268,22 @@ export class Repository {
 
       const where =
         locations.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
-      throw busy ?? faults[0] ?? new Fault('snapshot/damaged', `${name} is missing from ${where}`, { name })
+      throw (
+        busy ??
+        faults[0] ??
+        new Fault('snapshot/damaged', `${name} is missing from ${where}`, { name, isMissing: true })
+      )
     }
   }
+}
+
+/** Creates the fault for a listing that lacks an object which has just been written. */
+export function incompleteListing({ address }: ObjectStore, name: string): Fault {
+  return new Fault(
+    'snapshot/storage',
+    `${address} does not list ${name}, which was just written: use storage whose listings are consistent`,
+    { address },
+  )
 }
 
 /**

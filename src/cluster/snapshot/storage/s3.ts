@@ -51,6 +51,7 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
         for (const { Key = '', Size = 0, LastModified } of page.Contents ?? [])
           listed.push({ file: Key.slice(Prefix.length), bytes: Size, writtenAtMs: Number(LastModified) })
         ContinuationToken = page.NextContinuationToken
+        if (page.IsTruncated && !ContinuationToken) failed(new Error('a listing ends before its last page'))
       } while (ContinuationToken)
       return listed
     },
