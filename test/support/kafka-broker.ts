@@ -20,6 +20,8 @@ const LOG_SHOWN = 2_000
 export interface BrokerOptions {
   /** Additional listeners. */
   readonly listeners?: readonly string[]
+  /** An additional plaintext listener, which advertises the address of a proxy in front of it. */
+  readonly proxied?: { readonly port: number; readonly advertised: string }
   /** Lines of server.properties that extend or replace the defaults. */
   readonly settings?: Readonly<Record<string, string>>
   /** Extra arguments for formatting the data directory, such as SCRAM users. */
@@ -46,7 +48,7 @@ export class KafkaBroker {
     process.once('exit', () => this.#child?.kill('SIGKILL')) // a test that dies or fails leaves no broker behind
     this.address = `${hostOf(endpoint)}:${endpoint.port}`
     mkdirSync(dir, { recursive: true })
-    const settings = { ...settingsOf(dir, endpoint, all, options.listeners ?? []), ...options.settings }
+    const settings = { ...settingsOf(dir, endpoint, all, options), ...options.settings }
     const lines = Object.entries(settings).map(([name, value]) => `${name}=${value}`)
     writeFileSync(this.#properties, `${lines.join('\n')}\n`)
     const format = ['kafka.tools.StorageTool', 'format', '-t', CLUSTER_ID, '-c', this.#properties]
@@ -188,21 +190,25 @@ function settingsOf(
   dir: string,
   endpoint: BrokerAddress,
   all: readonly BrokerAddress[],
-  more: readonly string[],
+  { listeners: more = [], proxied }: BrokerOptions,
 ): Record<string, string> {
   const bound = endpoint.host === undefined ? '127.0.0.1' : ''
   const plain = `PLAINTEXT://${bound}:${endpoint.port}`
   const controller = `CONTROLLER://${bound}:${endpoint.controllerPort}`
   const copies = String(Math.min(3, all.length))
+  const behindProxy = proxied ? [`PROXIED://127.0.0.1:${proxied.port}`] : []
+  const atProxy = proxied ? [`PROXIED://${proxied.advertised}`] : []
   return {
     'process.roles': 'broker,controller',
     'node.id': String(endpoint.id),
     'controller.quorum.voters': all.map((one) => `${one.id}@${hostOf(one)}:${one.controllerPort}`).join(','),
-    listeners: [plain, ...more, controller].join(','),
-    'advertised.listeners': [`PLAINTEXT://${hostOf(endpoint)}:${endpoint.port}`, ...more].join(','),
+    listeners: [plain, ...more, ...behindProxy, controller].join(','),
+    'advertised.listeners': [`PLAINTEXT://${hostOf(endpoint)}:${endpoint.port}`, ...more, ...atProxy].join(
+      ',',
+    ),
     'controller.listener.names': 'CONTROLLER',
     'inter.broker.listener.name': 'PLAINTEXT',
-    'listener.security.protocol.map': 'CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT',
+    'listener.security.protocol.map': 'CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PROXIED:PLAINTEXT',
     'log.dirs': join(dir, 'data'),
     'auto.create.topics.enable': 'false',
     'offsets.topic.replication.factor': copies,

@@ -1,6 +1,6 @@
 /** Decides whether a feed may switch to a newer schema, the version of its records' format. */
-import { assert } from '#base/lib/assert.ts'
 import { Fault } from '#base/lib/fault.ts'
+import { readRecord } from '#base/io/record-log/read-range.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import type { FeedRecord } from '#cluster/feed/records/records.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
@@ -21,14 +21,8 @@ export async function readClusterAndSchema(log: RecordLog): Promise<Pick<FeedRec
       'cannot upgrade an empty feed: its first master will use the newest schema',
     )
 
-  const recordAt = async (position: number): Promise<FeedRecord> => {
-    const [record] = await log.read(position, { maxBytes: 1 })
-    assert(record !== undefined, 'the feed must contain every record within its bounds')
-    return decodeRecord(record.bytes)
-  }
-
-  const { cluster } = await recordAt(first)
-  const { schema } = await recordAt(next - 1)
+  const { cluster } = decodeRecord((await readRecord(log, first)).bytes)
+  const { schema } = decodeRecord((await readRecord(log, next - 1)).bytes)
   return { cluster, schema }
 }
 

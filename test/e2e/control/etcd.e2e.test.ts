@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { cpSync, renameSync, rmSync } from 'node:fs'
 import { test } from 'node:test'
 import { addApiKey, listApiKeys, removeApiKey } from '#cluster/control/client/api-keys.ts'
 import { controlContract } from '#cluster/control/control.contract.ts'
@@ -124,5 +125,31 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
     await assert.rejects(addApiKey(control, 'a', key), { code: 'control/conflict' })
     await removeApiKey(control, 'a')
     assert.deepEqual(await listApiKeys(control, assert.fail), new Map([['b', key]]))
+  })
+  await t.test('a watch fails on an etcd that was restored, and has passed its revision again', async (t) => {
+    const { process: etcd, dir, port } = await rig.leader()
+    const whileStopped = async (work: () => void): Promise<void> => {
+      await etcd.kill('SIGKILL')
+      work()
+      await etcd.start()
+      await rig.leader()
+    }
+    await whileStopped(() => cpSync(dir, `${dir}.backup`, { recursive: true }))
+
+    using proxy = await startSilentProxy(port)
+    const watcher = openControl({ control: `etcd://${proxy.address}` }, silent)
+    t.after(() => watcher.close())
+    const changes = watcher.watch('r/', (await watcher.list('r/')).revision, t.signal)[Symbol.asyncIterator]()
+    await control.write([{ key: 'r/lost', value: '' }])
+    await changes.next()
+
+    proxy.silence()
+    await whileStopped(() => {
+      rmSync(dir, { recursive: true })
+      renameSync(`${dir}.backup`, dir)
+    })
+    for (let i = 0; i < 5; i++) await control.write([{ key: 'unrelated', value: String(i) }])
+    proxy.resume()
+    await assert.rejects(changes.next(), { code: 'control/store-mismatch', message: /other keys/ })
   })
 })

@@ -5,14 +5,17 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
-import { after, before, suite, test } from 'node:test'
+import { after, before, suite, test, type TestContext } from 'node:test'
 import { createServer } from 'node:tls'
 import { queryObjects } from 'node:v8'
+import '#test/support/wasm.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { checkKafka } from '#cluster/feed/kafka/check.ts'
 import { openKafkaClient } from '#cluster/feed/kafka/client.ts'
 import { openKafkaRecordLog } from '#cluster/feed/kafka/record-log.ts'
+import { kafkaLimits } from '#cluster/feed/kafka/limits.ts'
+import { digestOf, hasLost } from '#cluster/feed/codec/truncation.ts'
 import { openTopic } from '#cluster/feed/kafka/topic.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createResolver } from '#base/io/node/net/resolver.ts'
@@ -20,6 +23,8 @@ import { PeerTable } from '#cluster/net/peers.ts'
 import type { LogRecord, TrimmableLog } from '#base/io/record-log/record-log.ts'
 import { recordLogContract } from '#base/io/record-log/record-log.contract.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { firstTimes, type KafkaProxy, startKafkaProxy } from '#test/support/kafka-proxy.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { startSilentProxy } from '#test/support/silent-proxy.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -31,16 +36,19 @@ const FOREVER = { maxBytes: 1e9 }
 
 suite('a feed on Kafka', needs('kafka'), () => {
   let broker: KafkaBroker
+  let proxy: KafkaProxy
   let end: () => Promise<void>
   let topics = 0
 
   before(async () => {
-    const made = await makeBrokers(1)
+    const port = await freePort()
+    proxy = await startKafkaProxy(await freePort(), port)
+    const made = await makeBrokers(1, { proxied: { port, advertised: proxy.address } })
     broker = made.brokers[0] as KafkaBroker
     end = made.end
     await broker.start()
   })
-  after(() => end())
+  after(() => end().finally(() => proxy[Symbol.dispose]()))
 
   const newTopic = (): string => `drover.test.1.${++topics}`
   const open = (topic: string, mayCreate = true): Promise<TrimmableLog> =>
@@ -54,6 +62,72 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const topic = newTopic()
     const log = await open(topic)
     return { log, again: () => open(topic, false), end: () => log.close() }
+  })
+
+  const openProxied = (topic: string): Promise<TrimmableLog> =>
+    openKafkaRecordLog({ ...OPEN, brokers: [proxy.address], topic, mayCreate: true })
+
+  recordLogContract('kafka that empties every other fetch', async () => {
+    const topic = newTopic()
+    const log = await openProxied(topic)
+    let fetches = 0
+    proxy.empty({ api: 'Fetch', when: () => fetches++ % 2 === 0 })
+    return {
+      log,
+      again: () => openProxied(topic),
+      end: () => log.close().finally(() => proxy.empty(undefined)),
+    }
+  })
+
+  /** Opens a feed of one record through the proxy. */
+  const withOneRecord = async (t: TestContext) => {
+    const log = await openProxied(newTopic())
+    t.after(() => log.close().finally(() => proxy.empty(undefined)))
+    await log.append([utf8('a')])
+    return { log, ref: { position: 0, digest: digestOf(utf8('a')) } }
+  }
+
+  test('empty fetches prove no loss, on an open connection or a new one', async (t) => {
+    const { log, ref } = await withOneRecord(t)
+    proxy.empty({ api: 'Fetch', when: firstTimes(5) })
+    assert.equal(await hasLost(log, ref), false)
+
+    // The connection for a tail is new, so it first compares the newest record that was read.
+    proxy.empty({ api: 'Fetch', when: firstTimes(5) })
+    for await (const records of log.tail(0, t.signal)) {
+      assert.equal(records.length, 1)
+      break
+    }
+  })
+
+  test('a broker that keeps withholding a record or an offset is reported as lost, and the record is not', async (t) => {
+    const { log, ref } = await withOneRecord(t)
+    for (const api of ['Fetch', 'ListOffsets'] as const) {
+      proxy.empty({ api, when: () => true })
+      await assert.rejects(hasLost(log, ref), { code: 'feed/lost', message: /do not return it|no offset/ })
+    }
+  })
+
+  test('a read outlasts a throttle that is longer than the silence limit, and the quota is named', async (t) => {
+    const { log } = await withOneRecord(t)
+    const quotas = new Set<string | undefined>()
+    log.watchQuota?.((quota) => quotas.add(quota))
+    const throttleMs = 2 * kafkaLimits.kafkaSilenceTimeoutMs.value
+    proxy.empty({ api: 'Fetch', when: firstTimes(1), throttleMs })
+
+    const startMs = performance.now()
+    assert.equal((await log.read(0, FOREVER)).length, 1)
+    assert.ok(performance.now() - startMs >= throttleMs - 10)
+    assert.equal([...quotas].at(-1), 'consumer_byte_rate')
+  })
+
+  test('a throttled reader requests less, so that its response fits into the quota', async (t) => {
+    const { log } = await withOneRecord(t)
+    for (let i = 0; i < 10; i++) await log.append([new Uint8Array(100_000)])
+    assert.equal((await log.read(0, FOREVER)).length, 11)
+
+    proxy.empty({ api: 'Fetch', when: firstTimes(3), throttleMs: 1 })
+    assert.equal((await log.read(0, FOREVER)).length, 2)
   })
 
   test('tail does not retain the records that it has yielded', async () => {

@@ -28,7 +28,21 @@ export async function* readRange(
   }
 }
 
+/**
+ * Reads one record that the feed has reported to have.
+ *
+ * @throws Fault feed/lost if the feed does not return it, and the errors of its reads
+ */
+export async function readRecord(feed: Pick<RecordLog, 'read'>, position: number): Promise<LogRecord> {
+  const [record] = await feed.read(position, { maxBytes: 1 })
+  if (record === undefined) throw missingRecord(position)
+  return record
+}
+
 /** Creates the fault for an empty read below the end that the feed has reported. */
 export function missingRecord(position: number): Fault {
-  return new Fault('feed/lost', `the feed no longer reaches position ${position}`)
+  return new Fault(
+    'feed/lost',
+    `the feed does not return position ${position}, which it has reported to have`,
+  )
 }

@@ -47,6 +47,19 @@ export function recordLogContract(
     assert.ok((await log.read(0, { maxBytes: 15_000 })).length <= 2)
   })
 
+  scenario('a read below the end is never empty, even during appends', async (log, again) => {
+    const reader = await again()
+    const appending = appendStretch(log)
+
+    for (let at = 0; at < STRETCH_RECORDS;) {
+      const { next } = await reader.bounds()
+      for (; at < next; at++) assert.equal((await reader.read(at, { maxBytes: 1 }))[0]?.position, at)
+    }
+
+    await appending
+    await reader.close()
+  })
+
   scenario('tail yields existing and then new records in order, until it is aborted', async (log, again) => {
     await log.append([utf8('0')])
     const reader = await again()
@@ -163,10 +176,11 @@ export function recordLogContract(
 
 /** Appends enough records for every implementation to have several segments. */
 async function appendStretch(log: RecordLog): Promise<string[]> {
-  const texts = Array.from({ length: 60 }, (_, i) => `${i}`.padEnd(STRETCH_RECORD_BYTES, '.'))
+  const texts = Array.from({ length: STRETCH_RECORDS }, (_, i) => `${i}`.padEnd(STRETCH_RECORD_BYTES, '.'))
   for (const text of texts) await log.append([utf8(text)])
   return texts
 }
+const STRETCH_RECORDS = 60
 const STRETCH_RECORD_BYTES = 10_000
 
 async function readAll(log: RecordLog, first: number): Promise<string[]> {

@@ -10,9 +10,10 @@ export interface RecordLog {
   /** Appends the records contiguously and in order. Resolves to their positions once they are durable. */
   append(records: readonly Uint8Array[]): Promise<readonly number[]>
   /**
-   * Reads about `maxBytes` of records starting at `from`, and at least one record if any exists.
+   * Reads about `maxBytes` of records starting at `from`. The result is empty only if the log ends at or before
+   * `from`: a log that cannot return an existing record waits for it, or throws.
    *
-   * @throws Fault feed/too-old if `from` is below the first retained position
+   * @throws Fault feed/too-old if `from` is below the first retained position, feed/lost
    */
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
   /**
@@ -23,8 +24,13 @@ export interface RecordLog {
   bounds(): Promise<LogBounds>
   /** Returns an ID that distinguishes this log from any other that ever had the same address. */
   identity(): Promise<string>
+  /** Calls `listener` periodically until the log is closed. A log without quotas omits this method. */
+  watchQuota?(listener: QuotaListener): void
   close(): Promise<void>
 }
+
+/** Receives the name of the quota that has recently delayed a log's requests, or undefined if none has. */
+export type QuotaListener = (quota: string | undefined) => void
 
 /** A RecordLog with the retention operations that operators use. */
 export interface TrimmableLog extends RecordLog {

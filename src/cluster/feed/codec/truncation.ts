@@ -6,8 +6,10 @@
  * After such a loss, new records reuse the positions of the lost ones. No two records have the same bytes, so
  * if the last record that a reader has read is still at its position, the feed also has all the earlier ones.
  */
+import { readRecord } from '#base/io/record-log/read-range.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
+import { faultCode } from '#base/lib/fault.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 
 /** The number of records between two consecutive checkpoints. */
@@ -32,14 +34,21 @@ export function digestOf(bytes: Uint8Array): Hex {
 
 /**
  * Returns true if the feed now ends before the given record, or has a different record at its position. A
- * record that retention has trimmed does not count as lost.
+ * record that retention has trimmed does not count as lost, and nor does one that the feed fails to return.
+ *
+ * @throws the errors of the feed
  */
 export async function hasLost(feed: RecordLog, { position, digest }: RecordRef): Promise<boolean> {
   const { first, next } = await feed.bounds()
   if (position < first) return false
+  if (position >= next) return true
 
-  const [record] = position < next ? await feed.read(position, { maxBytes: 1 }) : []
-  return record === undefined || digestOf(record.bytes) !== digest
+  try {
+    return digestOf((await readRecord(feed, position)).bytes) !== digest
+  } catch (error) {
+    if (faultCode(error) !== 'feed/too-old') throw error
+    return false // it has just been trimmed
+  }
 }
 
 /**

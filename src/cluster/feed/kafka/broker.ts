@@ -8,7 +8,7 @@ import { createResolver, type Resolve } from '#base/io/node/net/resolver.ts'
 import type { PeerId, PeerTable } from '#cluster/net/peers.ts'
 import { RoundTrip } from '#cluster/net/round-trip.ts'
 import type { KafkaSecurity } from './address.ts'
-import { BrokerConnection, type Response } from './connection.ts'
+import { BrokerConnection, type Response, type Throttle } from './connection.ts'
 import { faultOf, kafkaCodes } from './faults.ts'
 
 /**
@@ -53,6 +53,8 @@ export interface BrokerDeps {
 export class Broker {
   readonly address: string
   readonly roundTrip = new RoundTrip()
+  /** The last time that this broker has throttled any of its connections. */
+  lastThrottle: Throttle | undefined
   readonly #security: KafkaSecurity
   readonly #peers: PeerTable | undefined
   readonly #resolver: Resolve
@@ -83,6 +85,7 @@ export class Broker {
     return new BrokerConnection(this.address, this.#security, {
       roundTrip: this.roundTrip,
       resolver: this.#resolver,
+      onThrottle: (throttle) => (this.lastThrottle = throttle),
     })
   }
 

@@ -161,12 +161,22 @@ export class KafkaClient {
     const first = await this.#first(name)
     const { id, replicas = [] } = first.view.topic ?? {}
 
-    // Require no majority of one or two replicas, because the topic must stay usable when one of two is down.
-    const majority = replicas.length > 2 ? Math.floor(replicas.length / 2) + 1 : 0
     const epochOf = ({ view: { topic } }: Reported): number =>
       topic?.id === id ? (topic?.leaderEpoch ?? -1) : -1
-    const reports = await this.quorum(name, replicas, majority)
+    const reports = await this.#confirmingViews(name, replicas)
     return reports.reduce((best, report) => (epochOf(report) > epochOf(best) ? report : best), first)
+  }
+
+  /**
+   * Returns the views of a majority of a topic's replicas. A topic with two must stay usable when one is down,
+   * so both are awaited, but either may fail. The first to respond may be a deposed leader, whose log ends early.
+   */
+  async #confirmingViews(name: string, replicas: readonly number[]): Promise<readonly Reported[]> {
+    if (replicas.length < 2) return []
+    if (replicas.length > 2) return this.quorum(name, replicas, Math.floor(replicas.length / 2) + 1)
+
+    const outcomes = await Promise.allSettled(replicas.map((id) => this.quorum(name, [id], 1)))
+    return outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? outcome.value : []))
   }
 
   /**

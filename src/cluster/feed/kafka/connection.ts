@@ -5,9 +5,13 @@
  *
  * A connection is never reopened. It fails, with all its requests, when the broker stays silent while one is
  * pending.
+ *
+ * A broker *throttles* a client that is over a quota: it responds at once, names a time, and reads nothing
+ * from that connection until the time is over (KIP-219). Requests wait for that time, and it is no silence.
  */
 import { once } from 'node:events'
 import { connect, isIP, type Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { TLSSocket } from 'node:tls'
 import * as kafka from '@platformatic/kafka'
 import * as codecs from '@platformatic/kafka/apis'
@@ -33,6 +37,8 @@ const SILENT_TIMEOUTS = 4
  * neither pauses of this process nor a response that is still arriving.
  */
 const LIBRARY_TIMEOUT_MS = 600_000
+/** The client ID of all members, which therefore share its quotas. */
+const CLIENT_ID = 'drover'
 
 /** The requests that a feed needs. In the library, all versions of a request have the same signature. */
 interface Apis {
@@ -51,9 +57,24 @@ type Arguments<Name extends keyof Apis> =
 export type Response<Name extends keyof Apis> = Exclude<Awaited<ReturnType<Apis[Name]['async']>>, boolean>
 type AnyApi = { async(connection: kafka.Connection, ...args: readonly unknown[]): Promise<unknown> }
 
+/** The quota that counts a request's bytes. Any request may also exceed `REQUEST_QUOTA`, which counts CPU time. */
+const BYTE_QUOTAS: Partial<Record<keyof Apis, string>> = {
+  Fetch: 'consumer_byte_rate',
+  Produce: 'producer_byte_rate',
+}
+const REQUEST_QUOTA = 'request_percentage'
+
+export interface Throttle {
+  /** The name of the quota in Kafka's configuration. */
+  readonly quota: string
+  /** When the broker reads from the connection again, by `performance.now`. */
+  readonly untilMs: number
+}
+
 export interface ConnectionDeps {
   readonly roundTrip: RoundTripView
   readonly resolver: Resolve
+  readonly onThrottle: (throttle: Throttle) => void
 }
 
 /** A request that has not received its response yet. */
@@ -70,24 +91,28 @@ export class BrokerConnection {
   readonly #pending = new Set<Pending>()
   /** The timer that checks for silence. */
   readonly #checks: NodeJS.Timeout
+  readonly #closed = new AbortController()
+  readonly #onThrottle: ConnectionDeps['onThrottle']
 
   /** Undefined until the broker's name is resolved. */
   #socket: Socket | undefined
   #bytesRead = 0
   #silentMs = 0
+  #throttledUntilMs = 0
   #failure: Error | undefined
 
   /** Starts to connect to `address`, a `host:port`. The host name is resolved again for each connection. */
   constructor(
     address: string,
     { tlsAuthorities, sasl }: KafkaSecurity,
-    { roundTrip, resolver }: ConnectionDeps,
+    { roundTrip, resolver, onThrottle }: ConnectionDeps,
   ) {
     this.roundTrip = roundTrip
+    this.#onThrottle = onThrottle
 
     const colon = address.lastIndexOf(':')
     const host = address.slice(0, colon).replace(/^\[|\]$/g, '')
-    const connection = new kafka.Connection('drover', {
+    const connection = new kafka.Connection(CLIENT_ID, {
       connectTimeout: LIBRARY_TIMEOUT_MS,
       requestTimeout: LIBRARY_TIMEOUT_MS,
       ...(tlsAuthorities !== undefined && { tls: tlsAuthorities === '' ? {} : { ca: tlsAuthorities } }),
@@ -149,6 +174,7 @@ export class BrokerConnection {
     if (this.#failure !== undefined) return
     this.#failure = reason
     clearInterval(this.#checks)
+    this.#closed.abort()
     for (const { reject } of this.#pending) reject(reason)
 
     const socket = this.#socket
@@ -172,7 +198,7 @@ export class BrokerConnection {
     const connected = this.#connection.connect(ip, port)
     this.#socket = this.#connection.socket
     await connected
-    return codecs.apiVersionsV1.api.async(this.#connection, 'drover', '1')
+    return this.#noteThrottle(REQUEST_QUOTA, codecs.apiVersionsV1.api.async(this.#connection, 'drover', '1'))
   }
 
   /**
@@ -195,21 +221,38 @@ export class BrokerConnection {
 
   async #send(name: keyof Apis, argumentsFor: (version: number) => readonly unknown[]): Promise<unknown> {
     const offered = (await this.#versions).apiKeys.find((api) => api.name === name)
+    const throttledMs = this.#throttledUntilMs - performance.now()
+    if (throttledMs > 0) await sleep(throttledMs, undefined, { signal: this.#closed.signal })
     if (this.#failure !== undefined) throw this.#failure
 
     // Look for the newest version that the library exports too, under a name such as `fetchV17`.
     const modules = codecs as unknown as Record<string, { api: AnyApi } | undefined>
     for (let version = offered?.maxVersion ?? -1; version >= (offered?.minVersion ?? 0); version--) {
       const api = modules[`${name.charAt(0).toLowerCase()}${name.slice(1)}V${version}`]?.api
-      if (api !== undefined) return api.async(this.#connection, ...argumentsFor(version))
+      if (api === undefined) continue
+
+      const quota = BYTE_QUOTAS[name] ?? REQUEST_QUOTA
+      return this.#noteThrottle(quota, api.async(this.#connection, ...argumentsFor(version)))
     }
     throw new Error(`the broker supports no known version of ${name}`)
+  }
+
+  /** Awaits a response, and records its throttle time. A response with an error code has one too. */
+  async #noteThrottle<T>(quota: string, responding: Promise<T>): Promise<T> {
+    const response = await responding.catch((error: { response?: unknown }) => error.response)
+    const { throttleTimeMs = 0 } = (response ?? {}) as { throttleTimeMs?: number }
+    if (throttleTimeMs > 0) {
+      this.#throttledUntilMs = performance.now() + throttleTimeMs
+      this.#onThrottle({ quota, untilMs: this.#throttledUntilMs })
+    }
+    return responding
   }
 
   /** Measures the silence, and closes the connection if it has lasted longer than the pending requests allow. */
   #check(): void {
     const bytesRead = this.#socket?.bytesRead ?? 0
-    const isWaiting = this.#pending.size > 0 && bytesRead === this.#bytesRead
+    const isThrottled = performance.now() < this.#throttledUntilMs
+    const isWaiting = this.#pending.size > 0 && !isThrottled && bytesRead === this.#bytesRead
     this.#bytesRead = bytesRead
     this.#silentMs = isWaiting ? this.#silentMs + CHECK_MS : 0
 

@@ -8,17 +8,21 @@
  * the next request goes to the new leader.
  */
 import { Fault } from '#base/lib/fault.ts'
-import type { LogBounds } from '#base/io/record-log/record-log.ts'
+import type { LogBounds, QuotaListener } from '#base/io/record-log/record-log.ts'
 import type { Broker, BrokerView, KafkaTopic } from './broker.ts'
 import { ADMIN_WAIT_MS, type KafkaClient } from './client.ts'
 import type { BrokerConnection } from './connection.ts'
 import { appendFault, faultOf, reasonOf } from './faults.ts'
-import { kafkaLimits } from './limits.ts'
+import { FETCH_BYTES_MAX, kafkaLimits } from './limits.ts'
 
 const PROBE_INTERVAL_MS = 500
 const APPEND_MS = kafkaLimits.kafkaAppendTimeoutMs.value
 /** Time for a broker to read old records from its disk. */
 const DISK_READ_MS = 2_000
+/** How long a quota is still reported after a throttle has ended. Kafka measures rates over 11 s by default. */
+const QUOTA_REPORT_MS = 15_000
+/** The least size to which a throttled reader lowers its fetches. A broker returns at least one batch anyway. */
+const FETCH_BYTES_MIN = 1 << 10
 
 // Values from Kafka's wire protocol.
 const PARTITION = 0
@@ -27,6 +31,8 @@ const ALL_IN_SYNC = -1
 /** The timestamps with which ListOffsets requests the first offset and the next one. */
 const EARLIEST = -2n
 const LATEST = -1n
+/** The offset in a response to ListOffsets that has found none. */
+const NO_OFFSET = -1
 /** The replica ID with which an ordinary consumer identifies itself. */
 const NOT_A_REPLICA = -1
 const READ_UNCOMMITTED = 0
@@ -68,6 +74,9 @@ export class KafkaPartition {
   #topic: KafkaTopic
   /** The error with which every request fails once the partition is closed or its topic was replaced. */
   #ended: Error | undefined
+  /** The size limit of a fetch, which adapts to the quota. */
+  #fetchBytesMax = FETCH_BYTES_MAX
+  #onQuota: QuotaListener | undefined
 
   /** Takes ownership of `client`, which `close` closes too. */
   constructor(
@@ -80,7 +89,10 @@ export class KafkaPartition {
     this.#topic = topic
     this.#minInSync = minInSync
     this.#client = client
-    this.#probes = setInterval(() => this.#probeAll(), PROBE_INTERVAL_MS).unref()
+    this.#probes = setInterval(() => {
+      this.#probeAll()
+      this.#reportQuota()
+    }, PROBE_INTERVAL_MS).unref()
   }
 
   /**
@@ -102,7 +114,14 @@ export class KafkaPartition {
           [{ name: this.#name, partitions }],
         ]),
       )
-      return Number(topics[0]?.partitions[0]?.offset ?? 0)
+
+      const offset = Number(topics[0]?.partitions[0]?.offset ?? NO_OFFSET)
+      if (offset === NO_OFFSET)
+        throw new Fault(
+          'feed/lost',
+          `the leader of ${this.#name} at ${this.#client.where} returned no offset`,
+        )
+      return offset
     }
 
     const followers = replicas.filter((id) => id !== leader)
@@ -149,15 +168,18 @@ export class KafkaPartition {
   }
 
   /**
-   * Returns records from position `from` on, or none if none arrives within `waitMs`.
+   * Returns records from position `from` on, or none if none arrives within `waitMs`. An empty result proves
+   * nothing, because a broker also withholds records that exist: from a reader that is over its quota, while
+   * tiered storage is slow, and until it has caught up as a new leader.
    *
    * @throws Fault feed/too-old, feed/lost
    */
   async fetch(
     channel: Channel,
     from: number,
-    { maxBytes, waitMs }: { readonly maxBytes: number; readonly waitMs: number },
+    { maxBytes: wantedBytes, waitMs }: { readonly maxBytes: number; readonly waitMs: number },
   ): Promise<KafkaRecord[]> {
+    const maxBytes = Math.min(wantedBytes, this.#fetchBytesMax)
     const partition = {
       partition: PARTITION,
       fetchOffset: BigInt(from),
@@ -168,13 +190,23 @@ export class KafkaPartition {
     const topicsFor = (version: number) => [
       { topicId: version >= FETCH_BY_ID_VERSION ? this.id : this.#name, partitions: [partition] },
     ]
-    const { responses } = await this.#request(channel, `read from position ${from}`, (connection) =>
-      connection.request(
-        'Fetch',
-        (version) => [waitMs, 1, maxBytes, READ_UNCOMMITTED, ...NO_SESSION, topicsFor(version), [], ''],
-        waitMs + DISK_READ_MS,
-      ),
+    const { responses, throttleTimeMs } = await this.#request(
+      channel,
+      `read from position ${from}`,
+      (connection) =>
+        connection.request(
+          'Fetch',
+          (version) => [waitMs, 1, maxBytes, READ_UNCOMMITTED, ...NO_SESSION, topicsFor(version), [], ''],
+          waitMs + DISK_READ_MS,
+        ),
     )
+
+    // Fetch less after a throttle. The broker withholds a whole response if it exceeds what is left of the
+    // quota, so a reader that is behind would otherwise get nothing for as long as others use a part of it.
+    this.#fetchBytesMax =
+      throttleTimeMs > 0
+        ? Math.max(FETCH_BYTES_MIN, Math.floor(this.#fetchBytesMax / 4))
+        : Math.min(FETCH_BYTES_MAX, 2 * this.#fetchBytesMax)
 
     const out: KafkaRecord[] = []
     for (const batch of responses[0]?.partitions[0]?.records ?? []) {
@@ -204,6 +236,11 @@ export class KafkaPartition {
     )
     const partitions = results.flatMap((dir) => dir.topics.flatMap((topic) => topic.partitions))
     return partitions.reduce((sum, { partitionSize }) => sum + Number(partitionSize), 0)
+  }
+
+  /** Implements `RecordLog.watchQuota`. */
+  watchQuota(listener: QuotaListener): void {
+    this.#onQuota = listener
   }
 
   /** Returns false if the next request on a channel opens a connection. */
@@ -277,6 +314,12 @@ export class KafkaPartition {
       this.#topic = topic
       this.#failRequests(new Error('the topic has elected another leader'))
     }
+  }
+
+  #reportQuota(): void {
+    const throttle = this.#client.broker(this.#topic.leader)?.lastThrottle
+    const isRecent = throttle !== undefined && performance.now() < throttle.untilMs + QUOTA_REPORT_MS
+    this.#onQuota?.(isRecent ? throttle.quota : undefined)
   }
 
   #isLeader(broker: Broker): boolean {

@@ -3,28 +3,37 @@
  *
  * Readers use no consumer group and can start at any position. The topic's UUID distinguishes it from a later
  * topic of the same name. Each record carries a checksum in its headers, because Kafka clients do not verify
- * one on read. No request is retried: after a failure the caller opens a new log, and reads back any append whose
- * outcome is unknown.
+ * one on read. No failed request is retried: the caller opens a new log, and reads back any append whose outcome
+ * is unknown. Only an empty fetch below the end is repeated.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#base/lib/fault.ts'
 import { orAborted } from '#base/lib/abort.ts'
-import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#base/io/record-log/record-log.ts'
+import type {
+  LogBounds,
+  LogRecord,
+  LogSegment,
+  QuotaListener,
+  TrimmableLog,
+} from '#base/io/record-log/record-log.ts'
 import type { KafkaSecurity } from './address.ts'
 import type { BrokerDeps } from './broker.ts'
 import { verifyChecksum, withChecksum } from './checksum-header.ts'
 import { openKafkaClient } from './client.ts'
-import { BATCH_BYTES_MAX } from './limits.ts'
+import { BATCH_BYTES_MAX, FETCH_BYTES_MAX } from './limits.ts'
 import type { Channel, KafkaPartition, KafkaRecord } from './partition.ts'
 import { openTopic, type TopicOptions } from './topic.ts'
 import { batchesOf } from '#base/io/record-log/batches.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
 
-/** Size of one fetch, which its last batch may exceed. Measured throughput at this size: 982 MB/s. */
-const FETCH_BYTES_MAX = 8 << 20
 /** How long a broker holds a fetch open while there are no new records. */
 const FETCH_WAIT_MS = 1_000
 /** The wait of a fetch for existing records, to which the broker responds immediately. */
 const NO_WAIT_MS = 0
+/** How often a record that exists is fetched in vain before the read fails. */
+const EMPTY_FETCHES_MAX = 20
+/** The pause before each of these but the second. The connection also waits for any throttle time. */
+const EMPTY_FETCH_PAUSE_MS = 100
 
 export interface KafkaLogOptions extends KafkaSecurity, TopicOptions, BrokerDeps {
   readonly brokers: readonly string[]
@@ -49,6 +58,8 @@ class KafkaLog implements TrimmableLog {
   readonly #partition: KafkaPartition
   /** The record with the highest position that was read so far, with which `#checkNewestRead` detects lost records. */
   #newestRead: KafkaRecord | undefined
+  /** The checks of `#newestRead` that are under way, by channel. */
+  readonly #checks = new Map<Channel, Promise<void>>()
 
   constructor(partition: KafkaPartition) {
     this.#partition = partition
@@ -57,7 +68,7 @@ class KafkaLog implements TrimmableLog {
   async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
     const positions: number[] = []
     for (const batch of batchesOf(records, BATCH_BYTES_MAX)) {
-      if (!this.#partition.isConnected('appends')) await this.#checkNewestRead('appends')
+      await this.#prepare('appends')
       const first = await this.#partition.append(batch.map(withChecksum))
       for (let i = 0; i < batch.length; i++) positions.push(first + i)
     }
@@ -65,13 +76,10 @@ class KafkaLog implements TrimmableLog {
   }
 
   async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
-    const limits = { maxBytes: Math.min(maxBytes, FETCH_BYTES_MAX), waitMs: NO_WAIT_MS }
-    const fetch = () => this.#fetchInRange(from, true, () => this.#fetch('reads', from, limits))
-    let fetched = await fetch()
-
-    // Fetch again if the record should exist. A new leader withholds the newest records until it has caught up, and
-    // `bounds` succeeds only after that.
-    if (fetched.length === 0 && from < (await this.bounds()).next) fetched = await fetch()
+    const limits = { maxBytes, waitMs: NO_WAIT_MS }
+    const fetched = await this.#fetchIfExists(from, () =>
+      this.#fetchInRange(from, true, () => this.#fetch('reads', from, limits)),
+    )
 
     // Apply the size limit here, because Kafka returns whole batches, which may exceed `maxBytes`.
     const out: LogRecord[] = []
@@ -111,6 +119,10 @@ class KafkaLog implements TrimmableLog {
     return this.#partition.id
   }
 
+  watchQuota(listener: QuotaListener): void {
+    this.#partition.watchQuota(listener)
+  }
+
   async trim(before: number): Promise<LogBounds> {
     const { first, next } = await this.bounds()
     if (before > next)
@@ -133,7 +145,7 @@ class KafkaLog implements TrimmableLog {
   }
 
   async #fetch(...[channel, from, limits]: Parameters<KafkaPartition['fetch']>): Promise<KafkaRecord[]> {
-    if (!this.#partition.isConnected(channel)) await this.#checkNewestRead(channel)
+    await this.#prepare(channel)
     const records = await this.#partition.fetch(channel, from, limits)
     const last = records.at(-1)
     if (last !== undefined && last.position > (this.#newestRead?.position ?? -1)) this.#newestRead = last
@@ -141,8 +153,45 @@ class KafkaLog implements TrimmableLog {
   }
 
   /**
-   * Checks that the newest record read so far is still on the feed. It runs before a channel, which is one of
-   * the named connections to the partition's leader, connects. A broker may have restarted since the last
+   * Repeats a fetch until it returns records. Returns none only if the feed ends at or before `from`.
+   *
+   * @throws Fault feed/lost if the broker keeps withholding the record
+   */
+  async #fetchIfExists(from: number, fetch: () => Promise<KafkaRecord[]>): Promise<KafkaRecord[]> {
+    for (let attempt = 0; attempt < EMPTY_FETCHES_MAX; attempt++) {
+      if (attempt > 1) await sleep(EMPTY_FETCH_PAUSE_MS)
+
+      const fetched = await fetch()
+      if (fetched.length > 0 || from >= (await this.bounds()).next) return fetched
+    }
+    throw new Fault(
+      'feed/lost',
+      `the brokers have position ${from}, but do not return it: check their quotas and tiered storage`,
+      { from },
+    )
+  }
+
+  /**
+   * Runs `#checkNewestRead` if a channel, one of the named connections to the partition's leader, is about to
+   * connect. The channel carries no other request until that check has passed.
+   */
+  async #prepare(channel: Channel): Promise<void> {
+    if (this.#checks.has(channel) || this.#partition.isConnected(channel)) return this.#checks.get(channel)
+
+    const check = this.#checkNewestRead(channel)
+    this.#checks.set(channel, check)
+    try {
+      await check
+    } catch (error) {
+      this.#partition.release(channel)
+      throw error
+    } finally {
+      this.#checks.delete(channel)
+    }
+  }
+
+  /**
+   * Checks that the newest record read so far is still on the feed. A broker may have restarted since the last
    * request, and lost its newest records.
    *
    * @throws Fault feed/lost, upon which the caller opens a new log and compares it with what it has read
@@ -154,10 +203,10 @@ class KafkaLog implements TrimmableLog {
     if (position < first) return
 
     const limits = { maxBytes: 1, waitMs: NO_WAIT_MS }
-    const [found] = position < next ? await this.#partition.fetch(channel, position, limits) : []
+    const fetch = () => this.#partition.fetch(channel, position, limits)
+    const [found] = position < next ? await this.#fetchIfExists(position, fetch) : []
     if (found !== undefined && equalBytes(found.value, value)) return
 
-    this.#partition.release(channel)
     throw new Fault('feed/lost', `the brokers have lost the record at position ${position}`, { position })
   }
 
