@@ -380,7 +380,7 @@ groups:
         annotations:
           summary: |-
             {{- if eq $labels.code "state-sync/stalled" }}{{ $labels.instance }}: state sync is stalled: other replicas or the node serve the missing state (state-sync/stalled){{ end }}
-            {{- if eq $labels.code "state-sync/wrong-root" }}{{ $labels.instance }}: a copy of reth's database did not have the state root, and was discarded without being served (state-sync/wrong-root){{ end }}
+            {{- if eq $labels.code "state-sync/wrong-root" }}{{ $labels.instance }}: the state from another replica or from reth's database was wrong, and was discarded without being served (state-sync/wrong-root){{ end }}
             {{- if eq $labels.code "trie/stalled" }}{{ $labels.instance }}: the build of the state trie is stalled (trie/stalled){{ end }}
             {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: other replicas or the node serve the older blocks (backfill/stalled){{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}{{ $labels.instance }}: the snapshot storage is unreachable, or its snapshots are damaged: retrying (snapshot/unreadable){{ end }}
@@ -388,7 +388,7 @@ groups:
             {{- if eq $labels.code "master/local-store" }}{{ $labels.instance }}: the local store cannot be used: this master proves a block only if its node supplies the state (master/local-store){{ end }}
           description: |-
             {{- if eq $labels.code "state-sync/stalled" }}The replica's log names the source that fails: the snapshot storage, another replica, the node's P2P port or reth's database; it retries automatically.{{ end }}
-            {{- if eq $labels.code "state-sync/wrong-root" }}The replica copies it once more. If that fails too, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode.{{ end }}
+            {{- if eq $labels.code "state-sync/wrong-root" }}The replica tries its other sources, and an accused replica checks itself. If two copies from reth fail, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode.{{ end }}
             {{- if eq $labels.code "trie/stalled" }}See the log for the reason; it retries automatically.{{ end }}
             {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason; it retries automatically.{{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}
@@ -466,7 +466,7 @@ groups:
             {{- if eq $labels.code "fork/client-outdated" }}{{ $labels.instance }}: the node does not schedule a fork of this chain, and will leave the chain at that fork (fork/client-outdated){{ end }}
             {{- if eq $labels.code "fork/schedules-differ" }}{{ $labels.instance }}: the masters' nodes disagree about an upcoming fork (fork/schedules-differ){{ end }}
           description: |-
-            {{- if eq $labels.code "fork/ahead" }}Upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover status shows its name and date.{{ end }}
+            {{- if eq $labels.code "fork/ahead" }}Upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover doctor names the fork, and counts those calls.{{ end }}
             {{- if eq $labels.code "fork/client-outdated" }}Upgrade the node; if the fork was postponed, upgrade drover or correct the config file.{{ end }}
             {{- if eq $labels.code "fork/schedules-differ" }}Upgrade all nodes before the fork.{{ end }}
           runbook: docs/reference/runbooks.md#droverupgradeneeded

@@ -15,7 +15,7 @@ export function shippedEntry(name: string): KnownChain {
 /**
  * Lists the chain of a running node, in place of any earlier entry with its genesis.
  *
- * @param entry by default the entry has the node's client and every fork of the genesis file
+ * @param entry by default the entry is for geth, and has every fork of the genesis file
  */
 export async function listDevnet(
   { http, genesisFile }: { readonly http: string; readonly genesisFile: string },
@@ -23,11 +23,10 @@ export async function listDevnet(
 ): Promise<void> {
   const { config } = JSON.parse(readFileSync(genesisFile, 'utf8'))
   const { hash } = (await result(http, 'eth_getBlockByNumber', ['0x0', false])) as { hash: string }
-  const [client = ''] = String(await result(http, 'web3_clientVersion')).split('/')
 
   const listed: KnownChain = {
     name: 'the devnet',
-    client: client.toLowerCase(),
+    client: 'geth',
     forks: forksIn(config).map(({ key }) => key),
     otherForks: [],
     refusedAccounts: [],

@@ -442,7 +442,7 @@ export const CONDITIONS = {
     message: 'the chain has scheduled a fork for which this release has no trusted rules',
     resolved: 'no fork without trusted rules is scheduled',
     remedy:
-      'upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover status shows its name and date',
+      'upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover doctor names the fork, and counts those calls',
     ready: 'ready',
     level: 'warn',
   },

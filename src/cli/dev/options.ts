@@ -33,6 +33,7 @@ export const roleOptions = {
     ...replicaOptions.trie,
     help: 'Keep state tries on the replicas, so that they serve eth_getProof and eth_simulateV1',
   },
+  portableCalls: masterOptions.portableCalls,
   trustRulesAt: masterOptions.trustRulesAt,
   stateSyncEnodes: { ...stateSyncOptions.stateSyncEnodes, group: 'Node' },
   rethDataPath: { ...stateSyncOptions.rethDataPath, group: 'Node' },

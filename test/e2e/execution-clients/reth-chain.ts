@@ -145,7 +145,7 @@ export class RethChain {
     const chainFile = join(dirname(this.#net.genesisFile), 'no-rules.json')
     writeFileSync(chainFile, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test withholds them' }))
 
-    await listDevnet({ http: node.http, genesisFile: this.#net.genesisFile })
+    await listDevnet({ http: node.http, genesisFile: this.#net.genesisFile }, { client: 'reth' })
     const cluster = await startAttached({
       client: `ipc:${node.ipc}`,
       more: ['--chain', chainFile, '--replicas', '1'],
