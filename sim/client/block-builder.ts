@@ -9,6 +9,7 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Block, Withdrawal } from '#ethereum/chain/block/frame.ts'
 import type { Delta } from '#ethereum/chain/delta/delta.ts'
 import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import type { Rules } from '#ethereum/chain/fork/rules.ts'
 import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
 import { type Header } from '#ethereum/chain/header/header.ts'
 import { headerFromFields } from '#ethereum/chain/header/header-rlp.ts'
@@ -125,7 +126,7 @@ export function createBlockBuilder(genesis: Genesis): BlockBuilder {
       const built = build(
         parent,
         bigintFrom(keccak256(concatBytes(fromHex(parent.hash), Uint8Array.of(variant)))),
-        { genesis, seconds, forked },
+        { seconds, forked },
       )
       cache.set(key, built)
       return built
@@ -158,7 +159,6 @@ function genesisBlock(genesis: Genesis): BuiltBlock {
 }
 
 interface BuildOptions {
-  readonly genesis: Genesis
   readonly seconds: number
   readonly forked: Forked | undefined
 }
@@ -203,16 +203,11 @@ function drawBlock(parent: BuiltBlock, entropy: bigint, { seconds, forked }: Bui
 
 /** Builds and executes a child of `parent`, and applies the fork to the result. */
 function build(parent: BuiltBlock, entropy: bigint, options: BuildOptions): BuiltBlock {
-  const { genesis, forked } = options
+  const { forked } = options
   const change = forked?.change ?? 'nothing'
   const { specs, unproven } = drawBlock(parent, entropy, options)
-  const config = change === 'prague' ? parseChainConfig({ ...CONFIG, pragueTime: 0 }) : genesis.config
   const { view, reads } = recordReads(parent.state)
-  const executed = executeBlock(
-    unproven,
-    config.rulesAt(unproven.header.number, unproven.header.timestamp),
-    view,
-  )
+  const executed = executeBlock(unproven, rulesOf({ header: unproven.header, forked }), view)
   assert(executed.kind === 'executed', 'a simulated block must execute successfully')
   const original = { transactions: unproven.transactions, receipts: executed.receipts }
   const contents = amendContents(original, specs, change)
@@ -264,6 +259,12 @@ function build(parent: BuiltBlock, entropy: bigint, options: BuildOptions): Buil
     forked,
     breaksOldRules: contents !== original || model !== regular || header !== known || change === 'prague',
   }
+}
+
+/** Returns the rules under which a block runs before its fork amends it. */
+export function rulesOf({ header, forked }: Pick<BuiltBlock, 'header' | 'forked'>): Rules {
+  const config = parseChainConfig(forked?.change === 'prague' ? { ...CONFIG, pragueTime: 0 } : CONFIG)
+  return config.rulesAt(header.number, header.timestamp)
 }
 
 /** Memoizes `make` and defers the call, because few blocks need the value. */

@@ -26,8 +26,8 @@ export const CONTRACT_CODE = code(
 )
 
 export const contractAddress = address(0x0c0de)
-/** The account that users call. It has no code. */
-export const CALLEE = toHex(address(0xca11))
+/** The account that users call. It has no code, and its address does not look like a precompile's. */
+export const CALLEE = `0x${'ca11'.repeat(10)}` as const
 
 const FORKS = [
   'homesteadBlock', 'eip150Block', 'eip155Block', 'eip158Block', 'byzantiumBlock', 'constantinopleBlock', 'petersburgBlock', 'istanbulBlock',

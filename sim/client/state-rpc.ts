@@ -6,7 +6,8 @@
 import { bigintTo, fromHex, equalBytes, toHex } from '#base/lib/bytes.ts'
 import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import type { BuiltBlock } from './block-builder.ts'
+import { answerProbe, isProbeRequest } from '#master/testing/answer-probe.ts'
+import { type BuiltBlock, rulesOf } from './block-builder.ts'
 import type { ClientView } from './consensus.ts'
 import { CALLEE, contractAddress } from './genesis.ts'
 import { accountOf, NO_CODE } from './model-diff.ts'
@@ -46,6 +47,12 @@ export function handleStateMethod(
     if (isRetained(block, history)) return read(block)
     return { errorMessage: `historical state ${rootText(block)} is not available` }
   }
+  if (isProbeRequest(method, params))
+    return readAt(
+      params[1],
+      (block) => `"${answerProbe(method, params, { header: block.header, rules: rulesOf(block) })}"`,
+    )
+
   switch (method) {
     case 'eth_getBalance':
       return readAt(params[1], ({ model }) => quantity(model.balances.get(address)))

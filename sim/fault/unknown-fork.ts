@@ -84,7 +84,9 @@ export class ForkPlan {
 
   /** Reports whether every master now has the right rules, and a reason to trust them. */
   restoresRules(): boolean {
-    const { change } = this.fork
+    const { change, key } = this.fork
+    // A new section of the config ends the trust, even if its fork is harmless.
+    if (this.naming === 'later' && key.includes('.')) return false
     return this.#done === this.offers.length && (change === 'nothing' || change === 'prague')
   }
 

@@ -61,7 +61,7 @@ export function buildHeartbeat(parts: HeartbeatParts): Heartbeat {
     version: profile.version ?? 'unknown',
     ...(enode !== undefined && { enode }),
   }
-  const { forks } = feed.rules.now()
+  const forks = feed.rules.announcedForks()
   const rules = feed.rules.record()
   const settings = node.settings?.now() ?? {}
   const suggestedTip = node.settings?.suggestedTip(head)

@@ -104,6 +104,10 @@ const RECORDS = messages(
       suggestedTip: 5, settings: { gasCap: 6, logQueryLimit: 7, logRangeLimit: 8, batchRequestLimit: 9, minPriorityFee: 10 }, traceFormat: 'geth',
       rules: { proven: executed, failed: { ...executed, trustedAt: 3 }, doubted: [{ key: 'moonTime', at: 7 }], matched: 4, isUntrusted: true }, usesClaims: true, healing: true,
     }), // biome-ignore format: fields
+    'heartbeat.differences': record({
+      ...heartbeat, phase: 'serving',
+      rules: { doubted: [], matched: 0, suspect: { ...executed, hash: hashOf(1) }, differences: [{ reason: 'CLZ', number: 2, timestamp: 3 }] },
+    }), // biome-ignore format: fields
     maintenanceLease: record({
       kind: 'maintenanceLease',
       lease: 1n,

@@ -50,6 +50,11 @@ export function environmentOf(
   }
 }
 
+/** Returns the fork and the chain's own rules, which together decide its precompiles. */
+export function evmVersionOf({ fork, set }: Rules): Pick<EvmEnvironment, 'spec' | 'chain'> {
+  return { spec: SPEC_OF[fork], chain: set.evmRules }
+}
+
 /** Returns the blob prices and limits of a block, or undefined if blobs do not apply to it. */
 function blobEnvironmentOf(
   { excessBlobGas }: Header,

@@ -11,14 +11,21 @@ import { type Attempt, type Contents, mismatch, PRUNED, type Prover } from './pr
 import { headerJson } from '#ethereum/rpc/encode/encode.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { BlockProver, type BlockProverDeps } from './block-prover.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
 import { headerFromFields } from '#ethereum/chain/header/header-rlp.ts'
 
 const FRAME = { deltaHash: '0x01' } as unknown as EncodedFrame
 const PROVEN: Attempt = { kind: 'proven', frame: FRAME }
 const WRONG = mismatch({ field: 'stateRoot' } as BlockRejection)
+const NO_INPUT: Attempt = { kind: 'unavailable', reason: 'the node has no witness' }
 
-/** Proves a block with provers that have these outcomes in turn. Returns the result and what was reported. */
-async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>) {
+/** What the rules tracker keeps across a restart. */
+interface Remembered {
+  suspect?: Header | undefined
+}
+
+/** Starts a prover, and proves a block with provers that have these outcomes in turn. Returns the result and what was reported. */
+async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>, remembered: Remembered = {}) {
   const empty = createWorld({})
   // A base fee of zero follows from its parent's, so the header keeps the rules.
   const world = { ...empty, header: headerFromFields({ ...empty.header, baseFeePerGas: 0n }) }
@@ -36,6 +43,8 @@ async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>) {
     rules: () => ({
       rulesFor: () => ({ kind: 'trusted', nearest: world.rules }),
       report: (_: unknown, outcome: string) => reports.push(outcome),
+      setSuspect: (header?: Header) => (remembered.suspect = header),
+      suspect: () => remembered.suspect,
     }),
   } as unknown as ChainSource
   const call = async (_: string, [at]: string[]) => headerJson(at === '0x1' ? block.header : world.header)
@@ -67,4 +76,18 @@ test('BlockProver blames the rules only for a block whose changes are proven', a
   const failing = () => ({ store: [WRONG, WRONG], node: [WRONG] })
   assert.deepEqual(await prove({ ...failing(), changes: [PROVEN] }), [FRAME, 'failed'])
   assert.deepEqual(await prove({ ...failing(), changes: [PRUNED] }), ['rejected'])
+})
+
+test('BlockProver blames the rules for a block that failed before a restart, unless it now executes', async () => {
+  const stopped = async (): Promise<Remembered> => {
+    const remembered = {}
+    await prove({ store: [WRONG, WRONG], node: [WRONG], changes: [PRUNED] }, remembered)
+    return remembered
+  }
+  assert.deepEqual(await prove({ node: [NO_INPUT], changes: [PROVEN] }), [FRAME])
+  assert.deepEqual(await prove({ node: [NO_INPUT], changes: [PROVEN] }, await stopped()), [FRAME, 'failed'])
+
+  const remembered = await stopped()
+  assert.deepEqual(await prove({ node: [PROVEN] }, remembered), [FRAME, 'matched'])
+  assert.equal(remembered.suspect, undefined)
 })

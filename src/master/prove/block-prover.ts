@@ -154,21 +154,6 @@ interface Job extends FetchedBlock {
  */
 type BlockRules = ScheduledRules & { readonly isHeaderFailed?: true }
 
-/**
- * A block that has failed under the rules, and that is not proven yet. The failure is remembered until it can
- * be counted, because a retry may be unable to execute the block again.
- */
-interface Suspect {
-  readonly header: Header
-  /**
-   * The config under which the block failed. The failure does not count if the config has been corrected
-   * since.
-   */
-  readonly chainConfig: string
-  /** How execution failed. Undefined if the header has broken a rule. */
-  readonly execution?: Failure | undefined
-}
-
 /** Proves the blocks of one chain in order, and remembers which provers have worked. */
 export class BlockProver {
   readonly #chain: ProvingChain
@@ -183,7 +168,11 @@ export class BlockProver {
   readonly #backoffs = new Map<Prover | BlockRules['kind'], BlockBackoff>()
   /** The last block that was proven, and how. */
   #last: { readonly header: Header; readonly prover: Prover; readonly withoutRules: boolean } | undefined
-  #suspect: Suspect | undefined
+  /**
+   * How the tracker's *suspect* has failed execution, if that was in this run. The suspect is a block that has
+   * failed but is not proven yet. It is remembered because a retry may be unable to execute it again.
+   */
+  #suspectExecution: { readonly hash: BlockHash; readonly failure: Failure | undefined } | undefined
 
   /** When a block first had to wait for its input, unless a block has been executed since. */
   #refusedSinceMs: number | undefined
@@ -318,12 +307,10 @@ export class BlockProver {
    * @param after the number of the feed's last block before the gap
    */
   onSkip(after: number): void {
-    const suspect = this.#suspect
-    this.#suspect = undefined
-    if (suspect === undefined || suspect.header.number <= after) return
-
     const tracker = this.#chain.rules()
-    if (hasSameConfig(suspect, tracker.rulesFor(suspect.header))) tracker.report(suspect.header, 'failed')
+    const suspect = tracker.suspect()
+    tracker.setSuspect(undefined)
+    if (suspect !== undefined && suspect.number > after) tracker.report(suspect, 'failed')
   }
 
   /** Collects the input of `decide`. */
@@ -497,8 +484,10 @@ export class BlockProver {
    * input.
    */
   #noteSuspect({ header, rules, contents }: Job, execution: Failure | undefined): void {
-    if (rules.kind === 'trusted' && contents !== undefined && isConclusive(execution))
-      this.#suspect = { header, chainConfig: rules.chainConfig, execution }
+    if (rules.kind !== 'trusted' || contents === undefined || !isConclusive(execution)) return
+
+    this.#suspectExecution = { hash: header.hash, failure: execution }
+    this.#chain.rules().setSuspect(header)
   }
 
   /** Reports a successful execution to the rules tracker, and to the local store if the block had failed there. */
@@ -520,12 +509,15 @@ export class BlockProver {
     this.#chain.profile.observeChanges()
 
     // Prefer the remembered failure of this block, because the latest attempt may not have got as far as executing it.
-    const suspect = this.#suspect
-    const isSuspect = suspect?.header.hash === header.hash && hasSameConfig(suspect, rules)
-    const execution = isSuspect ? (suspect.execution ?? latest) : latest
+    const isSuspect = this.#chain.rules().suspect()?.hash === header.hash
+    const remembered =
+      this.#suspectExecution?.hash === header.hash ? this.#suspectExecution.failure : undefined
+    const execution = isSuspect ? (remembered ?? latest) : latest
 
-    // A header that breaks the rules counts against them, whatever execution has found.
-    if (rules.isHeaderFailed) this.#chain.rules().report(header, 'failed')
+    // A header that breaks the rules counts against them, whatever execution has found. So does a block that
+    // failed before a restart, and has not been executed since.
+    if (rules.isHeaderFailed || (isSuspect && execution === undefined))
+      this.#chain.rules().report(header, 'failed')
     if (execution === undefined || rules.kind === 'none') return
 
     // Count execution as right after all if it produced the same delta as the change source.
@@ -537,7 +529,7 @@ export class BlockProver {
     // conclusive, which means that execution lacked no input.
     if (rules.isHeaderFailed) return
     if (isMatch) this.#chain.rules().report(header, 'matched')
-    else if (isConclusive(execution)) this.#chain.rules().report(header, 'failed')
+    else if (isSuspect || isConclusive(execution)) this.#chain.rules().report(header, 'failed')
   }
 
   /**
@@ -551,7 +543,8 @@ export class BlockProver {
 
     this.#backoffs.get(prover)?.succeeded()
     this.#last = { header, prover, withoutRules: !isExecuted || rules.kind !== 'trusted' }
-    this.#suspect = undefined
+    this.#suspectExecution = undefined
+    this.#chain.rules().setSuspect(undefined)
 
     // Reset the waits for the store. While a gap's blocks are executed on a replica's state, keep the timer
     // for a verified store running, or else each block of that gap would wait for the store again.
@@ -590,7 +583,7 @@ export class BlockProver {
         block: header.number,
         reason,
       })
-    this.#suspect = { header, chainConfig: rules.chainConfig }
+    this.#chain.rules().setSuspect(header)
     return { reason, ...rules, kind: 'untrusted', isHeaderFailed: true }
   }
 
@@ -691,11 +684,6 @@ async function orUnavailable<T>(promise: Promise<T>): Promise<T | Failure> {
 function markHandled<T>(promise: Promise<T>): Promise<T> {
   promise.catch(() => {})
   return promise
-}
-
-/** Returns whether a block failed under the same config that applies to it now. */
-function hasSameConfig({ chainConfig }: Suspect, rules: BlockRules): boolean {
-  return rules.kind !== 'none' && rules.chainConfig === chainConfig
 }
 
 /** Lists why each step has failed, for operators. */

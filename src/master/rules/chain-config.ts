@@ -8,7 +8,8 @@
  * - after an *unknown* fork, for which this release has no rules, or an *untested* one, whose rules have
  *   never run against a real node;
  * - after a valid block has failed execution;
- * - during a *mismatch*, in which the config may differ from the node's.
+ * - during a *mismatch*, in which the config may differ from the node's;
+ * - on a chain without a preset, while the node *differs* from them or has yet to be probed (`rules-check.ts`).
  *
  * Masters publish the forks, and their *evidence* on which blocks have succeeded or failed, in their
  * heartbeats on the feed. A master never stops because of a config: without trusted rules it proves blocks by
@@ -23,17 +24,21 @@ import {
   type ChainConfig,
   CONFIG_KEY,
   describeFork,
+  DIFFERENCE_KEY,
   hasReached,
   isTimeFork,
   MISMATCH_KEY,
+  PRECOMPILES_KEY,
   type Rules,
   type ScheduledFork,
 } from '#ethereum/chain/fork/rules.ts'
 import {
   type ChainPoint,
   type FeedRecords,
+  type NodeDifference,
   type RulesRecord,
   RulesTrust,
+  type SuspectBlock,
 } from '#ethereum/chain/fork/trust.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { type Logger, createProblemLog } from '#base/io/logger.ts'
@@ -49,6 +54,7 @@ import {
   isDecidedByReport,
   type RulesVerdict,
 } from './choose-rules.ts'
+import { describeDifferences, type RulesCheck } from './rules-check.ts'
 import { fetchPoint, fetchRulesEvidence, reuseConfigResponses, type RulesEvidence } from './rules-evidence.ts'
 
 type Client = Pick<ExecutionClient, 'request' | 'connection'>
@@ -59,7 +65,7 @@ export interface ClientRules extends RulesVerdict {
    * nearest rules.
    */
   readonly text: string
-  /** The forks that heartbeats announce. */
+  /** The forks that replicas must add to the feed's config. */
   readonly forks: readonly ScheduledFork[]
   /** Why replicas cannot run calls under the node's current rules, if that is so. */
   readonly mismatch: string | undefined
@@ -88,6 +94,8 @@ export interface RulesTracker {
    * @throws Fault master/client-error, and the errors of ExecutionClient.request
    */
   refresh(): Promise<ClientRules>
+  /** Probes the node again if that is due. Call it every five seconds, after `refresh`. */
+  probe(): Promise<void>
   /** Returns the rules for a block of the node's chain. Call it after `report` for the block's parent. */
   rulesFor(block: ChainPoint): BlockRules
   /**
@@ -95,6 +103,12 @@ export interface RulesTracker {
    * a block that another source has proven, or that the feed skips.
    */
   report(block: ChainPoint, outcome: 'matched' | 'failed'): void
+  /** Remembers, also across a restart, a block that has failed but is not proven yet. Undefined forgets it. */
+  setSuspect(block: Omit<SuspectBlock, 'rules'> | undefined): void
+  /** Returns the block from `setSuspect`, unless its rules have been corrected since. */
+  suspect(): SuspectBlock | undefined
+  /** Lists the entries for heartbeats: the forks, and what replicas must know of the check of the node. */
+  announcedForks(): readonly ScheduledFork[]
   /**
    * Returns this master's evidence on the rules, for heartbeats, or undefined until the feed has been read.
    */
@@ -129,6 +143,8 @@ export interface RulesSubject {
   readonly feed: FeedRules & Candidate
   /** The value of `--trust-rules-at`: the block at which the operator declares the rules trusted. */
   readonly trustRulesAt?: number | undefined
+  /** Checks the chosen rules against the node's EVM. A trial, which publishes nothing, has none. */
+  readonly check?: RulesCheck
   /** Returns the masters' evidence on the rules from the feed, or undefined until the feed has been read. */
   records(): FeedRecords | undefined
 }
@@ -164,9 +180,9 @@ const PASS_CONFIG =
 export async function fetchRules(
   client: Client,
   chain: ClientChain,
-): Promise<RulesVerdict & Pick<RulesEvidence, 'head'>> {
+): Promise<RulesVerdict & Pick<RulesEvidence, 'head'> & { readonly evidence: RulesEvidence }> {
   const evidence = await fetchRulesEvidence(client, chain.chainId)
-  return { ...(await chooseRules(evidence, chain)), head: evidence.head }
+  return { ...(await chooseRules(evidence, chain)), head: evidence.head, evidence }
 }
 
 /**
@@ -266,6 +282,11 @@ class Tracker implements RulesTracker {
     return this.now()
   }
 
+  async probe(): Promise<void> {
+    await this.#subject.check?.tick()
+    if (this.#last !== undefined) this.#observe(this.#last.head)
+  }
+
   rulesFor(block: ChainPoint): BlockRules {
     this.#observe(block)
     return this.#judge(block)
@@ -279,6 +300,37 @@ class Tracker implements RulesTracker {
     if (outcome === 'matched') this.#trust.matched(config, block, { wasTrusted })
     else if (this.#mismatchAt(block) === undefined) this.#trust.failed(config, block)
     this.#announce()
+  }
+
+  setSuspect(block: Omit<SuspectBlock, 'rules'> | undefined): void {
+    const isNew = block !== undefined && block.hash !== this.suspect()?.hash
+    this.#trust.setSuspect(this.#rules.config, block)
+
+    // Send a heartbeat at once if the block would end the trust, because only the feed outlives this process.
+    if (isNew && this.#judge(block).kind === 'trusted') this.#listener()
+  }
+
+  suspect(): SuspectBlock | undefined {
+    this.#merge()
+    return this.#trust.suspect(this.#rules.config)
+  }
+
+  announcedForks(): readonly ScheduledFork[] {
+    const forks = this.#forks()
+
+    // A difference may also concern blocks that are already marked as trusted. Announce it only if no other
+    // master trusts its rules, so that one faulty node does not move all calls, and if no fork explains it.
+    const differences = this.#openDifferences()
+    const head = this.#last?.head
+    const isExplained = head && forks.some((fork) => fork.isTrusted === false && hasReached(head, fork))
+    const isShared = this.#subject.records()?.others.every(({ isUntrusted }) => isUntrusted)
+    if (differences.length > 0 && isShared && !isExplained) {
+      const at = Math.min(...differences.map(({ timestamp }) => timestamp))
+      return [...forks, { key: DIFFERENCE_KEY, at, isTrusted: false }]
+    }
+
+    const isUnconfirmed = this.#subject.check?.findings().hasConfirmedPrecompiles === false
+    return isUnconfirmed ? [...forks, { key: PRECOMPILES_KEY, at: 0, isTrusted: true }] : forks
   }
 
   record(): RulesRecord | undefined {
@@ -387,6 +439,11 @@ class Tracker implements RulesTracker {
       if (block?.number === number) this.#trust.locate(block)
     }
 
+    // Check the rules against the node's EVM before any block can get them.
+    const { confirmedBy, config } = verdict ?? rules
+    if (confirmedBy !== 'nothing' && round >= (this.#last?.round ?? 0))
+      await this.#subject.check?.update(evidence, verdict ? nearestConfig(config) : rules.nearest)
+
     if (round < (this.#last?.round ?? 0)) return // a later check has finished first
     this.#adopt({ round, inputs, hasReport: report !== undefined, head }, verdict, evidence)
   }
@@ -451,10 +508,25 @@ class Tracker implements RulesTracker {
       return { kind: 'none', reason: messageOf(error) }
     }
 
-    const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block)
+    const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block) ?? this.#checkObjection()
     return reason === undefined
       ? { kind: 'trusted', chainConfig, nearest }
       : { kind: 'untrusted', chainConfig, nearest, reason }
+  }
+
+  /** Returns why the check of the node leaves the rules untrusted, if it does. */
+  #checkObjection(): string | undefined {
+    const findings = this.#subject.check?.findings()
+    if (findings === undefined) return undefined
+
+    const differences = this.#openDifferences().map(({ reason }) => reason)
+    const problem = this.#trust.isDeclared() ? undefined : findings.problem
+    return describeDifferences({ ...findings, differences, problem })
+  }
+
+  /** Lists the node's current differences from the rules, except those that the operator has accepted. */
+  #openDifferences(): NodeDifference[] {
+    return this.#trust.openDifferences(this.#subject.check?.findings().differences ?? [])
   }
 
   /** Returns why the config may not be the node's at a block, or undefined if it is confirmed there. */
@@ -488,16 +560,29 @@ class Tracker implements RulesTracker {
     // Wait for the feed's evidence. It may show that blocks after an unknown fork have already been executed
     // under trusted rules, so that the fork is harmless. Without it, such a fork would stay untrusted
     // forever.
-    if (this.#merge()) this.#trust.observe(this.#rules.config, block)
+    if (this.#merge()) {
+      this.#trust.observe(this.#rules.config, block)
+      this.#recordDifferences(this.#last?.head ?? block)
+    }
     this.#announce()
   }
 
-  /** Calls the listener if the forks have changed, or the rules under which a valid block has failed. */
+  /** Records the node's differences, which date from `head` unless a master has seen them before. */
+  #recordDifferences({ number }: ChainPoint): void {
+    const { differences = [], agreedAt = -1 } = this.#subject.check?.findings() ?? {}
+    for (const reason of differences) this.#trust.differs({ reason, number, timestamp: agreedAt + 1 })
+  }
+
+  /** Calls the listener if the forks have changed, or the rules under which a valid block has failed, or the check's result. */
   #announce(): void {
     const { failed } = this.#trust.record(this.#rules.config)
     // Leave out the details of a failure, because further failures of the same rules can wait for the next
     // heartbeat.
-    const summary = configText({ forks: this.#forks(), failed: failed && [failed.rules, failed.trustedAt] })
+    const summary = configText({
+      forks: this.announcedForks(),
+      failed: failed && [failed.rules, failed.trustedAt],
+      objection: this.#checkObjection(),
+    })
     if (summary === this.#announced) return
 
     this.#announced = summary

@@ -21,7 +21,7 @@ export interface ForkParts {
   readonly conditions: MasterConditions
 }
 
-/** Refreshes the node's fork schedule and updates the fork conditions, until the signal is aborted. */
+/** Refreshes the node's fork schedule, probes its EVM when that is due, and updates the fork conditions, until the signal is aborted. */
 export async function watchForks(parts: ForkParts, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     reportForks(parts)
@@ -29,6 +29,7 @@ export async function watchForks(parts: ForkParts, signal: AbortSignal): Promise
     await parts.rules.refresh().catch((error: unknown) => {
       if (!isTransientClientError(error)) throw error // the health checks report an unreachable node
     })
+    await parts.rules.probe()
   }
 }
 

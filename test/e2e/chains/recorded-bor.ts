@@ -14,6 +14,7 @@ import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
 import { parseGenesis } from '#ethereum/chain/fork/genesis-file.ts'
 import type { Rules } from '#ethereum/chain/fork/rules.ts'
+import { headerFromJson } from '#ethereum/chain/header/header-json.ts'
 import { serveTrie } from '#ethereum/chain/proof/testing/served-trie.ts'
 import { slotLeaf } from '#ethereum/chain/trie/state-trie.ts'
 import { type ServedState, snapDialer } from '#ethereum/devp2p/testing/snap-node.ts'
@@ -24,6 +25,7 @@ import { stateBeforeTransaction, replayBlock } from '#ethereum/evm/trace/block-s
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { equalBytes, bigintFrom, bigintTo, fromHex, fromUtf8, type Hex, toHex } from '#base/lib/bytes.ts'
 import { unpaced } from '#base/lib/pace.ts'
+import { answerProbe, isProbeRequest } from '#master/testing/answer-probe.ts'
 import { createPrestateTracer } from '#replica/rpc/tracers/prestate-tracer.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { methodNotFound } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -181,6 +183,12 @@ export async function startRecordedBor(recording: Recording, bor: object = {}): 
     calls.push(call)
     if (connection) connections.add(connection)
     if (method === 'admin_nodeInfo') return { result: info }
+    // The recording is older than the probe of the node's EVM.
+    if (isProbeRequest(method, params)) {
+      const header = headerFromJson(find(params[1])?.block)
+      const rules = parseGenesis(recording.genesisText).config.rulesAt(header.number, header.timestamp)
+      return { result: answerProbe(method, params, { header, rules }) }
+    }
     if (method === 'eth_subscribe' && params[0] === 'newHeads' && connection) subscribers.add(connection)
     return methods[method]?.(...params) ?? recorded(call) ?? unrecorded(call)
   })

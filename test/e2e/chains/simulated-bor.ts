@@ -19,6 +19,7 @@ import { MapState } from '#ethereum/evm/testing/map-state.ts'
 import { proofNodes, sealBlock } from '#ethereum/evm/testing/witness.ts'
 import { concatBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { blockJson, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { answerProbe, isProbeRequest } from '#master/testing/answer-probe.ts'
 import type { Wallet } from '#test/e2e/geth/wallet.ts'
 import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
@@ -38,6 +39,17 @@ export async function startSimulatedBor(genesisText: string, producer: Wallet) {
   const blocks: Built[] = [
     { header: genesis.header, transactions: [], senders: [], ommers: [], state: copy() },
   ]
+  const probed =
+    (method: string) =>
+    (...params: unknown[]) => {
+      if (!isProbeRequest(method, params)) return undefined
+      const { blockHash } = params[1] as { blockHash: Hex }
+      const { header } = blocks.find((block) => block.header.hash === blockHash) as Built
+      return answerProbe(method, params, {
+        header,
+        rules: genesis.config.rulesAt(header.number, header.timestamp),
+      })
+    }
   const served = await serve({
     ...blockMethods(blocks),
     eth_chainId: () => quantityText(genesis.config.chainId),
@@ -45,6 +57,8 @@ export async function startSimulatedBor(genesisText: string, producer: Wallet) {
     web3_clientVersion: () => 'bor/simulated',
     admin_nodeInfo: () => ({ protocols: { eth: { config: genesis.config.json } } }),
     bor_getAuthor: () => producer.address,
+    eth_call: probed('eth_call'),
+    eth_estimateGas: probed('eth_estimateGas'),
   })
   const produce = async (raws: readonly Hex[]): Promise<void> => {
     const parent = (blocks.at(-1) as Block).header

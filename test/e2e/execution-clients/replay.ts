@@ -9,6 +9,10 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
+import '#test/support/wasm.ts'
+import { parseGenesis } from '#ethereum/chain/fork/genesis-file.ts'
+import { headerFromJson } from '#ethereum/chain/header/header-json.ts'
+import { answerProbe, isProbeRequest } from '#master/testing/answer-probe.ts'
 import { toHex } from '#test/e2e/geth/devnet.ts'
 import { testData } from '#test/support/prerequisites.ts'
 import {
@@ -134,6 +138,19 @@ export class RethReplay {
     // A number or tag stands for a block's hash, and a hash may be given with or without an EIP-1898 object.
     const hash = use && (isHash(use.block) ? use.block : this.#hashOf(use.block))
     if (use === undefined || hash === undefined) return undefined
+    // The recording is older than the probe of the node's EVM, so Drover's own answers it.
+    if (isProbeRequest(method, params)) {
+      const header = headerFromJson(
+        this.recorded({ method: 'eth_getBlockByHash', params: [hash, false] })?.result,
+      )
+      const { config } = parseGenesis(readFileSync(join(testData('reth'), 'genesis.json'), 'utf8'))
+      return {
+        result: answerProbe(method, params, {
+          header,
+          rules: config.rulesAt(header.number, header.timestamp),
+        }),
+      }
+    }
     for (const selector of [hash, { blockHash: hash }]) {
       const byHash = {
         method: method.replace('ByNumber', 'ByHash'),

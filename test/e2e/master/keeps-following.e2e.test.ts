@@ -58,6 +58,7 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
     lie: inConfig({ osakaTime: undefined }),
     refuses: ({ method }) => method === 'eth_config' || method === 'eth_call',
     edit: (text) => text.replace('"osakaTime":0,', ''),
+    trustRulesAt: 0, // in place of the probe, which would reveal this fork
     withoutRules: [2, 3],
   } satisfies Cause
   return {
@@ -216,6 +217,34 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
       assert.equal((await framesAtHead(masters))[1]?.source, 'hints')
       await masters.until('the end of the stop', ({ stoppedAt }) => stoppedAt === undefined || undefined)
     })
+
+  await t.test(
+    'a block that has failed counts once it is proven, although a restart lies between',
+    async () => {
+      const feed = createMemoryRecordLog()
+      const isBefore = ({ params }: Call): boolean => JSON.stringify(params).includes(second.parentHash)
+      const start = async (refuses: (call: Call) => boolean, hasPeer: boolean) => {
+        const setup = await setupOf('witness', {
+          ...hidden,
+          refuses: (call) => refuses(call) || !!hidden.refuses?.(call),
+        })
+        return startMasters([{ ...setup, hasPeer }], feed)
+      }
+      {
+        await using masters = await start((call) => call.method === 'eth_getProof' && isBefore(call), false)
+        await masters.until('the stop', ({ stoppedAt }) => stoppedAt)
+      }
+
+      // Without its witness and proofs, block 2 cannot be executed again. Block 3 executes correctly.
+      const isInput = (call: Call): boolean =>
+        call.method.startsWith('debug_executionWitness')
+          ? call.params[0] === second.hash
+          : call.method === 'eth_getProof' && isBefore(call)
+      await using masters = await start(isInput, true)
+      const [, failed, next] = await framesAtHead(masters)
+      assert.deepEqual([failed?.source, next?.source, next?.withoutRules], ['walk', 'witness', true])
+    },
+  )
 
   await t.test('a gateway reports a stop in /ready and in drover status', async () => {
     const refuses = ({ method, params }: Call): boolean =>

@@ -8,7 +8,12 @@
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { LEVELS } from '#ethereum/chain/block/frame.ts'
 import { ANNOUNCED_FORKS_MAX } from '#ethereum/chain/fork/announced-forks.ts'
-import { type ChainPoint, DOUBTED_FORKS_MAX, type RulesRecord } from '#ethereum/chain/fork/trust.ts'
+import {
+  type ChainPoint,
+  DIFFERENCES_MAX,
+  DOUBTED_FORKS_MAX,
+  type RulesRecord,
+} from '#ethereum/chain/fork/trust.ts'
 import { bigintFrom, bigintTo, fromHex, trimZeros } from '#base/lib/bytes.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import {
@@ -446,7 +451,8 @@ function decodeHeartbeat(value: BodyValue<'heartbeat'>): Heartbeat {
  * Encodes what a master has learned about its rule set by executing blocks: the newest block that it has
  * proven, a block that has failed, and the unknown forks that make it doubt the rules.
  */
-function encodeRules({ proven, failed, doubted, matched, isUntrusted }: RulesRecord): object {
+function encodeRules(record: RulesRecord): object {
+  const { proven, failed, doubted, matched, isUntrusted, suspect, differences = [] } = record
   const point = (block: ChainPoint) => encodeOptional(block, ['number', 'timestamp'])
   return {
     ...(proven && { proven: point(proven), provenRules: proven.rules }),
@@ -455,14 +461,17 @@ function encodeRules({ proven, failed, doubted, matched, isUntrusted }: RulesRec
     doubted: doubted.map(({ key, at }) => ({ key, activation: BigInt(at) })),
     matched: BigInt(matched),
     untrusted: isUntrusted === true,
+    ...(suspect && { suspect: { block: point(suspect), hash: fromHex(suspect.hash), rules: suspect.rules } }),
+    differences: differences.map((difference) => ({ ...point(difference), reason: difference.reason })),
   }
 }
 
 function decodeRules(message: RulesMessage): RulesRecord {
-  const { proven, failed, failedRules: rules, failedTrustedAt, doubted } = message
+  const { proven, failed, failedRules: rules, failedTrustedAt, doubted, suspect, differences } = message
+  if (differences.length > DIFFERENCES_MAX) throw malformed('heartbeat contains too many differences')
   if (doubted.length > DOUBTED_FORKS_MAX) throw malformed('heartbeat contains too many unknown forks')
 
-  const point = (block: PointMessage): ChainPoint => ({
+  const point = (block: Pick<PointMessage, 'number' | 'timestamp'>): ChainPoint => ({
     number: number(block.number, 'number'),
     timestamp: number(block.timestamp, 'timestamp'),
   })
@@ -475,6 +484,12 @@ function decodeRules(message: RulesMessage): RulesRecord {
     doubted: doubted.map(decodeFork),
     matched: number(message.matched, 'matched'),
     ...(message.untrusted && { isUntrusted: true }),
+    ...(suspect?.block && {
+      suspect: { ...point(suspect.block), hash: hash(suspect.hash, 'a suspect block'), rules: suspect.rules },
+    }),
+    ...(differences.length > 0 && {
+      differences: differences.map((difference) => ({ reason: difference.reason, ...point(difference) })),
+    }),
   }
 }
 

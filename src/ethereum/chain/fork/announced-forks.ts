@@ -51,8 +51,8 @@ export interface FeedRules {
  *
  * If these forks alone do not give the feed's config the same rules, the list begins with a replacement
  * config. If that is not enough either, the list ends with a mismatch entry, from whose time on replicas
- * forward calls. The result always has fewer than `ANNOUNCED_FORKS_MAX` entries, so that the caller can add
- * one.
+ * forward calls. The result leaves room below `ANNOUNCED_FORKS_MAX`, so that the caller can add
+ * two.
  *
  * @param known.named forks whose keys the node has confirmed. For any other blob-parameter fork, this master
  * has chosen the number in its key, as in `bpo3Time`. The master may have missed an earlier one, so the fork
@@ -88,9 +88,9 @@ export function forksToAnnounce(
   )
   const usual = [...open, ...later, ...cancelled]
 
-  // Give up if there is no room for two more entries: a replacement config or a mismatch entry, and the
+  // Give up if there is no room for three more entries: a replacement config or a mismatch entry, and the
   // caller's.
-  if (usual.length > ANNOUNCED_FORKS_MAX - 2) return [mismatchFrom(0)]
+  if (usual.length > ANNOUNCED_FORKS_MAX - 3) return [mismatchFrom(0)]
 
   const differsFrom = differenceAfter(usual)
   if (differsFrom === undefined) return usual

@@ -32,6 +32,14 @@ export function forksIn(json: JsonObject): ScheduledFork[] {
     .sort((a, b) => a.at - b.at)
 }
 
+/** Returns whether a section of a config has at least one value, and all of its values are timestamps. */
+export function hasOnlyTimestamps(section: JsonObject): boolean {
+  const values = Object.values(section)
+  const isTimestamp = (value: unknown): boolean =>
+    typeof value === 'number' && value >= TIMESTAMPS.from && value < TIMESTAMPS.to
+  return values.length > 0 && values.every(isTimestamp)
+}
+
 /** Returns the config with each fork under the key that `forksIn` gives it. */
 export function withForkSuffixes(json: JsonObject): JsonObject {
   return find(json, [])

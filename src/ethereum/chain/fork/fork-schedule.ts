@@ -18,7 +18,7 @@ import {
 import { opStackFamily } from '#ethereum/chain/op-stack/schedule.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { toJsonInteger } from '#base/lib/json-integer.ts'
-import { forksIn, withForkSuffixes } from './fork-keys.ts'
+import { forksIn, hasOnlyTimestamps, withForkSuffixes } from './fork-keys.ts'
 import {
   type ChainConfig,
   type ChainFamily,
@@ -41,6 +41,12 @@ const OTHER_RULES: Record<string, string> = {
   clique: 'proof of authority (clique)', aura: 'proof of authority (aura)', istanbul: 'Istanbul BFT', ibft2: 'IBFT 2', qbft: 'QBFT',
   isQuorum: 'Quorum', taiko: 'Taiko', scroll: 'Scroll', enableVerkleAtGenesis: 'Verkle tries', enableUBTAtGenesis: 'binary tries',
 } // biome-ignore format: one table
+
+/**
+ * The sections of the configs that stock nodes report, apart from the families' own. `base` holds only forks.
+ * The last four are the settings of Besu and of older versions of geth for finding peers and syncing.
+ */
+const STOCK_SECTIONS = /^(blobSchedule|ethash|clique|base|discovery|checkpoint|trustedCheckpoint(Oracle)?)$/i
 
 /**
  * Parses a genesis `config` object. Besides geth's keys it reads two of Drover's own: `trustedForks` (see
@@ -217,6 +223,22 @@ export function otherChain(json: JsonObject): string | undefined {
     return `this release has no rule set for ${name} (config.${key})`
   }
   return undefined
+}
+
+/**
+ * Lists the objects in a config that this release does not know. A chain keeps the parameters of its own rules
+ * in one. An object that holds only timestamps is left out, because those count as unknown forks.
+ */
+export function unknownSections(json: JsonObject): string[] {
+  const isSection = (value: unknown): boolean =>
+    typeof value === 'object' && value !== null && !Array.isArray(value)
+  return Object.keys(json).filter(
+    (key) =>
+      isSection(json[key]) &&
+      !Object.hasOwn(FAMILIES, key) &&
+      !STOCK_SECTIONS.test(key) &&
+      !hasOnlyTimestamps(json[key] as JsonObject),
+  )
 }
 
 function withoutRuleSet(json: JsonObject, chainId: bigint, noRules: string): ChainConfig {

@@ -9,7 +9,7 @@ import {
   type JsonObject,
   jsonObject,
 } from '#ethereum/chain/codec/json-fields.ts'
-import { toHex } from '#base/lib/bytes.ts'
+import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { PRECOMPILES, SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
 import { blobParameters } from '#ethereum/chain/ethereum/blob-schedule.ts'
 import {
@@ -39,6 +39,8 @@ export interface ReportEntry {
   readonly fork: ReportedFork | undefined
   /** The newest supported fork that adds one of the reported addresses. Dev nodes do not list them all. */
   readonly closestFork: ReportedFork
+  /** The addresses of the precompiles. */
+  readonly precompiles: readonly Hex[]
   readonly blob: BlobParameters | undefined
   readonly depositContract: string | undefined
 }
@@ -66,12 +68,12 @@ export function parseReport(value: unknown): Report {
 
 function parseEntry(value: unknown, what: string): ReportEntry {
   const json = jsonObject(value, what)
-  const address = (field: unknown): string => toHex(jsonFixed(field, 20, `an address in ${what}`))
+  const address = (field: unknown): Hex => toHex(jsonFixed(field, 20, `an address in ${what}`))
   const { [DEPOSITS]: deposits, ...contracts } = jsonObject(json['systemContracts'] ?? {}, 'systemContracts')
 
   // Identify the fork by addresses and not by names, because nodes have spelled the names differently.
   const precompiles = jsonObject(json['precompiles'], 'precompiles')
-  const reported = new Set([...Object.values(precompiles), ...Object.values(contracts)].map(address))
+  const reported = new Set<string>([...Object.values(precompiles), ...Object.values(contracts)].map(address))
   const countReported = (fork: Fork): number => addressesAt(fork).filter((one) => reported.has(one)).length
   const countMax = Math.max(...TIME_FORKS.map(countReported))
   const closestFork = TIME_FORKS.find((fork) => countReported(fork) === countMax) as ReportedFork
@@ -85,6 +87,7 @@ function parseEntry(value: unknown, what: string): ReportEntry {
     forkId: json['forkId'] ? toHex(jsonFixed(json['forkId'], 4, 'forkId')) : undefined,
     fork: isExact ? closestFork : undefined,
     closestFork,
+    precompiles: Object.values(precompiles).map(address),
     blob: hasBlobs ? blobParameters(json['blobSchedule'], what) : undefined,
     depositContract: deposits ? address(deposits) : undefined,
   }

@@ -67,6 +67,18 @@ export const MISMATCH_KEY = 'mismatchTime'
  */
 export const CONFIG_KEY = 'configTime'
 
+/**
+ * The key of an entry that a master announces like an unknown fork, but that means that its node was seen to
+ * differ from the rules, from that time on at the earliest.
+ */
+export const DIFFERENCE_KEY = 'nodeDiffersTime'
+
+/**
+ * The key of an entry that a master announces like a trusted unknown fork, but that means that its node may
+ * have precompiles which the rules lack.
+ */
+export const PRECOMPILES_KEY = 'unconfirmedPrecompilesTime'
+
 /** A fork as a config names it. */
 export interface ScheduledFork {
   /** Its path in the config: `osakaTime`, `bor.rioBlock`. */

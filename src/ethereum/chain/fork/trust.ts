@@ -14,15 +14,21 @@
  * chain reaches the block that it names, so a huge value cannot trust future forks in advance. The next
  * failed block withdraws it.
  *
+ * On a chain without a preset, a master may also find that its node *differs* from the rules. It then has no
+ * trusted rules for as long as that lasts, unless the option names a block since the difference was first seen.
+ *
  * The evidence is a `RulesRecord`. Every master publishes its own in its heartbeats and merges those on the
  * feed, so the evidence outlives restarts and lost data directories.
  */
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { isEthereumConfig, knownForksIn, lacksRules, nearestConfig } from './fork-schedule.ts'
 import { type ChainConfig, describeFork, hasReached, isTimeFork, type ScheduledFork } from './rules.ts'
 
 /** Maximum number of unknown forks in a record. Beyond that, the oldest are dropped. */
 export const DOUBTED_FORKS_MAX = 64
+/** Maximum number of differences in a record. Beyond that, the oldest are dropped. */
+export const DIFFERENCES_MAX = 8
 
 /** A block's number and timestamp, which together determine the forks that it has reached. */
 export interface ChainPoint {
@@ -46,11 +52,28 @@ export interface FailedBlock extends ExecutedBlock {
   readonly trustedAt?: number
 }
 
-/** What a master has learned about its rules by executing blocks. */
+/** A block that has failed under the rules, but is not yet known to be valid. */
+export interface SuspectBlock extends ExecutedBlock {
+  readonly hash: BlockHash
+}
+
+/** A way in which a node was seen to differ from the rules. It is kept after it has ended, in case it recurs. */
+export interface NodeDifference {
+  /** A clause for the operator, which also identifies the difference. */
+  readonly reason: string
+  /** The lowest value of `--trust-rules-at` that accepts it. */
+  readonly number: number
+  /** The earliest timestamp of a block that it may concern. */
+  readonly timestamp: number
+}
+
+/** What a master has learned about its rules by executing blocks, and by probing its node. */
 export interface RulesRecord {
   /** The newest block that was executed and proven under trusted rules. */
   readonly proven?: ExecutedBlock
   readonly failed?: FailedBlock
+  readonly suspect?: SuspectBlock
+  readonly differences?: readonly NodeDifference[]
   /**
    * The unknown forks that the chain has reached, except for those that `proven` had passed before they were
    * first seen.
@@ -83,6 +106,8 @@ export class RulesTrust {
 
   #proven: ExecutedBlock | undefined
   #failures: FailedBlock[] = []
+  #suspect: SuspectBlock | undefined
+  #differences: NodeDifference[] = []
   /**
    * The unknown forks that are not known to be harmless, by `describeFork`. This includes upcoming forks,
    * which `record` leaves out because they may still be cancelled.
@@ -104,14 +129,20 @@ export class RulesTrust {
 
   /** Merges the records on the feed. Call it before the first `observe`. */
   merge(config: ChainConfig, { own, others }: FeedRecords): void {
-    this.#matched ??= { count: own?.matched ?? 0 }
-    for (const { proven, failed, doubted } of own ? [own, ...others] : others) {
+    // Continue this master's previous run at the first call.
+    if (this.#matched === undefined) {
+      this.#matched = { count: own?.matched ?? 0 }
+      this.#suspect = own?.suspect
+    }
+
+    for (const { proven, failed, doubted, differences = [] } of own ? [own, ...others] : others) {
       // Adopt a newer proven block only if this master has the same rules for it, because another release may
       // have proven it with a fork that this one does not know.
       const isNewer = proven !== undefined && proven.number > (this.#proven?.number ?? -1)
       if (isNewer && proven.rules === this.#nameOfRules(config, proven)) this.#proven = proven
       if (failed !== undefined) this.#addFailure(failed)
       for (const fork of doubted) this.#doubt(fork, { isReached: true })
+      for (const difference of differences) this.#addDifference(difference)
     }
   }
 
@@ -200,6 +231,42 @@ export class RulesTrust {
     this.#matched = { count: 0 }
   }
 
+  /** Remembers a block that has failed under the rules until it is known to be valid, or forgets it. */
+  setSuspect(config: ChainConfig, block: Omit<SuspectBlock, 'rules'> | undefined): void {
+    this.#suspect = block && {
+      number: block.number,
+      timestamp: block.timestamp,
+      hash: block.hash,
+      rules: this.#nameOfRules(config, block),
+    }
+  }
+
+  /** Returns the block from `setSuspect`, also after a restart, unless the config now gives it other rules. */
+  suspect(config: ChainConfig): SuspectBlock | undefined {
+    const suspect = this.#suspect
+    return suspect && suspect.rules === this.#nameOfRules(config, suspect) ? suspect : undefined
+  }
+
+  /**
+   * Records that the node differs from the rules. Any `--trust-rules-at` accepts a difference that is seen
+   * before the first block under trusted rules, because the operator cannot have meant another node.
+   */
+  differs(difference: NodeDifference): void {
+    if (this.#differences.some(({ reason }) => reason === difference.reason)) return
+    this.#addDifference(this.#proven === undefined ? { ...difference, number: 0 } : difference)
+  }
+
+  /** Returns those of the recorded differences with these reasons that the operator has not accepted. */
+  openDifferences(reasons: readonly string[]): NodeDifference[] {
+    const accepted = this.#declared()?.number ?? -1
+    return this.#differences.filter(({ reason, number }) => reasons.includes(reason) && number > accepted)
+  }
+
+  /** Returns whether the chain has reached the block of `--trust-rules-at`. */
+  isDeclared(): boolean {
+    return this.#hasReachedTrusted
+  }
+
   /** Returns the unknown forks that the chain has reached. They count even if the node no longer names them. */
   reachedForks(): ScheduledFork[] {
     return [...this.#doubted.values()].flatMap(({ key, at, isReached }) => (isReached ? { key, at } : []))
@@ -211,6 +278,8 @@ export class RulesTrust {
     return {
       ...(this.#proven && { proven: this.#proven }),
       ...(failed && { failed }),
+      ...(this.#suspect && { suspect: this.#suspect }),
+      ...(this.#differences.length > 0 && { differences: this.#differences }),
       doubted: this.reachedForks(),
       matched: this.#matched?.count ?? 0,
     }
@@ -283,6 +352,16 @@ export class RulesTrust {
     this.#failures = [failure, ...this.#failures.filter((one) => !isAlike(one))]
       .sort((a, b) => b.number - a.number)
       .slice(0, DOUBTED_FORKS_MAX)
+  }
+
+  /** Adds a difference. Of two with the same reason, the one that was seen first is kept. */
+  #addDifference(difference: NodeDifference): void {
+    const isAlike = ({ reason }: NodeDifference): boolean => reason === difference.reason
+
+    if (this.#differences.some((one) => isAlike(one) && one.number <= difference.number)) return
+    this.#differences = [difference, ...this.#differences.filter((one) => !isAlike(one))]
+      .sort((a, b) => b.number - a.number)
+      .slice(0, DIFFERENCES_MAX)
   }
 
   #nameOfRules(config: ChainConfig, block: ChainPoint): string {

@@ -11,6 +11,7 @@ import { overrideState } from '#ethereum/evm/call/overrides.ts'
 import { checkCallArgs } from '#ethereum/evm/message.ts'
 import type { MissingOutcome } from '#ethereum/evm/pre-check.ts'
 import type { GuardedBlock } from './guarded-block.ts'
+import { isPatterned, PLACEHOLDERS } from './patterned-address.ts'
 import { EXAMPLE } from './probe.ts'
 
 /** A call as the caller has written it, and as it was decoded. The node may know fields that the decoder ignores. */
@@ -55,15 +56,6 @@ const OVERRIDE_FIELDS: ReadonlySet<string> = new Set(['balance', 'nonce', 'code'
 const OVERRIDE_BYTES = 128
 /** The first byte of a delegation (EIP-7702). */
 const DELEGATION = 0xef
-/**
- * The placeholder addresses of token lists. Unlike other system accounts without code, they may be called and
- * overridden (crates/evm/src/guard.rs).
- */
-const PLACEHOLDERS: ReadonlySet<string> = new Set([
-  `0x${'00'.repeat(20)}`,
-  `0x${'ee'.repeat(20)}`,
-  `0x${'00'.repeat(18)}dead`,
-])
 const NONE: ReadonlySet<string> = new Set()
 
 /**
@@ -216,6 +208,5 @@ function readAccount(address: Uint8Array, view: StateView): Account | MissingOut
  * overrides.
  */
 function isSystemAccount(address: Hex, account: Account): boolean {
-  const isPatterned = /^0x(?:..)*?(..)\1{3}/.test(address)
-  return isPatterned || (account.hasCode && account.nonce === 0n)
+  return isPatterned(fromHex(address)) || (account.hasCode && account.nonce === 0n)
 }

@@ -4,6 +4,7 @@
  * these once for each head and each view (read transaction) of the store, instead of once for each call.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Rules } from '#ethereum/chain/fork/rules.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
 import { environmentOf } from '#ethereum/evm/environment.ts'
@@ -24,6 +25,8 @@ export interface CallSite {
    * missing keys for fetching.
    */
   readonly view: StateView
+  /** Undefined unless they are trusted. */
+  readonly rules: Rules | undefined
   /**
    * The EVM environments for calls with and without fees. As in geth, a call without fees sees a base fee of
    * zero. Undefined without trusted rules.
@@ -83,7 +86,7 @@ function findSite(block: string, context: RpcContext): CallSite | undefined {
   const rules = rulesIfTrusted(context, header)
   const priced = rules && environmentOf(header, rules, 'call')
   const environments = priced && { priced, free: { ...priced, baseFee: 0n } }
-  return { header, view: storeView.stateAt(header.number), environments }
+  return { header, view: storeView.stateAt(header.number), rules, environments }
 }
 
 function hasSameTags(a: HeadContext, b: HeadContext): boolean {

@@ -26,6 +26,7 @@ import { type CallResponse, failure, portable, success } from '#replica/rpc/call
 import { evmPace } from '#replica/rpc/methods/call-context.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
 import { missingState, reportingMisses, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
 import { type Answer, type CallPlan, planCall } from './call-plans.ts'
 import { type CallSite, CallSites } from './call-sites.ts'
 
@@ -116,7 +117,7 @@ export class FastCalls {
       storeView.pageCache.limitGuessing()
       if (next === 'long') offloadNow?.()
     }
-    const state = reportingMisses(site.view, context, site.header.number)
+    const state = stateOfRun(site, context)
     return new FastRun(call, { site, plan }, { state, pace, isSliceOver: () => clock.nowMs() >= endsMs })
   }
 
@@ -172,7 +173,7 @@ class FastRun implements RunHost {
   pace: Pace
   isSliceOver: RunHost['isSliceOver']
 
-  readonly #blockNumber: number
+  readonly #site: CallSite
   readonly #steps: Steps<JsonOutcome>
 
   constructor(
@@ -184,7 +185,7 @@ class FastRun implements RunHost {
     this.state = state
     this.pace = pace
     this.isSliceOver = isSliceOver
-    this.#blockNumber = site.header.number
+    this.#site = site
 
     this.#steps = callEvm().callJson(call.bytes(), plan, this)
     const first = this.#steps.next()
@@ -201,8 +202,8 @@ class FastRun implements RunHost {
     if (this.outcome !== undefined) return this.outcome
 
     try {
-      const number = this.#blockNumber
-      this.state = reportingMisses(context.storeView.stateAt(number), context, number)
+      const view = context.storeView.stateAt(this.#site.header.number)
+      this.state = stateOfRun({ ...this.#site, view }, context)
       this.pace = evmPace(context)
       this.isSliceOver = context.isSliceOver
 
@@ -212,6 +213,12 @@ class FastRun implements RunHost {
       this.#steps.return(DECLINED)
     }
   }
+}
+
+/** Returns the state that a run reads. It reports missing keys, and forwards the call at an unconfirmed precompile. */
+function stateOfRun({ view: stored, header, rules }: CallSite, context: RpcContext): StateView {
+  const view = reportingMisses(stored, context, header.number)
+  return rules === undefined ? view : guardPrecompiles(context, { view, header, rules })
 }
 
 /**

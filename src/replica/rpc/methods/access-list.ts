@@ -22,6 +22,7 @@ import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, missingState, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import { callFailure, evmPace, stateForCall } from './call-context.ts'
+import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
 
 const ZERO_ADDRESS = new Uint8Array(20)
 
@@ -36,9 +37,10 @@ export function createAccessList(runner: CallRunner, suggestedTip: (context: Rpc
     )
     checkBlobFeeCap(call)
 
-    const { view: own, header, rules } = stateForCall(context, stateAt(context, where), params)
+    const blockState = stateForCall(context, stateAt(context, where), params)
+    const { header, rules } = blockState
     // geth rejects moving precompiles here, and runs them regardless of overrides.
-    const overridden = overrideState(own, state, undefined)
+    const overridden = overrideState(guardPrecompiles(context, blockState, [state]), state, undefined)
     if ('kind' in overridden) throw callFailure(overridden, context)
     const { view } = overridden
 

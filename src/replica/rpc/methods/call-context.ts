@@ -23,6 +23,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { stateOfCalls } from '#replica/rpc/trace-state/traced-state.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
+import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
 
 export interface CallOverrides {
   readonly state: StateOverrides
@@ -56,9 +57,11 @@ export function callMergeRule({ prevRandao }: HeaderOverrides): CallOverrides['i
 /** Builds the EVM context for a call at a block, applying any state and block overrides. */
 export function callContext(
   context: RpcContext,
-  { view, header, rules: ownRules }: BlockState,
+  blockState: BlockState,
   { state, block, isMerged }: CallOverrides,
 ): CallContext {
+  const { header, rules: ownRules } = blockState
+  const view = guardPrecompiles(context, blockState, [state])
   const { gasMax, isSliceOver } = context
   const at = { view, header, rules: ownRules, gasMax, pace: evmPace(context), isSliceOver }
   if (state.size === 0 && Object.keys(block).length === 0) return at

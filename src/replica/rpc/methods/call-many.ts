@@ -22,6 +22,7 @@ import {
   prunedHistory,
   type RpcContext,
 } from '#replica/rpc/view/rpc-context.ts'
+import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
 import { evmPace } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
 import { requireBlock } from '#replica/rpc/tracers/parity-sources.ts'
@@ -84,6 +85,7 @@ function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, c
   const outputBytesMax = rpcLimits.simulatedBytesMax.value
   const outcome = callMany(bundles, overrides, {
     ...state,
+    view: guardPrecompiles(context, state, [overrides]),
     gasMax: context.gasMax,
     pace: evmPace(context),
     outputBytesMax,

@@ -16,6 +16,7 @@ import { filledTransactionJson } from '#ethereum/rpc/encode/filled-transaction.t
 import { CODE, failed } from '#ethereum/rpc/server/errors.ts'
 import { type Handler, PortableResult } from '#replica/rpc/call/handler.ts'
 import { noRulesMessage, rulesIfTrusted } from '#replica/rpc/view/block-rules.ts'
+import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
 import {
   type RpcContext,
   ForwardRequired,
@@ -55,7 +56,8 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
 
     const { nonce: _, chainId = rules.chainId, gas: wanted, ...estimated } = priced
     const { gasMax, isSliceOver } = context
-    const at = { view, header, rules, gasMax, pace: evmPace(context), isSliceOver }
+    const guarded = guardPrecompiles(context, { view, header, rules })
+    const at = { view: guarded, header, rules, gasMax, pace: evmPace(context), isSliceOver }
     const gas = wanted ?? (yield* estimatedGas(runner, { call: estimated, at }, context))
 
     if (chainId !== rules.chainId)

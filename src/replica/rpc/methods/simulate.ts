@@ -27,6 +27,7 @@ import {
   noTrie,
   stateAt,
 } from '#replica/rpc/view/rpc-context.ts'
+import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
 import { evmPace } from './call-context.ts'
 import { SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
 import type { Hex } from '#base/lib/bytes.ts'
@@ -75,7 +76,13 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   checkSimulationSize(request)
   forwardByRules(context, 'eth_simulateV1')
 
-  const { view, header } = stateAt(context, where)
+  const base = stateAt(context, where)
+  const { header } = base
+  const view = guardPrecompiles(
+    context,
+    base,
+    request.blocks.map(({ state }) => state),
+  )
   const overridesRequestQueue = request.blocks.some(({ state }) =>
     REQUEST_QUEUES.some((address) => state.get(address)?.code !== undefined),
   )

@@ -592,6 +592,20 @@ export declare type RulesRecord = Message<"drover.feed.v1.RulesRecord"> & {
    * @generated from field: bool untrusted = 8;
    */
   untrusted: boolean;
+
+  /**
+   * A block that has failed execution, and is not proven yet.
+   *
+   * @generated from field: drover.feed.v1.SuspectBlock suspect = 9;
+   */
+  suspect?: SuspectBlock | undefined;
+
+  /**
+   * The ways in which a master's node was seen to differ from the rules, whether or not it still does.
+   *
+   * @generated from field: repeated drover.feed.v1.NodeDifference differences = 10;
+   */
+  differences: NodeDifference[];
 };
 
 /**
@@ -599,6 +613,66 @@ export declare type RulesRecord = Message<"drover.feed.v1.RulesRecord"> & {
  * Use `create(RulesRecordSchema)` to create a new message.
  */
 export declare const RulesRecordSchema: GenMessage<RulesRecord>;
+
+/**
+ * @generated from message drover.feed.v1.SuspectBlock
+ */
+export declare type SuspectBlock = Message<"drover.feed.v1.SuspectBlock"> & {
+  /**
+   * @generated from field: drover.feed.v1.ChainPoint block = 1;
+   */
+  block?: ChainPoint | undefined;
+
+  /**
+   * @generated from field: bytes hash = 2;
+   */
+  hash: Uint8Array;
+
+  /**
+   * Identifies the rules under which the block has failed.
+   *
+   * @generated from field: string rules = 3;
+   */
+  rules: string;
+};
+
+/**
+ * Describes the message drover.feed.v1.SuspectBlock.
+ * Use `create(SuspectBlockSchema)` to create a new message.
+ */
+export declare const SuspectBlockSchema: GenMessage<SuspectBlock>;
+
+/**
+ * @generated from message drover.feed.v1.NodeDifference
+ */
+export declare type NodeDifference = Message<"drover.feed.v1.NodeDifference"> & {
+  /**
+   * Describes the difference, and identifies it.
+   *
+   * @generated from field: string reason = 1;
+   */
+  reason: string;
+
+  /**
+   * The lowest value of --trust-rules-at that accepts it.
+   *
+   * @generated from field: uint64 number = 2;
+   */
+  number: bigint;
+
+  /**
+   * The earliest timestamp of a block that it may concern.
+   *
+   * @generated from field: uint64 timestamp = 3;
+   */
+  timestamp: bigint;
+};
+
+/**
+ * Describes the message drover.feed.v1.NodeDifference.
+ * Use `create(NodeDifferenceSchema)` to create a new message.
+ */
+export declare const NodeDifferenceSchema: GenMessage<NodeDifference>;
 
 /**
  * @generated from message drover.feed.v1.ChainPoint
