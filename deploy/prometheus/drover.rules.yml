@@ -279,6 +279,7 @@ groups:
         expr: |-
           drover_replica_condition{code="feed/unreachable"} == 1 or drover_master_condition{code="feed/unreachable"} == 1
           or drover_replica_condition{code="feed/truncated"} == 1 or drover_master_condition{code="feed/truncated"} == 1 or drover_gateway_condition{code="feed/truncated"} == 1
+          or drover_replica_condition{code="feed/throttled"} == 1 or drover_master_condition{code="feed/throttled"} == 1
           or drover_replica_condition{code="feed/silent"} == 1 or drover_master_condition{code="feed/silent"} == 1
           or drover_gateway_condition{code="gateway/following-node"} == 1
           or drover_gateway_condition{code="gateway/head-held"} == 1
@@ -289,12 +290,14 @@ groups:
           summary: |-
             {{- if eq $labels.code "feed/unreachable" }}{{ $labels.instance }}: the feed is unreachable or rejects the connection: retrying (feed/unreachable){{ end }}
             {{- if eq $labels.code "feed/truncated" }}{{ $labels.instance }}: the feed has lost its newest records: waiting for the masters to publish those blocks again (feed/truncated){{ end }}
+            {{- if eq $labels.code "feed/throttled" }}{{ $labels.instance }}: Kafka delays this member's requests, because they exceed a quota (feed/throttled){{ end }}
             {{- if eq $labels.code "feed/silent" }}{{ $labels.instance }}: the feed is connected, but delivers no records (feed/silent){{ end }}
             {{- if eq $labels.code "gateway/following-node" }}{{ $labels.instance }}: the head follows the node, because no replica has its newest blocks (gateway/following-node){{ end }}
             {{- if eq $labels.code "gateway/head-held" }}{{ $labels.instance }}: the head is stalled, and does not follow the node because of the load or of --follow-node (gateway/head-held){{ end }}
           description: |-
             {{- if eq $labels.code "feed/unreachable" }}See the log for the reason; check the feed host or the brokers, and the network.{{ end }}
             {{- if eq $labels.code "feed/truncated" }}Check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic.{{ end }}
+            {{- if eq $labels.code "feed/throttled" }}Raise the quota that the log names (consumer_byte_rate, producer_byte_rate or request_percentage), which all members share as the client ID drover.{{ end }}
             {{- if eq $labels.code "feed/silent" }}Check that a master is running, and see its log for why it cannot append.{{ end }}
             {{- if eq $labels.code "gateway/following-node" }}Wait if the masters or the replicas are catching up, and otherwise check them and the feed; until then the node serves the new blocks, which are unproven.{{ end }}
             {{- if eq $labels.code "gateway/head-held" }}Repair the feed, the masters or the replicas, or set --follow-node always if the node can carry the load.{{ end }}
@@ -326,6 +329,7 @@ groups:
       - alert: DroverResultsDiffer
         expr: |-
           label_replace(increase(drover_gateway_head_mismatches_total[10m]) > 0, "code", "gateway/head-mismatch", "", "")
+          or drover_gateway_condition{code="gateway/finality-reverted"} == 1
           or drover_master_condition{code="master/call-differs"} == 1
           or drover_gateway_condition{code="gateway/differs-from-node"} == 1
         for: 300s
@@ -334,10 +338,12 @@ groups:
         annotations:
           summary: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}{{ $labels.instance }}: a replica or master has reported another head than the majority, and gets no requests (gateway/head-mismatch){{ end }}
+            {{- if eq $labels.code "gateway/finality-reverted" }}{{ $labels.instance }}: the chain no longer has a block that was served as finalized (gateway/finality-reverted){{ end }}
             {{- if eq $labels.code "master/call-differs" }}{{ $labels.instance }}: a replica has served a portable call with another result than the node: the calls of its sender or contract now go to the node (master/call-differs){{ end }}
             {{- if eq $labels.code "gateway/differs-from-node" }}{{ $labels.instance }}: replicas answer a request differently from the node (gateway/differs-from-node){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}Find its address in the gateway's log, and compare its release and cluster file with drover doctor.{{ end }}
+            {{- if eq $labels.code "gateway/finality-reverted" }}Check that the nodes follow the right chain, have callers discard what they have read of the old branch, and restart the gateway.{{ end }}
             {{- if eq $labels.code "master/call-differs" }}drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off.{{ end }}
             {{- if eq $labels.code "gateway/differs-from-node" }}drover status shows the request and the field; upgrade the older of drover and the node, or list the method or tracer in --prefer-node.{{ end }}
           runbook: docs/reference/runbooks.md#droverresultsdiffer

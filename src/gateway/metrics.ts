@@ -28,6 +28,7 @@ export const GATEWAY_CONDITIONS = [
   'gateway/zero-length-leases',
   'gateway/feed-missing',
   'feed/truncated',
+  'gateway/finality-reverted',
   'gateway/no-masters',
   'gateway/part-missing',
   'gateway/no-full-state',

@@ -28,6 +28,7 @@ export const MASTER_CONDITIONS = [
   'feed/unreachable',
   'snapshot/unreadable',
   'feed/truncated',
+  'feed/throttled',
   'feed/silent',
   'maintenance/overdue',
 ] as const satisfies readonly ConditionCode[]

@@ -126,6 +126,7 @@ export async function runApplier(
   while (!signal.aborted) {
     try {
       feed = await deps.openLog()
+      feed.watchQuota?.((quota) => conditions.set('feed/throttled', quota !== undefined, { quota }))
 
       // Keep the applier of the last connection if it can continue. Otherwise open the store and catch up.
       if (applier !== undefined) applier = await resumeApplier(applier, feed, deps)

@@ -120,6 +120,7 @@ export const CONDITION_ALERTS = {
     details:
       'If that does not help, see [A feed that has lost blocks](../operations/recovery.md#a-feed-that-has-lost-blocks).',
   },
+  'feed/throttled': { alert: 'DroverFeedDegraded' },
   'feed/damaged': {
     alert: 'DroverFeedCorrupt',
     details:
@@ -142,6 +143,7 @@ export const CONDITION_ALERTS = {
     details:
       'You can also lower `replica.computeThreads`, or [limit a key](api-keys.md) that sends many large traces or log queries.',
   },
+  'gateway/finality-reverted': { alert: 'DroverResultsDiffer' },
   'gateway/head-stalled': {
     alert: 'DroverReplicaFaulty',
     details: 'The faulty replica is one that is on another chain than the nodes.',

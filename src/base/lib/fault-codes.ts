@@ -223,7 +223,7 @@ export const ERROR_SECTIONS = [
         remedy: 'see the message, and report a bug',
       },
       'feed/lost': {
-        cause: 'the connection to the feed host or the Kafka brokers was lost',
+        cause: 'the feed host or the Kafka brokers are disconnected, or withhold a record',
         remedy: 'none: the process reconnects',
       },
       'feed/topic-missing': {
@@ -616,12 +616,6 @@ export const ERROR_SECTIONS = [
         cause: '(logged) an upstream or a private relay did not return a JSON-RPC response',
         remedy: 'check its URL, API key and quota',
       },
-      'gateway/finality-reverted': {
-        cause:
-          '(logged) after a restart or a lost feed tail, the chain has another block in place of one that this gateway served as finalized',
-        remedy:
-          'check that the nodes follow the right chain, and have callers discard what they have read of the old branch',
-      },
       'gateway/wrong-replica': {
         cause:
           '(logged) a replica or master reports a different head than the majority of replicas. Such a replica receives no requests until it agrees again',
@@ -856,7 +850,7 @@ export const ERROR_SECTIONS = [
       },
       'control/store-mismatch': {
         cause:
-          'the addresses belong to different stores, or the store was recreated while this process was using it',
+          'the addresses belong to different stores, or the store was recreated or restored while this process was using it',
         remedy: 'check `--control`, and restart the process',
       },
       'control/session': {

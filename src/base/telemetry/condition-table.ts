@@ -194,6 +194,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'feed/throttled': {
+    message: "Kafka delays this member's requests, because they exceed a quota",
+    resolved: 'Kafka has stopped throttling this member',
+    remedy:
+      'raise the quota that the log names (consumer_byte_rate, producer_byte_rate or request_percentage), which all members share as the client ID drover',
+    ready: 'ready',
+    level: 'warn',
+  },
   'feed/damaged': {
     message: 'the next record on the feed is damaged',
     resolved: 'the feed is readable again',
@@ -244,6 +252,14 @@ export const CONDITIONS = {
     message: 'the served head is stalled although a newer head exists',
     resolved: 'the served head is advancing again',
     remedy: 'compare the releases and options of the replicas; see the gateway log for the reason',
+    ready: 'ready',
+    level: 'error',
+  },
+  'gateway/finality-reverted': {
+    message: 'the chain no longer has a block that was served as finalized',
+    resolved: 'the chain has the blocks that were served as finalized',
+    remedy:
+      'check that the nodes follow the right chain, have callers discard what they have read of the old branch, and restart the gateway',
     ready: 'ready',
     level: 'error',
   },

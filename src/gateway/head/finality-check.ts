@@ -1,12 +1,11 @@
 /**
  * Reports a chain that no longer has a block that was served as finalized. No replica leaves its finalized block while it
  * runs, so the chain is checked only after the gateway has restarted, or has lost all replicas that had its head. The
- * head does not wait for the result.
+ * head does not wait for the result: the replicas and the nodes are all on the new chain then, so no other head could be served.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
-import type { Logger } from '#base/io/logger.ts'
-import type { FaultCode } from '#base/lib/fault-codes.ts'
+import type { GatewayConditions } from '#gateway/metrics.ts'
 
 /**
  * The number of attempts to read the block's hash. It is limited because the replicas and the nodes may all
@@ -15,7 +14,7 @@ import type { FaultCode } from '#base/lib/fault-codes.ts'
 const ATTEMPTS_MAX = 8
 
 export interface FinalityCheckDeps {
-  readonly log: Logger
+  readonly conditions: GatewayConditions
   /**
    * Reads a block hash on the chain of `at` from the replica at `address`, or else from a node. Resolves to undefined
    * if it is not returned in time.
@@ -48,7 +47,7 @@ export class FinalityCheck {
     if (block === undefined || holder === undefined || sameBlock(block, head.finalized)) return
 
     this.#expected = undefined
-    const { hashAt, log } = this.#deps
+    const { hashAt, conditions } = this.#deps
     void hashAt(holder, head, block.number).then((hash) => {
       if (hash === undefined) {
         // Try again at a later head.
@@ -57,8 +56,8 @@ export class FinalityCheck {
       }
       if (hash === block.hash) return
 
-      log.error('the chain no longer has a block that was served as finalized', {
-        code: 'gateway/finality-reverted' satisfies FaultCode,
+      // Leave the condition active until a restart, because no later block corrects what callers have read.
+      conditions.set('gateway/finality-reverted', true, {
         block: block.number,
         served: block.hash,
         found: hash,

@@ -239,6 +239,9 @@ export class FeedLink {
     // Close the new connection if the caller has given up meanwhile, because nobody else would.
     if (signal.aborted) return this.#discard(opened)
     this.#current = opened
+    opened.watchQuota?.((quota) =>
+      this.#deps.conditions.set('feed/throttled', quota !== undefined, { quota }),
+    )
 
     const found = await this.#current.identity()
     if (this.#identity === undefined) this.#next = await this.#chooseStart(this.#current, found)

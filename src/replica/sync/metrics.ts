@@ -18,6 +18,7 @@ export const REPLICA_CONDITIONS = [
   'snapshot/unreadable',
   'replica/no-join-point',
   'feed/truncated',
+  'feed/throttled',
   'feed/silent',
   'feed/low-retention',
   'fork/stopped',
