@@ -423,9 +423,14 @@ const STATE: Format = {
       ],
       rows: ['rows', { from: bytesOf(1) }, { first: 2, readAt: blockOf(3), rows, next: bytesOf(4) }],
       codes: ['codes', { hashes: [bytesOf(1)] }, { codes: [bytesOf(2)] }],
+      'trieNodes.feedHead': [
+        'trieNodes',
+        { block: blockOf(1), wanted: rows, feedHead: 2 },
+        { root: bytesOf(3), nodes: [], head: 5 },
+      ],
       trieNodes: [
         'trieNodes',
-        { block: blockOf(1), wanted: rows },
+        { block: blockOf(1), wanted: rows, feedHead: undefined },
         { root: bytesOf(3), nodes: [bytesOf(4)], head: 5 },
       ],
       values: [

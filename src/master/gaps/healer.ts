@@ -204,7 +204,7 @@ export class Healer {
   async #findState(feedHead: BlockRef): Promise<FoundState> {
     const { readBack } = this.#deps
     try {
-      return await this.#readState(feedHead)
+      return await this.#readState(feedHead, feedHead.number)
     } catch (error) {
       // Search further only if a trie may exist: a store or replica is not ready, or the local store is
       // copying its state again, during which it keeps its trie.
@@ -241,7 +241,8 @@ export class Healer {
     // `healingTo` is the feed's highest block with the level `healing`.
     if (!isInGap && block.number > this.#deps.readBack.healingTo()) return true
 
-    // A replica does not report `isInGap`. Rely on its trie unless it is ahead of the feed.
+    // A replica does not report `isInGap`. Unless it is ahead of the feed, it serves its trie only while it
+    // follows the feed.
     const isAhead = head > feedHead.number
     if (isInGap === undefined) return !isAhead
 
@@ -406,8 +407,8 @@ export class Healer {
   }
 
   /** Returns the root of a member's trie after a block. Throws like `#readTrie`. */
-  async #readState(block: BlockRef): Promise<FoundState> {
-    const { root, head, isInGap } = await this.#readTrie({ block, wanted: [] })
+  async #readState(block: BlockRef, feedHead?: number): Promise<FoundState> {
+    const { root, head, isInGap } = await this.#readTrie({ block, wanted: [], feedHead })
     return { block, root, head, isInGap }
   }
 

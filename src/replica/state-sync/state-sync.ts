@@ -142,6 +142,8 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
   const serve = createStateServer({ view }, deps.copy, {
     hasNoSource: () => conditions.has('state-sync/no-source'),
     rejoinProgress: sharedStatus.rejoinProgress,
+    isOffFeed: () =>
+      sharedStatus.conditions().some((code) => code === 'feed/truncated' || code === 'feed/unreachable'),
     extraHandlers: { ...deps.blockHandlers, ...deps.startChunkFetcher?.(onChunksStalled) },
   })
   return async (request) => {

@@ -34,13 +34,14 @@ interface Deps extends Omit<RootCheckDeps, 'openHasher' | 'accusation' | 'hold'>
  * @returns a function that reports whether a check is running, during which the store must keep its base snapshot
  */
 export function startRootChecks(options: Settings, deps: Deps, scope: Scope): () => boolean {
-  const { store, clock } = deps
+  const { store, sharedStatus, clock, isDiskLow } = deps
   const { dataPath } = options
 
   // Let the state history be pruned while the disk is low, even if that costs the check.
   let isRunning = false
   const hold = (number: number | undefined): void => {
     isRunning = number !== undefined
+    sharedStatus.setCheckedFrom(isRunning && !isDiskLow() ? number : undefined)
   }
   const accusation = { read: () => readAccusation(dataPath), clear: () => clearAccusation(dataPath) }
 

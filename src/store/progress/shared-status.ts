@@ -67,6 +67,7 @@ const FIELDS = {
   badProducerBytes: 39,
   stagedPermille: 40,
   stagedSeconds: 41,
+  checkedFrom: 42,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 /** The space for the id of the master that published a bad frame. A longer id is truncated. */
@@ -204,12 +205,13 @@ export interface SharedStatus {
   setTrieSecondsLeft(seconds: number): void
 
   /**
-   * The oldest block whose state must not be pruned, because a snapshot is being taken of it or the staged
-   * state is being checked against it. Infinity if there is none.
+   * The oldest block whose state must not be pruned, because a snapshot is being taken of it, or the staged
+   * state or the store's own is being checked against its root. Infinity if there is none.
    */
   pinnedFrom(): number
   setPinnedFrom(number: number | undefined): void
   setStagedFrom(number: number | undefined): void
+  setCheckedFrom(number: number | undefined): void
 
   /** Mean time to index the logs of one block, in microseconds. 0 if unknown. */
   indexUs(): number
@@ -460,9 +462,10 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setHasStatePeer: (has) => set('hasStatePeer', Number(has)),
     trieSecondsLeft: () => get('trieSeconds'),
     setTrieSecondsLeft: (seconds) => set('trieSeconds', Math.min(Math.ceil(seconds), SECONDS_LEFT_MAX)),
-    pinnedFrom: () => Math.min(pinned('heldFrom'), pinned('stagedFrom')),
+    pinnedFrom: () => Math.min(pinned('heldFrom'), pinned('stagedFrom'), pinned('checkedFrom')),
     setPinnedFrom: (number = -1) => set('heldFrom', number + 1),
     setStagedFrom: (number = -1) => set('stagedFrom', number + 1),
+    setCheckedFrom: (number = -1) => set('checkedFrom', number + 1),
     indexUs: () => get('indexUs'),
     setIndexUs: (us) => set('indexUs', Math.round(us)),
     hasIdleComputeThread: () => get('idleComputeThreads') > 0,

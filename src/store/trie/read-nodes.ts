@@ -21,6 +21,8 @@ export interface TrieNodesRequest {
    * its hash.
    */
   readonly wanted: readonly Row[]
+  /** The number of the feed's head, if the trie is to be taken for the feed's state. */
+  readonly feedHead?: number | undefined
 }
 
 export interface TrieNodes {

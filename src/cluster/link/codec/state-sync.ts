@@ -35,11 +35,11 @@ const flag: Field<boolean> = {
 }
 const block: Field<BlockRef> = { write: rlpOfBlockRef, read: rlpBlockRef }
 const text: Field<string> = { write: utf8, read: (item, what) => fromUtf8(rlpBytes(item, what)) }
-/** A text that earlier releases do not send. It must be the last field of its message. */
-const laterText: Field<string | undefined> = {
-  write: (value) => text.write(value as string),
-  read: (item, what) => (item === undefined ? undefined : text.read(item, what)),
-}
+/** A field that may be left out, as earlier releases do. It must be the last field of its message. */
+const optional = <T>(field: Field<T>): Field<T | undefined> => ({
+  write: (value) => field.write(value as T),
+  read: (item, what) => (item === undefined ? undefined : field.read(item, what)),
+})
 const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]> = {
   write: (all) => all.map(({ key, value }) => [key, value]),
   read: rlpPairs,
@@ -86,17 +86,18 @@ const MESSAGES = {
    */
   values: {
     request: { feed: text, block, keys: list },
-    response: { head: number, values: list, codes: list, stateId: laterText },
+    response: { head: number, values: list, codes: list, stateId: optional(text) },
   },
   /** Served by a replica: a text that changes when it finds a mismatch in its state, and when it verifies it. */
   stateId: { request: {}, response: { stateId: text } },
   /**
    * Served by a replica, for a master that heals a gap: nodes of its state trie after `block`. Each row of
    * `wanted` has a hashed key whose path passes through a trie node, and that trie node's hash. `root` is
-   * empty if the replica has no trie.
+   * empty if the replica has no trie. `feedHead` is the number of the feed's head, if the master takes the
+   * trie for the feed's state.
    */
   trieNodes: {
-    request: { block, wanted: rows },
+    request: { block, wanted: rows, feedHead: optional(number) },
     response: { root: bytes, nodes: list, head: number },
   },
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */

@@ -166,7 +166,7 @@ export function createReplicaTrieReader(
   const call = createReplicaCaller(options, deps, signal)
   return async (wanted) => {
     const { found, reasons } = await call(async (request) => {
-      const response = await request('trieNodes', wanted)
+      const response = await request('trieNodes', { feedHead: undefined, ...wanted })
       return response.root.length === 0 ? undefined : response
     })
     if (found !== undefined || reasons.length === 0) return found

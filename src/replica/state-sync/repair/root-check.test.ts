@@ -55,7 +55,7 @@ class Checked {
     const hash = createStateHasher(store, 8)
 
     runRootChecks(
-      { weekOffsetMs: world.clock.wallMs() - 1 },
+      { weekOffsetMs: world.clock.wallMs() - world.clock.nowMs() },
       {
         store,
         commit: (change) => store.commit(change) > 0,

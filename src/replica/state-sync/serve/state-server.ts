@@ -45,12 +45,15 @@ export function createStateServer(
   {
     hasNoSource,
     rejoinProgress,
+    isOffFeed,
     extraHandlers,
   }: {
     /** Returns true while this replica's own state sync has no usable source. */
     readonly hasNoSource?: () => boolean
     /** Returns how far the store has read a feed that has lost records, while it tries to rejoin that feed. */
     readonly rejoinProgress?: () => RejoinProgress
+    /** Returns true while the feed may lack records that the store has applied. */
+    readonly isOffFeed?: () => boolean
     /** The handlers of further requests, such as those for blocks and snapshots. */
     readonly extraHandlers?: StateHandlers | undefined
   },
@@ -115,9 +118,11 @@ export function createStateServer(
         if ('reason' in found) throw notReady(found.reason)
         // If the feed has lost records, the store may have applied some that the feed no longer has. It
         // *rejoins* the feed once it has the feed's state at the same block. So if both heads are at the
-        // requested height and it has not rejoined, its state differs. Refuse then, because the requesting
+        // requested height and it has not rejoined, its state may differ. Refuse then, because the requesting
         // master would mistake these trie nodes for those of the feed's state.
-        if (request.block.number === found.head && rejoinProgress?.().feedHead === found.head)
+        const isFeedAsHigh =
+          rejoinProgress?.().feedHead === found.head || (request.feedHead === found.head && isOffFeed?.())
+        if (request.block.number === found.head && isFeedAsHigh)
           throw notReady('replica has not rejoined the feed, which has lost records')
         return found
       }),

@@ -187,6 +187,12 @@ async function fillGap(context: Context): Promise<string> {
   await waitForSync(context)
   assert.match(pool.master.process.log, /executing them on a replica's/)
   assert.doesNotMatch(pool.master.process.log, /skipping the feed ahead to a newer block/)
+  for (const { process } of context.replicas)
+    await waitFor(
+      'the check of the state root after the gap',
+      WAIT_MS,
+      () => /the state matches its root.*untrusted/.test(process.log) || undefined,
+    )
   return `the master was down for a reorg and ${GAP_BLOCKS} blocks`
 }
 

@@ -218,38 +218,32 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     )
   })
 
-  await step(
-    'rebuilds a store with a wrong row, and withholds its state until the root matches',
-    async () => {
-      await r1.process.stop()
-      const kv = openLmdb({ path: join(r1.dataPath, 'store'), mode: 'writer', durable: true })
-      // No block writes this slot, so no diff layer can hide the row.
-      const key = concatBytes(keccak256(fromHex(storer)), new Uint8Array(32).fill(7))
-      kv.write((tx) => tx.put('storage', key, Uint8Array.of(9)))
-      await kv.close()
-      r1 = await pool.replica(
-        'r1',
-        '--trie',
-        '--state=sync',
-        '--state-sync-enode',
-        NO_NODE,
-        '--state-from=127.0.0.1:1',
-        ...FAST,
-      )
-      await untilReported(() => true, 'trie/mismatch')
-      assert.ok(await isForwarded(gateway, ...readSlot))
-      await r1.process.stop()
-      r1 = await pool.replica('r1', '--trie', '--state=sync', ...FAST)
-      await waitFor(
-        'the exit',
-        WAIT_MS,
-        async () => r1.process.log.includes('This replica exits') || undefined,
-      )
-      await r1.process.kill('SIGKILL')
-      r1 = await pool.replica('r1', '--trie', '--state=sync', ...FAST)
-      await untilLogged(r1.process, 'no longer known to be wrong')
-      await untilReported((permille) => permille === 1_000)
-      assert.equal(await isForwarded(gateway, ...readSlot), false)
-    },
-  )
+  await step('discards a wrong row of its own, and withholds its state until the root matches', async () => {
+    await r1.process.stop()
+    const kv = openLmdb({ path: join(r1.dataPath, 'store'), mode: 'writer', durable: true })
+    // No block writes this slot, so no diff layer can hide the row.
+    const key = concatBytes(keccak256(fromHex(storer)), new Uint8Array(32).fill(7))
+    kv.write((tx) => tx.put('storage', key, Uint8Array.of(9)))
+    await kv.close()
+    r1 = await pool.replica(
+      'r1',
+      '--trie',
+      '--state=sync',
+      '--state-sync-enode',
+      NO_NODE,
+      '--state-from=127.0.0.1:1',
+      ...FAST,
+    )
+    await untilReported(() => true, 'trie/mismatch')
+    assert.ok(await isForwarded(gateway, ...readSlot))
+    await r1.process.stop()
+    r1 = await pool.replica('r1', '--trie', '--state=sync', ...FAST)
+    await waitFor('the own rows to be discarded', WAIT_MS, async () => {
+      await network.block()
+      return r1.process.log.includes('the state that blocks have written may be wrong') || undefined
+    })
+    await untilLogged(r1.process, 'no longer known to be wrong')
+    await untilReported((permille) => permille === 1_000)
+    assert.equal(await isForwarded(gateway, ...readSlot), false)
+  })
 })
