@@ -168,6 +168,9 @@ export const LACKING_RULES_REMEDY =
 /** The remedy for a node whose reported config omits forks that it runs. */
 export const COMPLETE_CONFIG_REMEDY =
   "the node does not report all its forks, so pass the chain's complete config to the masters (--chain FILE)"
+/** The remedy for a node that has not answered the probe of its EVM. */
+const PROBE_REMEDY =
+  'if this lasts, let the node serve eth_call and eth_estimateGas with state overrides, or see --trust-rules-at'
 /** The remedy for a chain whose config is unknown or wrong. */
 const PASS_CONFIG =
   "pass the node's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
@@ -363,6 +366,8 @@ class Tracker implements RulesTracker {
     const { config } = this.#rules
     const end = describeEndOfRules(config, head)
     if (end !== undefined) return { reason: end, remedy: '' }
+
+    if (reason === this.#subject.check?.findings().problem) return { reason, remedy: PROBE_REMEDY }
 
     // `matched` counts the blocks in a row that these rules have executed correctly. That does not help after
     // a fork that is known to change execution. After any other, the operator may declare the rules trusted.
