@@ -36,6 +36,7 @@ import { createProcessMeter } from '#base/telemetry/node/process-meter.ts'
 import { localStorePath } from './local-store-path.ts'
 import type { localStoreOptions } from '#service/options/roles/master.ts'
 import type { GenesisSettings } from '#service/runtime/genesis-file.ts'
+import { convertStores } from '#service/repair/convert-stores.ts'
 import { damageIn, startRepair } from '#service/repair/repair.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -171,6 +172,7 @@ function startStore(
     const onDamage = (reason: string): never => {
       throw new Fault('store/damaged', reason)
     }
+    await convertStores(options, log, scope.signal)
     startRepair(options, { clock, log, meter, scope, status, onDamage })
 
     const data = { options, sharedStatus: buffer, memory: watchMemory(clock, scope) }

@@ -40,6 +40,7 @@ import { clientVersionOf } from '#ethereum/rpc/dialect/geth-version.ts'
 import { checkServeMode, replicaCommandOptions } from '#service/options/roles/replica.ts'
 import type { Invocation } from '#service/cluster-file/machine.ts'
 import { exitOnDamage } from '#service/repair/open-refillable.ts'
+import { convertStores } from '#service/repair/convert-stores.ts'
 import { startRepair } from '#service/repair/repair.ts'
 import { Channel } from '#base/io/channel.ts'
 import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
@@ -135,6 +136,7 @@ export async function runReplica({
     const needsChunks =
       replica.snapshots.length > 0 || replica.found?.snapshots || replica.basePath || usesSnapshots(replica)
     if (needsChunks) lockLocalChunks(replica, scope)
+    await convertStores(replica, log, scope.signal)
     startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
 
     const { memory, processMemory } = startMemorySampling(values.memoryMaxBytes, runtime)

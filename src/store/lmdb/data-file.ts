@@ -96,13 +96,13 @@ export function checkFormat(path: string, file: number): void {
   if (!isOfOtherBuild(file)) throw damaged(path, 'its first pages are missing or corrupt')
 
   const problem = isPatched
-    ? 'has no page checksums, like those of release 0.1.0: remove that directory to have it rebuilt'
+    ? 'has no page checksums: start its replica or master, which adds them'
     : 'has page checksums, but the native module for them has not loaded: run drover doctor to see why'
   throw new Fault('store/schema', `the store in ${path} ${problem}`, { path })
 }
 
 /** Reports whether the file has page checksums while this build has none, or the reverse. */
-function isOfOtherBuild(file: number): boolean {
+export function isOfOtherBuild(file: number): boolean {
   return readAt(file, OTHER_HEADER_BYTES, 4).readUInt32LE() === MAGIC
 }
 

@@ -331,7 +331,7 @@ test('a store without page checksums is refused with a remedy, and left as it is
   const bytes = readFileSync(dataFile(path))
   assert.throws(() => openLmdb({ path, mode: 'writer', durable: false }), {
     code: 'store/schema',
-    message: /0\.1\.0: remove that directory/,
+    message: /start its replica or master/,
   })
   assert.ok(readFileSync(dataFile(path)).equals(bytes))
 })
