@@ -476,6 +476,21 @@ groups:
             {{- if eq $labels.code "fork/client-outdated" }}Upgrade the node; if the fork was postponed, upgrade drover or correct the config file.{{ end }}
             {{- if eq $labels.code "fork/schedules-differ" }}Upgrade all nodes before the fork.{{ end }}
           runbook: docs/reference/runbooks.md#droverupgradeneeded
+      - alert: DroverCallsWillMove
+        expr: |-
+          label_replace((drover_master_calls_move_at_fork == 1) * on (cluster) group_left () sum by (cluster) (rate(drover_gateway_calls_total{method=~"eth_call|eth_estimateGas",source="replica"}[5m])) > 0, "code", "calls/unlisted-fork", "", "")
+          or label_replace((drover_master_condition{code="fork/no-rules"} == 1 unless on (cluster, instance) drover_master_calls_move_at_fork) * on (cluster) group_left () sum by (cluster) (rate(drover_gateway_calls_total{method=~"eth_call|eth_estimateGas",source="replica"}[5m])) > 0, "code", "calls/upgrade", "", "")
+        for: 300s
+        labels:
+          severity: warning
+        annotations:
+          summary: |-
+            {{- if eq $labels.code "calls/unlisted-fork" }}{{ $labels.instance }}: the nodes will serve all calls from a fork on that this release does not know: {{ $value | humanize }} calls a second (calls/unlisted-fork){{ end }}
+            {{- if eq $labels.code "calls/upgrade" }}{{ $labels.instance }}: once this master is upgraded from 0.4.0, the nodes may serve all calls: {{ $value | humanize }} calls a second (calls/upgrade){{ end }}
+          description: |-
+            {{- if eq $labels.code "calls/unlisted-fork" }}Upgrade drover before the fork, or set --portable-calls on; drover doctor names the fork.{{ end }}
+            {{- if eq $labels.code "calls/upgrade" }}Run the new release's drover doctor, and set --portable-calls on first if it says so; the alert ends with the upgrade.{{ end }}
+          runbook: docs/reference/runbooks.md#drovercallswillmove
       - alert: DroverFollowingWithoutRules
         expr: (drover_replica_condition{code="fork/no-rules"} == 1 or drover_master_condition{code="fork/no-rules"} == 1) unless on (cluster) drover_master_rules_ended == 1
         for: 60s

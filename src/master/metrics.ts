@@ -66,6 +66,10 @@ export function createMasterMetrics(meter: Meter) {
       'drover_master_unknown_fork_block',
       'Activation block of an unknown fork, on chains that schedule forks by block number, or 0.',
     ),
+    callsMoveAtFork: meter.gauge(
+      'drover_master_calls_move_at_fork',
+      'Calls move at a fork: 1 if the nodes will serve all calls from a scheduled fork on, because it has no trusted rules and is not listed for portable calls.',
+    ),
     rulesMatched: meter.gauge(
       'drover_master_untrusted_rules_matched_blocks',
       'Blocks matched by untrusted rules, since the last unknown fork or failed execution. It is 0 while the rules are trusted.',

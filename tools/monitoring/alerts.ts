@@ -249,12 +249,21 @@ export const ALERTS = {
     action:
       '[Upgrade Drover](../operations/upgrade.md) or [the node](../operations/upgrade.md#restart-a-node) before the fork. `drover status` shows its name and date.',
   },
+  DroverCallsWillMove: {
+    severity: 'warning',
+    forSeconds: 300,
+    title: 'Calls will move from the replicas to the nodes',
+    callers:
+      'notice nothing yet. Afterwards their calls are slow or rejected, unless the nodes can carry them.',
+    action:
+      "Compare the alert's rate with what the nodes can carry. If it is more, [enable portable calls](../concepts/guarantees.md#portable-calls) beforehand.",
+  },
   DroverFollowingWithoutRules: {
     severity: 'warning',
     forSeconds: 60,
     title: 'The head has no trusted rules',
     callers:
-      'get [portable calls](../concepts/guarantees.md#portable-calls) from replicas. The nodes serve the other calls, and all traces and fees.',
+      'get [portable calls](../concepts/guarantees.md#portable-calls) from replicas, where those are enabled. The nodes serve the other calls, and all traces and fees.',
     action:
       "[Trust the nearest rules](../operations/upgrade.md#trust-the-nearest-rules), or [upgrade Drover](../operations/upgrade.md). Watch the nodes' load meanwhile.",
   },

@@ -13,6 +13,8 @@ export interface Cause {
   readonly code: string
   readonly expression: string
   readonly message: string
+  /** The unit of the expression's value, if the alert's summary states that value. */
+  readonly unit?: string
   readonly remedy: string
   /** Continues the remedy in the runbook, in Markdown. */
   readonly details?: string
@@ -57,6 +59,13 @@ const activeOnAll = (role: string, code: ConditionCode): string =>
 
 const NODE_HEAD = byCluster('max', 'drover_master_client_head_block')
 const MASTERS_HEAD = byCluster('max', 'drover_master_head_block')
+const REPLICA_CALLS = byCluster(
+  'sum',
+  'rate(drover_gateway_calls_total{method=~"eth_call|eth_estimateGas",source="replica"}[5m])',
+)
+/** Gives each of these masters the rate of the calls that its cluster's replicas serve, unless there are none. */
+const withReplicaCalls = (masters: string): string =>
+  `(${masters}) * on (cluster) group_left () ${REPLICA_CALLS} > 0`
 const PUBLISHED = byCluster('sum', 'increase(drover_master_frames_published_total[1m])')
 /** Uses an older head of the node, because a fast chain adds more than ten blocks between the scrapes of two targets. */
 const SERVED_LAG = `${byCluster('max', 'drover_master_client_head_block offset 30s')} - ${byCluster('max', 'drover_gateway_head_block')}`
@@ -274,6 +283,26 @@ export const CONDITION_ALERTS = {
 
 /** Faults that no single member reports as a condition. One that all masters report keeps its code, and is more urgent. */
 const CHECKS: readonly Cause[] = [
+  {
+    alert: 'DroverCallsWillMove',
+    code: 'calls/unlisted-fork',
+    expression: withReplicaCalls('drover_master_calls_move_at_fork == 1'),
+    message: 'the nodes will serve all calls from a fork on that this release does not know',
+    unit: 'calls a second',
+    remedy: 'upgrade drover before the fork, or set --portable-calls on; drover doctor names the fork',
+  },
+  {
+    alert: 'DroverCallsWillMove',
+    code: 'calls/upgrade',
+    // Only masters with the table of known chains have the second metric.
+    expression: withReplicaCalls(
+      `${gauge('master', 'fork/no-rules')} == 1 unless on (cluster, instance) drover_master_calls_move_at_fork`,
+    ),
+    message: 'once this master is upgraded from 0.4.0, the nodes may serve all calls',
+    unit: 'calls a second',
+    remedy:
+      "run the new release's drover doctor, and set --portable-calls on first if it says so; the alert ends with the upgrade",
+  },
   {
     alert: 'DroverServiceDown',
     code: 'gateway/down',

@@ -50,13 +50,18 @@ function rules(): unknown {
       for: `${ALERTS[name].forSeconds}s`,
       labels: { severity: ALERTS[name].severity },
       annotations: {
-        summary: byCode(causes, ({ code, message }) => `{{ $labels.instance }}: ${message} (${code})`),
+        summary: byCode(causes, summaryOf),
         description: byCode(causes, ({ remedy }) => remedyText(remedy)),
         runbook: runbookOf(name),
       },
     }
   })
   return { groups: [{ name: 'drover', rules: all }] }
+}
+
+function summaryOf({ code, message, unit }: Cause): string {
+  const value = unit === undefined ? '' : `: {{ $value | humanize }} ${unit}`
+  return `{{ $labels.instance }}: ${message}${value} (${code})`
 }
 
 /** Returns a Prometheus template that expands to the text of the cause that has fired. */

@@ -54,6 +54,7 @@ export function reportForks({ deps: { metrics }, rules, portable, reported, cond
   // means that the chain has moved to rules that no release of Drover is meant to have.
   metrics.rulesMatched.set(untrusted?.matched ?? 0)
   metrics.rulesEnded.set(untrusted?.remedy === '' ? 1 : 0)
+  metrics.callsMoveAtFork.set(unserved === undefined ? 0 : 1)
   metrics.unknownForkSeconds.set(ahead.find(isTimeFork)?.at ?? 0)
   metrics.unknownForkBlock.set(ahead.find((fork) => !isTimeFork(fork))?.at ?? 0)
 }

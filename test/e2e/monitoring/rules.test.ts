@@ -36,7 +36,10 @@ const HEALTHY: Readonly<Record<string, string>> = {
   ...gauge('drover_datadir_spare_bytes{instance="r1"', '1000'),
   ...gauge('drover_gateway_routable_replicas{instance="g"', '3'),
   ...gauge('drover_gateway_requests_total{outcome="unavailable",instance="g"', '0'),
+  ...gauge('drover_gateway_calls_total{method="eth_call",source="replica",instance="g"', '0+1500x250'),
   ...each(['m1', 'm2'], (id) => ({
+    ...gauge(`drover_master_calls_move_at_fork{instance="${id}"`, '0'),
+    ...gauge(`drover_master_condition{code="fork/no-rules",instance="${id}"`, '0'),
     ...gauge(`up{job="drover-master",instance="${id}"`, '1'),
     ...gauge(`drover_master_client_head_block{instance="${id}"`, '1000+1x250'),
     ...gauge(`drover_master_head_block{instance="${id}"`, '1000+1x250'),
@@ -85,11 +88,20 @@ type Change = ReturnType<typeof withValues>
 const headStalled = withValues('drover_gateway_head_block', '1000')
 const clientStalled = withValues('drover_master_client_head_block', '1000')
 const mastersStalled = [withValues('drover_master_head_block', '1000'), withValues('frames_published', '5')]
+const callsWillMove = withValues('calls_move_at_fork', '1')
 const mastersSilent = withValues('drover_master_', '_')
 
 /** Each situation, and the alerts that fire after twenty minutes, as `name code members`. */
 const CASES: readonly (readonly [what: string, changes: readonly Change[], ...firing: string[]])[] = [
   ['the cluster is healthy', []],
+  ['calls will move at a fork', [callsWillMove], 'CallsWillMove calls/unlisted-fork m1 m2'],
+  ['calls would move at a fork, but there are none', [callsWillMove, withValues('gateway_calls_total', '7')]],
+  [
+    'the chain has no rules, and one master runs 0.4.0',
+    [withValues('fork/no-rules', '1'), withValues('calls_move_at_fork{instance="m1"', '_')],
+    'FollowingWithoutRules fork/no-rules m1 m2',
+    'CallsWillMove calls/upgrade m1',
+  ],
   ['the gateway is down', [withValues('job="drover-gateway"', '0')], 'ServiceDown gateway/down g'],
   [
     'the gateway has no head',
@@ -263,6 +275,20 @@ for (const [what, changes, ...firing] of CASES)
     })
     assertAlerts(changed(changes), { promql_expr_test: [firingAt(1_200, alerts)] }, '1m')
   })
+
+test('the alert before a fork says how many calls would move', skip, () => {
+  const [cause = assert.fail()] = causesOf('DroverCallsWillMove')
+  const exp_alerts = ['m1', 'm2'].map((instance) => ({
+    exp_labels: { severity: 'warning', cluster: 'c', code: cause.code, instance },
+    exp_annotations: {
+      summary: `${instance}: ${cause.message}: 300 calls a second (${cause.code})`,
+      description: sentence(cause.remedy),
+      runbook: 'docs/reference/runbooks.md#drovercallswillmove',
+    },
+  }))
+  const alert_rule_test = [{ alertname: cause.alert, eval_time: '15m', exp_alerts }]
+  assertAlerts(changed([callsWillMove]), { alert_rule_test }, '1m')
+})
 
 test('every cause of an alert is a condition of that alert, or has a situation above', () => {
   const tested = new Set([
