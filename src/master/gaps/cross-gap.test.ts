@@ -11,6 +11,7 @@ import type { AdvanceResult, Walker } from '#master/chain-walker.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
 import { encodeRecord } from '#cluster/feed/codec/record.ts'
 import { crossGaps, type CrossGapDeps } from './cross-gap.ts'
+import { HealingFirst } from '#master/prove/proofs/healing-first.ts'
 import { Fault } from '#base/lib/fault.ts'
 
 const { signal } = new AbortController()
@@ -41,12 +42,14 @@ function masterAfter(...commands: readonly string[]) {
   }
   const clock = createVirtualClock()
   const startBlock = { chainConfig: '{}', hashesBelow: new Uint8Array() }
+  const healingFirst = new HealingFirst(async () => ({ root: new Uint8Array(32), nodes: [], head: 14 }))
   const { advance, isHealing } = crossGaps(
     walk,
     {
       createHealer: () => healer,
       chain: {
         retention: {},
+        healingFirst,
         wasCreatedTooEarly: async () => false,
         async newFeed() {
           offers++
@@ -83,6 +86,7 @@ function masterAfter(...commands: readonly string[]) {
     isHealing,
     readBack,
     healer,
+    healingFirst,
     clock,
     read,
     published,
@@ -112,6 +116,18 @@ test('crossGaps writes a rebase and logs why if no master can fill the gap', asy
   assert.equal(await advance(), 'reached')
   assert.deepEqual(done, ['skips after 14', 'skips after 14', 'queue dropped', 'opened'])
   assert.deepEqual(walk.head(), refNamed('401'), 'the record of another master was the first')
+})
+
+test("crossGaps lets a gap that it cannot heal be executed on a replica's state, before it skips it", async () => {
+  const { published, healingFirst, walk, once, clock } = master('heartbeat m2 syncing')
+  await healingFirst.takes(walk.head())
+  while (await healingFirst.takes(walk.head())) {
+    assert.equal(await once(), 'gap')
+    assert.equal(published.length, 0)
+    await clock.advance(30_000)
+  }
+  await once()
+  assert.equal(published.at(0)?.kind, 'rebase')
 })
 
 test('crossGaps does not report the blocks that a peer has published before a gap as skipped', async () => {

@@ -6,6 +6,7 @@
 import { existsSync } from 'node:fs'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import type { BlockFrame } from '#ethereum/chain/block/frame.ts'
+import { trimZeros } from '#base/lib/bytes.ts'
 import { Fault, hasFaultCode, messageOf } from '#base/lib/fault.ts'
 import { findRootMismatch } from '#cluster/feed/codec/frame-check.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
@@ -77,8 +78,12 @@ function checkBlock(view: StoreView, number: number): { cost: number; mismatch?:
   const { block, receipts } = frame
   const logs = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
   const cost = COST_BYTES.block + COST_BYTES.transaction * receipts.length + COST_BYTES.log * logs
-  const isHeaderIntact = block.header.hash === view.hashAt(number)
-  return { cost, mismatch: isHeaderIntact ? findRootMismatch(frame) : 'its header does not have its hash' }
+  if (block.header.hash !== view.hashAt(number))
+    return { cost, mismatch: 'its header does not have its hash' }
+
+  // A root of zeros is a placeholder, because no list has it.
+  const hasRoots = trimZeros(block.header.transactionsRoot).length > 0
+  return { cost, mismatch: hasRoots ? findRootMismatch(frame) : undefined }
 }
 
 /** Marks the store as damaged, unless the same mismatch has come back with the new store, and so with its source. */

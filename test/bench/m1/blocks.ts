@@ -208,7 +208,7 @@ function header(parentHash: BlockHash, number: number, logs: readonly Log[]): He
     ommersHash: new Uint8Array(32),
     beneficiary: new Uint8Array(20),
     stateRoot: slotKey(2, number),
-    transactionsRoot: slotKey(3, number),
+    transactionsRoot: new Uint8Array(32), // a placeholder, so that the scrub does not compare the roots
     receiptsRoot: slotKey(4, number),
     logsBloom: logsBloom(logs),
     difficulty: 0n,

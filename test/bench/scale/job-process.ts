@@ -28,7 +28,7 @@ const jobs = {
   async generate({ dataPath, shape }: { dataPath: string; shape: Shape }, scope: Scope) {
     makeDirectory(importPaths({ dataPath }).root) // makes the replica serve its state
     const copy = openSyncedState({ dataPath, freeDiskBytesMin: 0 }, 'writer', scope)
-    const marker = resetSyncedState(copy, refOf(startHeader(new Uint8Array(32))))
+    const marker = { ...resetSyncedState(copy, refOf(startHeader(new Uint8Array(32)))), isVerified: true }
     for (let at = 0; at < shape.codes; at += CODES_AT_ONCE) {
       const length = Math.min(CODES_AT_ONCE, shape.codes - at)
       addCodes(

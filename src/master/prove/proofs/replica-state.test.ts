@@ -36,10 +36,14 @@ async function withReplicas(...replicas: readonly (Prestate | 'unreachable')[]) 
     transport: createMemoryTransport(NETWORK),
   }
   const services = { state: { versions: STATE_VERSIONS, secret: undefined } }
+  const accused: string[] = []
   const stateFrom = replicas.map((_, i) => `unix:r${i}`)
   for (const [i, rows] of replicas.entries()) {
     if (rows === 'unreachable') continue
-    const response = createStateResponder({ prestate: () => ({ rows }) })
+    const response = createStateResponder({
+      prestate: () => ({ rows }),
+      accuse: ({ reason }) => (accused.push(`r${i}: ${reason}`), {}),
+    })
     const identity = { name: `r${i}`, services, about: () => new Uint8Array(0) }
     await listenForServices(`unix:r${i}`, identity, {
       ...deps,
@@ -50,6 +54,7 @@ async function withReplicas(...replicas: readonly (Prestate | 'unreachable')[]) 
   const options = { id: 'm1', secret: undefined, stateFrom, stateWaitMs: WAIT_MS }
   return {
     ...deps,
+    accused,
     request: createReplicaStateFetcher(options, deps, new AbortController().signal) as FetchReplicaState,
   }
 }
@@ -101,6 +106,23 @@ test('replicaProver recovers the senders from signatures instead of trusting the
   assert.partialDeepStrictEqual(await prover.prove({ block }, echo), {
     frame: { block: { senders: [fromHex(signer.address)] } },
   })
+})
+
+test('replicaProver accuses the replica on whose state a block has failed', async () => {
+  const { request, accused } = await withReplicas(SYNCING, FULL_STATE)
+  const prover = replicaProver(undefined as never, { fetchReplicaState: request, log: silent })
+  await prover.prove(first, { request: async () => ({ frame: {} }) } as never)
+  assert.deepEqual(accused, [])
+
+  await prover.prove(first, { request: async () => ({ rejection: { field: 'gasUsed' } }) } as never)
+  assert.deepEqual(accused, ["r1: m1: block 1 fails on this replica's state"])
+})
+
+test('replicaProver executes no gap that is left to healing', async () => {
+  const fetchReplicaState = (await withReplicas(FULL_STATE)).request
+  const healingFirst = { takes: async () => true }
+  const prover = replicaProver(undefined as never, { fetchReplicaState, healingFirst, log: silent })
+  assert.equal((await prover.prove(first, undefined as never)).kind, 'pruned')
 })
 
 test('a master discovers replicas through gossip only without --state-from', async () => {

@@ -6,6 +6,7 @@ import { silent } from '#base/io/logger.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { ForwardRequired, requireTrustedState } from '#replica/rpc/view/rpc-context.ts'
 import { mustDropState } from '#replica/sync/follow/compaction.ts'
 import type { TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
 import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
@@ -220,10 +221,14 @@ test("the weekly check finds a wrong frame, and the repair discards the store's 
 
 test('after a filled gap, no state is served until its root has been checked, and the history stays', async () => {
   const checked = await Checked.create()
-  checked.applyAltered(asFilledGap)
+  const first = checked.applyAltered(asFilledGap)
   const last = checked.applyAltered(asFilledGap)
   await checked.world.clock.advance(20_000)
   assert.deepEqual([checked.isTrusted(), checked.steps], [false, 0])
+  withView(checked.store, (view) => {
+    requireTrustedState(view, first - 1)
+    assert.throws(() => requireTrustedState(view, first), ForwardRequired)
+  })
 
   await checked.blocks(2)
   assert.equal(checked.held, last)

@@ -10,11 +10,12 @@
  * Invariant: only a finished comparison changes what is served. An accusation or an interrupted pass never does.
  */
 import { needsRootCheck, refOf } from '#ethereum/chain/block/frame.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { createProblemLog, type ProblemLog } from '#base/io/logger.ts'
 import type { Meter } from '#base/io/meter.ts'
 import { waitForTick } from '#base/io/ticks.ts'
-import { toHex } from '#base/lib/bytes.ts'
+import { toHex, trimZeros } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { FIRST_KEY } from '#store/base-state/entries.ts'
 import { isTrusted, isUnderRepair } from '#store/base-state/repair-marker.ts'
@@ -311,7 +312,7 @@ function newPass(view: StoreView, startedAtMs: number): RootCheckPass | undefine
   const number = Math.max(wanted, view.prunedTo, baseBlock?.number ?? 0)
 
   const header = view.header(number)
-  if (header === undefined || !hasStateRoot(view, number)) return undefined
+  if (header === undefined || !hasStateRoot(view, header)) return undefined
   return { block: refOf(header), baseId: baseIdOf(view) as string, startedAtMs, next: toHex(FIRST_KEY) }
 }
 
@@ -319,7 +320,9 @@ function newPass(view: StoreView, startedAtMs: number): RootCheckPass | undefine
  * Reports whether the state after a block must have the root in its header. That does not hold within a healed gap, or
  * for a dev node, which changes its state without a block and may have no roots at all.
  */
-function hasStateRoot(view: StoreView, number: number): boolean {
+function hasStateRoot(view: StoreView, { number, stateRoot }: Header): boolean {
+  if (trimZeros(stateRoot).length === 0) return false
+
   // The base state of a start block has been proven against its root.
   if (view.hasPartialState && number === view.first().number) return true
 
