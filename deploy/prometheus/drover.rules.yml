@@ -138,7 +138,7 @@ groups:
             {{- if eq $labels.code "gateway/replica-differs" }}{{ $labels.instance }}: one replica answers a request differently from the others and the node (gateway/replica-differs){{ end }}
           description: |-
             {{- if eq $labels.code "replica/bad-frame" }}See the log for the reason; stop the master that published the frame, which drover status names, and start a new generation, or install a fixed release and remove the store's directory.{{ end }}
-            {{- if eq $labels.code "trie/mismatch" }}The replica copies the state again; if it is based on a snapshot, create a new one from another replica.{{ end }}
+            {{- if eq $labels.code "trie/mismatch" }}The replica copies the state again; if it is based on a snapshot and has no source of state, create a new one from another replica.{{ end }}
             {{- if eq $labels.code "replica/wrong-state" }}The store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory.{{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}Compare the releases and options of the replicas; see the gateway log for the reason.{{ end }}
             {{- if eq $labels.code "gateway/replica-differs" }}drover status names the replica, the request and the field; stop that replica, and rebuild its store.{{ end }}
@@ -375,6 +375,7 @@ groups:
         expr: |-
           drover_replica_condition{code="state-sync/stalled"} == 1
           or drover_replica_condition{code="state-sync/wrong-root"} == 1
+          or drover_replica_condition{code="replica/unchecked-state"} == 1
           or drover_replica_condition{code="trie/stalled"} == 1
           or drover_replica_condition{code="backfill/stalled"} == 1
           or drover_replica_condition{code="snapshot/unreadable"} == 1 or drover_master_condition{code="snapshot/unreadable"} == 1
@@ -387,6 +388,7 @@ groups:
           summary: |-
             {{- if eq $labels.code "state-sync/stalled" }}{{ $labels.instance }}: state sync is stalled: other replicas or the node serve the missing state (state-sync/stalled){{ end }}
             {{- if eq $labels.code "state-sync/wrong-root" }}{{ $labels.instance }}: the state from another replica or from reth's database was wrong, and was discarded without being served (state-sync/wrong-root){{ end }}
+            {{- if eq $labels.code "replica/unchecked-state" }}{{ $labels.instance }}: a gap was filled without state roots: the node serves newer state until this replica has checked its root (replica/unchecked-state){{ end }}
             {{- if eq $labels.code "trie/stalled" }}{{ $labels.instance }}: the build of the state trie is stalled (trie/stalled){{ end }}
             {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: other replicas or the node serve the older blocks (backfill/stalled){{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}{{ $labels.instance }}: the snapshot storage is unreachable, or its snapshots are damaged: retrying (snapshot/unreadable){{ end }}
@@ -395,6 +397,7 @@ groups:
           description: |-
             {{- if eq $labels.code "state-sync/stalled" }}The replica's log names the source that fails: the snapshot storage, another replica, the node's P2P port or reth's database; it retries automatically.{{ end }}
             {{- if eq $labels.code "state-sync/wrong-root" }}The replica tries its other sources, and an accused replica checks itself. If two copies from reth fail, check the node's database and restart the replica, or name a node that serves snap/1 with --state-sync-enode.{{ end }}
+            {{- if eq $labels.code "replica/unchecked-state" }}Wait; the check needs the full state, and takes hours on a large chain.{{ end }}
             {{- if eq $labels.code "trie/stalled" }}See the log for the reason; it retries automatically.{{ end }}
             {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason; it retries automatically.{{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}

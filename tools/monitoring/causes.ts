@@ -105,16 +105,19 @@ export const CONDITION_ALERTS = {
     details: 'To do without [the full state](../operations/full-state.md), set `replica.state: on-demand`.',
   },
   'state-sync/wrong-root': { alert: 'DroverSyncStalled' },
+  'replica/unchecked-state': {
+    alert: 'DroverSyncStalled',
+    details: 'To avoid such [gaps](../concepts/failures.md#gaps-in-the-feed), give the masters local stores.',
+  },
   'trie/no-state': { alert: 'DroverMisconfigured' },
   'trie/stalled': { alert: 'DroverSyncStalled' },
   'trie/mismatch': {
     alert: 'DroverReplicaFaulty',
-    details:
-      'Wait for [that repair](../concepts/failures.md#damaged-files). Then set `trie` on the other replicas, so that they check their copies too.',
+    details: 'Wait for [that repair](../concepts/failures.md#wrong-state).',
   },
   'replica/wrong-state': {
     alert: 'DroverReplicaFaulty',
-    details: 'If other replicas with `trie` report it too, a master is at fault, and otherwise this disk.',
+    details: 'If other replicas report it too, a master is at fault, and otherwise this disk.',
   },
   'backfill/stalled': {
     alert: 'DroverSyncStalled',

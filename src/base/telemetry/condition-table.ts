@@ -137,9 +137,17 @@ export const CONDITIONS = {
       'the copy of the state does not match the state root: other replicas or the node serve state until it is repaired',
     resolved: 'the copy of the state is no longer known to be wrong',
     remedy:
-      'the replica copies the state again; if it is based on a snapshot, create a new one from another replica',
+      'the replica copies the state again; if it is based on a snapshot and has no source of state, create a new one from another replica',
     ready: 'unready',
     level: 'error',
+  },
+  'replica/unchecked-state': {
+    message:
+      'a gap was filled without state roots: the node serves newer state until this replica has checked its root',
+    resolved: 'the state after the gap no longer awaits a check',
+    remedy: 'wait; the check needs the full state, and takes hours on a large chain',
+    ready: 'ready',
+    level: 'warn',
   },
   'replica/wrong-state': {
     message:

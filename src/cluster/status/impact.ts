@@ -64,6 +64,7 @@ const IMPACT_OF = {
   'replica/no-join-point': 'waiting',
 
   'replica/no-masters': 'node',
+  'replica/unchecked-state': 'node',
   'state-sync/stalled': 'node',
   'state-sync/wrong-root': 'node',
   'gateway/following-node': 'node',

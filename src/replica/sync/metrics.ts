@@ -35,6 +35,7 @@ export const REPLICA_CONDITIONS = [
   'state-sync/stalled',
   'state-sync/no-source',
   'state-sync/wrong-root',
+  'replica/unchecked-state',
   'trie/mismatch',
   'trie/no-state',
   'trie/stalled',

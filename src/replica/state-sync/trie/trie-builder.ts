@@ -22,7 +22,13 @@ import { type RepairDeps, repairState } from '#replica/state-sync/repair/repair-
 import { isTrusted, isUnderRepair } from '#store/base-state/repair-marker.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 
-const TRIE_CONDITIONS = ['replica/wrong-state', 'trie/mismatch', 'trie/no-state', 'trie/stalled'] as const
+const TRIE_CONDITIONS = [
+  'replica/unchecked-state',
+  'replica/wrong-state',
+  'trie/mismatch',
+  'trie/no-state',
+  'trie/stalled',
+] as const
 type TrieCondition = (typeof TRIE_CONDITIONS)[number]
 
 /** The time for which a step should run, and so the longest that a new block waits for one. */
@@ -271,6 +277,7 @@ class TrieBuilder {
    */
   #reportRepairState(): void {
     const marker = withView(this.#deps.store, (storeView) => storeView.repairMarker())
+    this.#conditions.set('replica/unchecked-state', marker.unchecked !== undefined, marker.unchecked)
     this.#conditions.set('trie/mismatch', isUnderRepair(marker))
     this.#conditions.set('replica/wrong-state', marker.verdict === 'wrongRows')
   }
