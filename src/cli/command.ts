@@ -14,6 +14,7 @@ import {
 } from '#service/options/parse.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { LimitTable } from '#base/lib/limit.ts'
+import { redactArgument } from '#base/lib/url-format.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import { setMapSize } from '#base/io/node/memory/address-space.ts'
 import { checkAddresses } from '#service/options/check-addresses.ts'
@@ -164,7 +165,10 @@ function rejectExtraOperands(
 
   const extra = operands[takesId ? 1 : 0]
   if (extra !== undefined)
-    throw new Fault('options/unknown', `unexpected argument '${extra}'; see drover ${command.name} --help`)
+    throw new Fault(
+      'options/unknown',
+      `unexpected argument '${redactArgument(extra)}'; see drover ${command.name} --help`,
+    )
 }
 
 /**

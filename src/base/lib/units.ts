@@ -7,25 +7,27 @@ const BYTES: Record<string, number> = {
   KB: 1_000,
   MB: 1e6,
   GB: 1e9,
+  TB: 1e12,
   KiB: 1_024,
   MiB: 1_048_576,
   GiB: 1_073_741_824,
+  TiB: 1_099_511_627_776,
 }
 
 /**
  * Parses a duration such as `250ms`, `2s` or `1.5m` into milliseconds. Returns undefined if it is malformed.
  */
 export function parseDuration(text: string): number | undefined {
-  return scaled(/^(\d+(?:\.\d+)?)(ms|s|m|h|d)$/.exec(text), MILLISECONDS)
+  return scaled(/^(\d+(?:\.\d+)?) ?(ms|s|m|h|d)$/.exec(text), MILLISECONDS)
 }
 
 /**
- * Parses a size such as `900KB` or `64MiB` into bytes. A bare number is bytes. Returns undefined if it is
+ * Parses a size such as `900KB` or `64 MiB` into bytes. A bare number is bytes. Returns undefined if it is
  * malformed.
  */
 export function parseBytes(text: string): number | undefined {
   const withUnit = /^\d+$/.test(text) ? `${text}B` : text
-  return scaled(/^(\d+(?:\.\d+)?)(B|KB|MB|GB|KiB|MiB|GiB)$/.exec(withUnit), BYTES)
+  return scaled(/^(\d+(?:\.\d+)?) ?((?:[KMGT]i?)?B)$/.exec(withUnit), BYTES)
 }
 
 /**
@@ -42,7 +44,7 @@ export function parseHorizon(text: string): Horizon | undefined {
 }
 
 function parseBound(text: string): Horizon | undefined {
-  if (text === 'all') return { kind: 'all' }
+  if (text.toLowerCase() === 'all') return { kind: 'all' }
   if (/^\d{1,15}$/.test(text)) return { kind: 'blocks', blocks: Number(text) }
 
   const milliseconds = parseDuration(text)

@@ -60,3 +60,11 @@ test('pinCall leaves a captured block as it is if that cannot be converted to a 
     }
   }
 })
+
+test('readCapturedRequests reads a request after a byte order mark, and no part of an indented array', async (t) => {
+  const text = `\ufeff${lineOf('first')}\n\ufeff${JSON.stringify(lineOf('second'))}\n`
+  assert.deepEqual(await read(t, text), { methods: ['first', 'second'], invalid: [] })
+
+  const indented = JSON.stringify([{ method: 'a' }], null, 2)
+  assert.deepEqual(await read(t, indented), { methods: [], invalid: [1, 2, 3, 4, 5] })
+})

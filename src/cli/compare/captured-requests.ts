@@ -29,9 +29,11 @@ export async function* readCapturedRequests(
   try {
     for await (const line of linesOf(input.setEncoding('utf8'))) {
       number++
-      if (line?.trim() === '') continue
+      // Trimming also removes a byte order mark, of which files that were concatenated have several.
+      const text = line?.trim()
+      if (text === '') continue
 
-      const request = line === undefined ? undefined : parseRequest(line)
+      const request = text === undefined ? undefined : parseRequest(text)
       if (request === undefined) onInvalid(number)
       else yield request
     }

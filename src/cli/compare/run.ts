@@ -212,7 +212,7 @@ export async function runComparison(values: Values): Promise<Run> {
 
     if (invalid.count > 0)
       notes.push(
-        `Lines that are too large or not JSON-RPC requests: ${invalid.count}, the first at line ${invalid.firstLine}.`,
+        `Lines that are too large or not JSON-RPC requests: ${invalid.count}, the first at line ${invalid.firstLine}. The file must be UTF-8, with one JSON-RPC body on each line.`,
       )
     if (path !== undefined && requests === requestsMax)
       notes.push(`The limit of --requests ${requestsMax} was reached.`)

@@ -36,7 +36,7 @@ const DISK_BYTES_MIN = GB / 4
  */
 const OPEN_FILES_MIN = httpLimits.connectionsMax.value / 0.9
 /** Matches the flags that name a file with a secret. */
-const SECRET_FILES = /^(.*(secret|token)-file|.*-key|engine-jwt)$/
+const SECRET_FILES = /^(.*(secret|token)-file|.*-key|engine-jwt|keys)$/
 
 /** A directory that a process of this machine writes to. */
 interface Output {

@@ -20,6 +20,7 @@ const options = {
     flag: 'gateway',
     type: 'list',
     address: 'gateway',
+    secret: 'url',
     value: 'url,...',
     help: 'Gateways to query for the versions of replicas and masters',
   },

@@ -48,6 +48,7 @@ const options = {
     flag: 'gateway',
     type: 'text',
     address: 'gateway',
+    secret: 'url',
     value: 'url',
     help: 'Gateway to query for the number of masters',
   },

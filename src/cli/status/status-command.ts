@@ -6,6 +6,7 @@ import { conditionText } from '#base/telemetry/condition-table.ts'
 import { reportText } from './report-text.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/command.ts'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
+import { redactUrl } from '#base/lib/url-format.ts'
 import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { snapshotStatusLines } from '#cli/snapshot/status.ts'
 import { statusFromReports } from '#cluster/status/model/view-model.ts'
@@ -112,7 +113,9 @@ async function printStatus(
       // This machine cannot resolve the members' names, so let the cluster file's gateway collect their
       // reports. It may be on this machine, and has already resolved their addresses.
       const relayed = await fetchReports(gatewayUrl).catch(() => Promise.reject(error))
-      process.stderr.write(`DNS does not resolve the members' names here, so ${gatewayUrl} has asked them\n`)
+      process.stderr.write(
+        `DNS does not resolve the members' names here, so ${redactUrl(gatewayUrl)} has asked them\n`,
+      )
       return relayed
     }),
     fetchChainFacts(gatewayUrl),

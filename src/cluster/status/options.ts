@@ -8,6 +8,7 @@ export const clusterOptions = {
     flag: 'gateway',
     type: 'text',
     address: 'gateway',
+    secret: 'url',
     default: 'http://127.0.0.1:8545',
     value: 'url',
     group: 'Cluster',

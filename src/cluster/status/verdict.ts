@@ -516,6 +516,7 @@ function describeLocalFaults(network: NetworkFacts): string[] {
     ...badFrames.slice(0, CAUSES_MAX),
     ...describeLowDisks(network),
     ...failingJobs.slice(0, CAUSES_MAX).map((jobs) => `Failing on ${jobs}.`),
+    ...(failingJobs.some((jobs) => jobs.includes('api-keys')) ? ['A revoked API key may still work.'] : []),
   ]
 }
 

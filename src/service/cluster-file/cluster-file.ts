@@ -6,9 +6,9 @@
  * those options against each other. Every command checks the whole file, so a mistake that concerns one
  * machine is reported on all of them.
  */
-import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Environment } from '#service/options/parse.ts'
+import { readTextFile } from '#base/io/node/disk/text-file.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { checkConflicts } from './conflicts.ts'
 import { readDocument, type Report } from './document.ts'
@@ -38,7 +38,7 @@ export interface Machine extends Host {
 export function readClusterFile(path: string, environment: Environment = process.env): ClusterFile {
   let text: string
   try {
-    text = readFileSync(path, 'utf8')
+    text = readTextFile(path)
   } catch (cause) {
     const advice = (cause as NodeJS.ErrnoException).code === 'ENOENT' ? '; drover init writes one' : ''
     throw new Fault('options/config-file', `cannot read cluster file ${path}: ${messageOf(cause)}${advice}`)

@@ -20,7 +20,7 @@ import { Fault } from '#base/lib/fault.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { createCallerResolver } from '#base/lib/fairness/caller-address.ts'
 import type { Report } from './document.ts'
-import { keyOf, PROCESS_OPTIONS } from './layout.ts'
+import { keyOf, PROCESS_OPTIONS, withKeys } from './layout.ts'
 import { addressOf, type Member, memberOptions, membersOn, snapshotJobsOn } from './processes.ts'
 import { type Host, isWildcard, optionsIn, parseHost, splitAddress, type Topology } from './topology.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
@@ -200,8 +200,7 @@ function checkValues(process: Process, report: Report): void {
     }
   } catch (error) {
     if (!(error instanceof Fault)) throw error
-    const message = error.message.replaceAll(/--([a-z][a-z-]*)/g, (_, one: string) => keyOf(one))
-    report(sourceOf(process, flag), message)
+    report(sourceOf(process, flag), withKeys(error.message))
   }
 }
 

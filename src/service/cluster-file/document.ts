@@ -7,9 +7,11 @@
 import { dirname, resolve } from 'node:path'
 import { type Document, isAlias, isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml'
 import { nearest } from '#base/lib/nearest.ts'
+import { isSocketPath } from '#service/options/address.ts'
 import { type Environment, type FileOption, type FileOptions, parseValue } from '#service/options/parse.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { OptionSpec } from '#base/lib/options.ts'
+import { findLookalike } from '#base/lib/saved-text.ts'
 import {
   keyOf,
   type Keys,
@@ -18,6 +20,7 @@ import {
   SECTIONS,
   type SectionName,
   TOP_KEYS,
+  withKeys,
 } from './layout.ts'
 
 /** One mapping of the file: its own options by flag, and the mappings below it by key. */
@@ -58,6 +61,8 @@ const MACHINE_NAME = /^[A-Za-z0-9][\w.-]{0,35}$/
 /** Matches `$$`, `${NAME}` and `${NAME:-default}`, and a `${` that begins neither. */
 const VARIABLE = /\$\$|\$\{(?:([A-Za-z_]\w*)(?::-([^}]*))?\})?/g
 
+const COMMENT = /(^|[ \t])#.*/s
+
 /**
  * Advice for each error code of the YAML parser. The parser's own messages are not shown, because they may
  * quote a secret.
@@ -81,13 +86,21 @@ export function readDocument(
   const document = parseDocument(text, { schema: 'failsafe', lineCounter: lines, prettyErrors: false })
   const sourceAt = (offset: number): string => `${path}:${Math.max(1, lines.linePos(offset).line)}`
 
-  // Report only the first syntax error, because the later ones are mostly its consequences.
   const [error] = document.errors
   if (error === undefined) {
     const reader = new Reader({ document, sourceAt, directory: dirname(path), environment, report })
     return reader.section(document.contents, FILE_SHAPE, { name: '', source: sourceAt(0) })
   }
 
+  // Look for a character that only seems to be YAML's, because the parser then often blames another line.
+  for (const [i, line] of text.split('\n').entries()) {
+    const lookalike = findLookalike(line.replace(COMMENT, ''))
+    if (lookalike === undefined) continue
+    report(`${path}:${i + 1}`, `invalid YAML: this line has ${lookalike}`)
+    return undefined
+  }
+
+  // Report only the first syntax error, because the later ones are mostly its consequences.
   const line = text.split('\n')[lines.linePos(error.pos[0]).line - 1] ?? ''
   const hasVariable = /(^|[\s[,])\$\{/.test(line)
   const advice = hasVariable ? 'inside brackets, put ${VARIABLE} in quotes' : SYNTAX_ERRORS[error.code]
@@ -125,7 +138,9 @@ class Reader {
     const options: Record<string, FileOption> = {}
     const sections: Record<string, Section> = {}
     if (!isMap(node) && !isEmpty(node)) {
-      report(source, `${name || 'the file'} must be a mapping of keys and values`)
+      const lookalike = isScalar(node) ? findLookalike(String(node.value)) : undefined
+      const cause = lookalike === undefined ? '' : `, but has ${lookalike}`
+      report(source, `${name || 'the file'} must be a mapping of keys and values${cause}`)
       return { source, options, sections }
     }
 
@@ -141,7 +156,9 @@ class Reader {
 
       const inner = shape.each ?? own(shape.sections, key)
       const spec = own(shape.keys, key)
-      if (shape.each !== undefined && !MACHINE_NAME.test(key))
+      const lookalike = findLookalike(key)
+      if (lookalike !== undefined) report(location.source, `this key has ${lookalike}`)
+      else if (shape.each !== undefined && !MACHINE_NAME.test(key))
         report(
           location.source,
           "a machine's name must consist of 1 to 36 letters, digits, dots, dashes or underscores",
@@ -166,6 +183,12 @@ class Reader {
       if (!nodes.every(isScalar))
         throw invalid(`${name} must be ${spec.type === 'list' ? 'a list of values' : 'a single value'}`)
 
+      // Refuse a character that only seems to be a quote or a space, unless real quotes show that it is meant.
+      for (const { type, value } of nodes) {
+        const lookalike = type === 'PLAIN' ? findLookalike(String(value).trim()) : undefined
+        if (lookalike !== undefined) throw invalid(`${name} has ${lookalike}`)
+      }
+
       // Expand variables. An unset one is only recorded, because it is a mistake only for a command that
       // uses the option.
       const expanded = nodes.map(({ value }) => expand(String(value), name, this.#deps.environment))
@@ -178,11 +201,14 @@ class Reader {
       if (present.length === 0 && spec.type !== 'list' && !spec.required) return {}
 
       const text = present.map((item) => absolute(spec, item, this.#deps.directory)).join()
-      parseValue(spec, text, { name, quotesText: false }) // throws if the value is invalid
-      return { [spec.flag]: { text, source } }
+      const value = parseValue(spec, text, { name, quotesText: false }) // throws if the text is invalid
+
+      // Keep one spelling of a switch or a choice, because the later steps compare texts.
+      const hasSpellings = spec.type === 'switch' || spec.type === 'choice'
+      return { [spec.flag]: { text: hasSpellings ? String(value) : text, source } }
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      this.#deps.report(source, error.message)
+      this.#deps.report(source, withKeys(error.message))
       return {}
     }
   }
@@ -240,7 +266,8 @@ function expand(
 function absolute({ flag, value, address }: OptionSpec, text: string, directory: string): string {
   if (address === 'client') {
     const [, scheme = '', path] = /^(ipc:|unix:)?([^:~][^:]*)$/.exec(text) ?? []
-    return path === undefined || path.startsWith('//') ? text : scheme + resolve(directory, path)
+    if (path === undefined || path.startsWith('//')) return text
+    return scheme !== '' || isSocketPath(path) ? scheme + resolve(directory, path) : text
   }
 
   const isPath =

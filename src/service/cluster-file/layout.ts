@@ -165,6 +165,11 @@ export function keyOf(flag: string): string {
   return flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
 }
 
+/** Replaces each flag in a message with its key. */
+export function withKeys(message: string): string {
+  return message.replaceAll(/--([a-z][a-z-]*)/g, (_, flag: string) => keyOf(flag))
+}
+
 /** Returns the keys of the options whose flags match. */
 function keysOf(table: OptionTable, flags = /./): Keys {
   const specs = Object.values(table).filter(({ flag }) => flags.test(flag))

@@ -7,8 +7,8 @@ export const SCHEMA_FILE = 'drover.schema.json'
 /** The schema of a value that contains `${VARIABLE}`, which every key accepts. */
 const VARIABLE = { $ref: '#/definitions/variable' }
 const NUMBER = String.raw`\d+(\.\d+)?`
-const DURATION = `${NUMBER}(ms|s|m|h|d)`
-const SIZE = `${NUMBER}(B|KB|MB|GB|KiB|MiB|GiB)`
+const DURATION = `${NUMBER} ?(ms|s|m|h|d)`
+const SIZE = `${NUMBER} ?([KMGT]i?)?B`
 const AGE = String.raw`\d+|${DURATION}`
 const SCALAR = { type: ['string', 'number'] }
 

@@ -1,5 +1,6 @@
 /** Fetches a gateway's status, and facts about the chain through the gateway. */
 import { Fault, messageOf } from '#base/lib/fault.ts'
+import { redactUrl } from '#base/lib/url-format.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#service/runtime/ports/http-request.ts'
 import type { ChainFacts } from '#gateway/status/chain-facts.ts'
@@ -25,7 +26,7 @@ export async function fetchStatus(url: string): Promise<GatewayStatus> {
 export function noGateway(url: string, cause: unknown): Fault {
   return new Fault(
     'status/no-gateway',
-    `cannot get status from the gateway at ${url}: ${messageOf(cause)}. Check that it is running and that --gateway is correct; if it has an --admin-port, use that port`,
+    `cannot get status from the gateway at ${redactUrl(url)}: ${messageOf(cause)}. Check that it is running and that --gateway is correct; if it has an --admin-port, use that port`,
     {},
     { cause },
   )

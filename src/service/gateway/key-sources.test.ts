@@ -24,12 +24,17 @@ test('a gateway starts with the last accepted API keys while their file is inval
       JSON.stringify(Object.fromEntries(names.map((name) => [name, { key: name.repeat(4) }]))),
     )
   const jobs = new Map<string, string>()
+  const errors: unknown[] = []
   const start = async (): Promise<string[]> => {
     const seen: string[] = []
     await followKeys(values, (keys) => seen.push([...keys.keys()].join()), {
       clock,
       scope,
-      log: { ...silent, recordJob: (job: string, outcome: string) => jobs.set(job, outcome) },
+      log: {
+        ...silent,
+        error: (_: string, fields: { error: string }) => errors.push(fields.error),
+        recordJob: (job: string, outcome: string) => jobs.set(job, outcome),
+      },
     } as unknown as Runtime)
     return seen
   }
@@ -42,6 +47,9 @@ test('a gateway starts with the last accepted API keys while their file is inval
   writeFileSync(values.keys, '{')
   const seen = await start()
   assert.equal(jobs.get('api-keys'), 'failed', 'status reports the rejected file')
+  await clock.advance(1_000)
+  const warned = errors.filter((error) => /is not JSON.*removed from it still works/.test(String(error)))
+  assert.equal(warned.length, 2, 'the new gateway and the running one')
   write('shop', 'wallet')
   await clock.advance(1_000)
   assert.deepEqual(seen, ['shop', 'shop,wallet'])

@@ -17,6 +17,8 @@ const entryShape = v.pipe(
   v.check(([name, key]) => validateApiKey(name, key) === undefined),
 )
 
+const STALE_KEYS = 'Until the file is valid, a key that was removed from it still works'
+
 type KeySettings = { readonly keys: string } & Partial<ControlSettings>
 
 /**
@@ -69,10 +71,16 @@ async function followFile(
   const settings = { ...values, control: resolve(values.keys) } as ControlSettings
   const cache = values.controlCachePath === undefined ? undefined : await openKeyCache(settings, runtime)
 
+  let isServing = false
   const load = (): void => {
-    const keys = readKeys(values.keys)
-    onKeys(keys)
-    cache?.write([...keys])
+    try {
+      const keys = readKeys(values.keys)
+      onKeys(keys)
+      cache?.write([...keys])
+    } catch (error) {
+      if (!isServing || !(error instanceof Fault)) throw error
+      throw keysOptionError(`${error.message}. ${STALE_KEYS}`)
+    }
   }
 
   try {
@@ -82,10 +90,11 @@ async function followFile(
     if (cached === undefined) throw error
 
     runtime.log.error('the file of API keys is rejected; using its last accepted version', {
-      error: messageOf(error),
+      error: `${messageOf(error)}. ${STALE_KEYS}`,
     })
     onKeys(new Map(cached))
   }
+  isServing = true
 }
 
 async function openKeyCache(settings: ControlSettings, { log }: Runtime) {

@@ -5,6 +5,9 @@ import { registry } from '#cli/commands.ts'
 import { loadCommands } from '#cli/command.ts'
 import { PORTS } from '#base/io/net/ports.ts'
 import type { OptionSpec } from '#base/lib/options.ts'
+import { messageOf } from '#base/lib/fault.ts'
+import { titleOf } from '#service/runtime/lifecycle/process-title.ts'
+import { formatValue } from './format.ts'
 import { parseOptions } from './parse.ts'
 
 const commands = await loadCommands(registry)
@@ -100,4 +103,79 @@ test('a provider URL with neither scheme nor port is rejected without showing it
 test("a node's address with a password but no scheme is rejected without showing it", () => {
   const spec = { flag: 'client', type: 'text', address: 'client', secret: 'url', help: '' } as const
   assert.throws(() => parse(spec, 'user:KEY@node:8545'), { message: /^(?!.*KEY).*not a valid URL/ })
+})
+
+test("a node's address that begins like a host name is no path, and is not shown", () => {
+  for (const { spec } of options.filter((one) => one.spec.address === 'client')) {
+    for (const text of [
+      'eth.example.invalid/v2/KEY',
+      'eth.example.invalid?key=KEY',
+      'eth.example.invalid:443?key=KEY',
+      '//eth.example.invalid/KEY',
+      'https//eth.example.invalid/KEY',
+      'wss:/eth.example.invalid/KEY',
+      '"https://eth.example.invalid/KEY"',
+    ])
+      assert.throws(() => parse(spec, text), { message: /^(?!.*KEY).*not a valid URL/ }, text)
+
+    for (const path of ['node.data/geth.ipc', './node.data/socket', 'data/socket', '.ethereum/socket'])
+      assert.equal(parse(spec, path), `ipc:${path}`)
+  }
+})
+
+test('no address option shows the credentials in its value, whether it takes them or not', () => {
+  const addressed = options.filter(
+    ({ spec }) => spec.address !== undefined || /^(kafka|etcd|snapshots)$/.test(spec.flag),
+  )
+  for (const { name, spec } of addressed)
+    for (const scheme of ['kafka://', 's3://', 'etcd://', 'https://', 'wss://', 'peer:', ''])
+      for (const rest of ['user:HIDDEN@host:1/a', 'user:a/HIDDEN@host:1/a']) {
+        let shown: string
+        try {
+          shown = formatValue(spec, parse(spec, scheme + rest))
+        } catch (error) {
+          shown = messageOf(error)
+        }
+        assert.doesNotMatch(shown, /HIDDEN/, `${name} --${spec.flag}`)
+      }
+})
+
+test('an address that takes no credentials names the options that do', () => {
+  const specOf = (flag: string): OptionSpec =>
+    options.find(({ spec }) => spec.flag === flag)?.spec ?? assert.fail(flag)
+
+  for (const [flag, text, message] of [
+    ['feed', 'kafka://user:PASSWORD@k1:9092/eu', /--kafka-password$/],
+    ['feed', 'kafka://k1:9092/eu?password=PASSWORD', /--kafka-password$/],
+    ['snapshots', 's3://ID:KEY@backups/eu', /AWS_SECRET_ACCESS_KEY$/],
+    ['s3-endpoint', 'https://ID:KEY@minio:9000', /AWS_SECRET_ACCESS_KEY$/],
+    ['control', 'etcd://root:PASSWORD@e1:2379/eu', /--etcd-cert/],
+    ['join', 'a:1,user:PASSWORD@b:1', /--secret-file$/],
+  ] as const)
+    assert.throws(() => parse(specOf(flag), text), { code: 'options/invalid', message }, text)
+
+  for (const [flag, text] of [
+    ['feed', 'kafka://k1:9092,k2:9092/eu?generation=2'],
+    ['feed', 'unix:/run/user@1000/feed.sock'],
+    ['snapshots', 's3://backups/eu@2,/mnt/a@b'],
+    ['upstreams', 'https://user:PASSWORD@archive.example/KEY'],
+  ] as const)
+    assert.equal(parse(specOf(flag), text), text)
+})
+
+test('the title of a process shows no value that an option declares as secret', () => {
+  const urls = [
+    'https://a.example/HIDDEN',
+    'wss://u:HIDDEN@a',
+    'a.example/HIDDEN',
+    'a:443/HIDDEN',
+    's3://u:a/HIDDEN@b',
+  ]
+  for (const { spec } of options.filter((one) => one.spec.secret !== undefined))
+    for (const value of spec.secret === 'value' ? ['HIDDEN'] : [...urls, urls.slice(0, 4).join()])
+      for (const args of [[`--${spec.flag}`, value], [`--${spec.flag}=${value}`]])
+        assert.doesNotMatch(titleOf(args), /HIDDEN/)
+
+  const plain = ['replica', '--secret-file', '/etc/secret', '--join=a:1,b:2', '--listen', 'unix:/run/r1.sock']
+  assert.equal(titleOf(plain), `drover ${plain.join(' ')}`)
 })

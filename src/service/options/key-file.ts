@@ -1,5 +1,4 @@
 /** Reads and validates the file of API keys that `--keys` names. */
-import { readFileSync } from 'node:fs'
 import {
   ANONYMOUS,
   type ApiKey,
@@ -7,26 +6,29 @@ import {
   API_KEY_PATTERN,
   validateApiKey,
 } from '#cluster/control/client/api-keys.ts'
+import { readTextFile } from '#base/io/node/disk/text-file.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
 import { checkForwardLists, spellingHint } from '#gateway/calls/policy.ts'
 import { methodsMatching } from '#gateway/rate-limit/costs.ts'
 import { matches } from '#ethereum/rpc/methods/effects.ts'
+import { parseStrictJson } from './strict-json.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
 
 /** Reads a file of API keys. @throws Fault options/keys */
 export function readKeys(path: string): ApiKeys {
-  let rows: unknown
+  let text: string
   try {
-    rows = JSON.parse(readFileSync(path, 'utf8'))
+    text = readTextFile(path)
   } catch (error) {
-    // Omit the message of a syntax error: it quotes the file, which contains secrets.
-    throw keysOptionError(
-      `${path} ${error instanceof SyntaxError ? 'is not JSON' : `cannot be read: ${messageOf(error)}`}`,
-    )
+    throw keysOptionError(`${path} cannot be read: ${messageOf(error)}`)
   }
 
+  const parsed = parseStrictJson(text)
+  if ('problem' in parsed) throw keysOptionError(`${path} ${parsed.problem}`)
+
+  const rows = parsed.value
   if (!isObject(rows))
     throw keysOptionError(`${path} must contain a JSON object that maps names to keys, such as ${EXAMPLE}`)
 

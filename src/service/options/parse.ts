@@ -7,7 +7,7 @@ import type { OptionSpec, OptionTable, OptionValues } from '#base/lib/options.ts
 import { flagUsage, parseCommandLine } from './flags.ts'
 import { formatValue } from './format.ts'
 import { parseBytes, parseDuration, parseHorizon } from '#base/lib/units.ts'
-import { normalizeAddress } from './address.ts'
+import { normalizeAddress, optionsForCredentials } from './address.ts'
 
 export type Origin = 'flag' | 'environment' | 'cluster file' | 'default' | 'absent'
 
@@ -132,13 +132,19 @@ export function parseValue(
   }
 
   const invalidUrl = (forms: string): Fault => {
-    if (spec.secret !== 'url') return invalid(forms)
     // The text is not shown, because it may hold an API key.
     const advice = `use ${forms}, and percent-encode a password`
     return new Fault('options/invalid', `${name} is not a valid URL: ${advice}`)
   }
-  const normalize = (item: string): string =>
-    spec.address === undefined ? item : normalizeAddress(spec.address, item, invalidUrl)
+  const normalize = (item: string): string => {
+    const proper = optionsForCredentials(spec, item)
+    if (proper !== undefined)
+      throw new Fault(
+        'options/invalid',
+        `${name} takes no user, password or query in its address. For credentials, use ${proper}`,
+      )
+    return spec.address === undefined ? item : normalizeAddress(spec.address, item, invalidUrl)
+  }
 
   switch (spec.type) {
     case 'text':
@@ -152,6 +158,10 @@ export function parseValue(
     case 'bytes':
       return checkRange(parseBytes(text), 'a size such as 900KB, 64MB or 1GB')
     case 'horizon': {
+      // Refuse `1,5GB` and `1,500GB`, which would keep a single block.
+      if (/^\d,\d/.test(text))
+        throw invalid('written with a decimal point, or as a pair with a space after the comma')
+
       const horizon = parseHorizon(text)
       if (horizon === undefined)
         throw invalid(
@@ -160,19 +170,22 @@ export function parseValue(
       if (horizon.kind === 'blocks') checkRange(horizon.blocks, 'a number of blocks')
       return horizon
     }
-    case 'choice':
+    case 'choice': {
       if (spec.flag === 'serve' && text.startsWith('verified'))
         throw new Fault(
           'options/invalid',
           `${name} no longer accepts "verified": use all, state or index (docs/concepts/guarantees.md#levels)`,
         )
-      if (!spec.choices?.includes(text)) throw invalid(`one of ${spec.choices?.join(', ')}`)
-      return text
+      const choice = spec.choices?.find((one) => one.toLowerCase() === text.toLowerCase())
+      if (choice === undefined) throw invalid(`one of ${spec.choices?.join(', ')}`)
+      return choice
+    }
     case 'list':
       return text === '' ? [] : text.split(',').map((item) => normalize(item.trim()))
     case 'switch':
-      if (text !== 'true' && text !== 'false') throw invalid('true or false')
-      return text === 'true'
+      // Accept the booleans of YAML 1.1, which tools such as Ansible write.
+      if (!/^(true|false|yes|no|on|off)$/i.test(text)) throw invalid('true or false')
+      return /^(true|yes|on)$/i.test(text)
   }
 }
 

@@ -11,6 +11,7 @@ import { isEthereumConfig } from '#ethereum/chain/fork/fork-schedule.ts'
 import { PRESET_NAMES, presetConfig } from '#ethereum/chain/fork/presets.ts'
 import { collectGarbage } from '#base/io/node/memory/memory.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
+import { encodingProblem, withoutBom } from '#base/lib/saved-text.ts'
 
 /** How long the text of a genesis file stays in memory after its last use. */
 const TEXT_CACHE_MS = 5_000
@@ -113,7 +114,7 @@ function readFile(path: string): Buffer {
   const bytesMax = genesisLimits.genesisBytesMax.value
   let file: Buffer | undefined
   try {
-    if (statSync(path).size <= bytesMax) file = readFileSync(path)
+    if (statSync(path).size <= bytesMax) file = withoutBom(readFileSync(path))
   } catch (cause) {
     throw refuse(`cannot read genesis file ${path}: ${messageOf(cause)}`, cause)
   }
@@ -122,6 +123,8 @@ function readFile(path: string): Buffer {
     throw refuse(
       `genesis file ${path} is larger than ${bytesMax >> 20} MiB: omit --genesis to attach to the running node, and give --chain only the file's config if that is needed`,
     )
+  const problem = encodingProblem(file)
+  if (problem !== undefined) throw refuse(`cannot read genesis file ${path}: ${problem}`)
   if (file.every((byte) => byte <= SPACE))
     throw refuse(`genesis file ${path} is empty: use the chain's genesis.json in geth's format`)
 

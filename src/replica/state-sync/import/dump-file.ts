@@ -4,6 +4,7 @@
  * Unlike a streaming parser, this can resume at a byte offset.
  */
 import { Fault, messageOf } from '#base/lib/fault.ts'
+import { encodingProblem, withoutBom } from '#base/lib/saved-text.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 
 const PIECE_BYTES = 1 << 20
@@ -48,6 +49,9 @@ export async function readRows(
   for (let length = pieceBytes; length <= PIECE_BYTES_MAX; length *= 2) {
     const bytes = await file.read(offset, length)
     const isLast = bytes.length < length
+    const problem = offset === 0 ? encodingProblem(bytes) : undefined
+    if (problem !== undefined) throw malformed(file, problem)
+
     const from = offset === 0 ? firstRowAt(bytes) : 0
     if (from === undefined && isLast) throw malformed(file, 'it contains no JSON array of rows')
     if (from === undefined) continue
@@ -81,9 +85,10 @@ export function malformed({ name }: Pick<DumpFile, 'name'>, reason: string): Fau
  * bracket starts a line, and may be preceded by reth's log lines.
  */
 function firstRowAt(bytes: Uint8Array): number | undefined {
+  const start = bytes.length - withoutBom(bytes).length
   for (let at = bytes.indexOf(OPEN); at >= 0; at = bytes.indexOf(OPEN, at + 1)) {
     const inside = bytes[skipSpace(bytes, at, 1)]
-    if ((at === 0 || bytes[at - 1] === NEWLINE) && (inside === OPEN || inside === CLOSE)) return at + 1
+    if ((at === start || bytes[at - 1] === NEWLINE) && (inside === OPEN || inside === CLOSE)) return at + 1
   }
   return undefined
 }
