@@ -276,7 +276,7 @@ function describeSecretMismatch({
   if (callerHasNone) return 'no secret: the server requires one. Set the same secret on the caller'
   if (serverHasNone)
     return 'the caller has a secret, but the server has none. Set the same secret on both ends'
-  return 'wrong secret: set the same secret on both ends'
+  return 'wrong secret: set the same secret on both ends. With no secret set, each user of a machine has their own'
 }
 
 /** Throws handshake/cluster if both ends know their clusters, and they differ. */

@@ -2,6 +2,7 @@
  * Starts a member of Drover's own control store, which is a Raft cluster. A member is either standalone, in
  * the process of `drover control serve`, or embedded in a gateway.
  */
+import { randomUUID } from 'node:crypto'
 import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#service/runtime/runtime.ts'
 import { controlLimits } from '#cluster/control/client/limits.ts'
@@ -88,7 +89,7 @@ export function prepareMember(values: MemberValues): {
 
   const { controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   if (dataPath === undefined) throw controlOptionError('a control store member requires --control-datadir')
-  const token = readControlToken(values, secret)
+  const token = readControlToken(values, runtime)
 
   const start = async (listen: ProcessPort, { identify, candidate, bootstrap, onDamage }: Startup) => {
     const disk = createDisk(dataPath, floorOf('controlStore'))
@@ -171,20 +172,21 @@ export function connectToMembers(name: string, port: ProcessPort, runtime: Runti
 }
 
 /**
- * Reads the token of the HTTP API. It may be omitted only on loopback, in a cluster without a secret.
+ * Reads the token of the HTTP API. It may be omitted only on loopback, in a cluster without a secret. The port then
+ * serves only health checks and metrics, because its token is one that nobody knows.
  *
  * @throws Fault options/control, options/secret
  */
 function readControlToken(
   { controlTokenPath, controlHost, controlPort }: MemberValues,
-  secret: string | undefined,
+  { secret, isSecretLocal }: Pick<Runtime, 'secret' | 'isSecretLocal'>,
 ): string | undefined {
   const token = loadControlToken(controlTokenPath, secret)
   if (token !== undefined || controlPort === undefined) return token
 
-  if (secret !== undefined || !isLocal(`${controlHost}:${controlPort}`))
+  if (!isSecretLocal || !isLocal(`${controlHost}:${controlPort}`))
     throw controlOptionError(
-      '--control-port would allow unauthenticated writes to the control store: add --control-token-file',
+      '--control-port requires a token for its API: add --control-token-file',
     )
-  return undefined
+  return randomUUID()
 }

@@ -11,7 +11,7 @@
 import { installPrebuiltWasm, loadAddon } from './wasm.ts'
 import { httpServerFor, type HttpSettings } from './ports/http.ts'
 import { loggerFor, type LogSettings } from './output/logging.ts'
-import { resolveSecret, type SecretSettings } from './credentials/secret.ts'
+import { isSecretSet, resolveSecret, type SecretSettings } from './credentials/secret.ts'
 import { createProcessPeers } from './threads/thread-peers.ts'
 import { type TlsSettings, transportFor } from './credentials/tls.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
@@ -39,8 +39,10 @@ export interface Runtime {
   /** The state of this process's connections to other members. */
   readonly peers: PeerTable
   readonly meter: ProcessMeter
-  /** The cluster secret, if one is configured. */
+  /** The cluster secret, as `resolveSecret` returns it. */
   readonly secret: string | undefined
+  /** True if no secret is set, so that only this user's processes on this machine have `secret`. */
+  readonly isSecretLocal: boolean
   readonly scope: Scope
   /** Opens an HTTP listener that closes with the scope. @throws Fault net/port-in-use, net/listen-failed */
   readonly listen: HttpServer['listen']
@@ -80,6 +82,7 @@ export function createRuntime(
     peers: createProcessPeers(clock, scope),
     meter,
     secret: resolveSecret(settings),
+    isSecretLocal: !isSecretSet(settings),
     scope,
     async listen(options, handler) {
       const listener = await server.listen(options, handler)

@@ -10,6 +10,7 @@ import { type BuiltBlock, type Devnet, DEVNET_CHAIN_ID } from '#test/e2e/geth/de
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { listDevnet } from '#test/support/known-chain.ts'
+import { localSecretVariables } from '#test/support/local-secret.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
@@ -278,7 +279,10 @@ export class Deployment {
     const member = {
       id,
       url: `http://127.0.0.1:${port}`,
-      process: project === undefined ? process : process.from(project, environmentFor(project)),
+      process:
+        project === undefined
+          ? process
+          : process.from(project, environmentFor(project)).withEnv(localSecretVariables(this.#net.dir)),
     }
     this.#members.push(member)
     await process.start(WAIT_MS)

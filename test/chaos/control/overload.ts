@@ -5,7 +5,7 @@
  */
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
+import { AUTHORIZATION, type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { openMemoryCgroup } from '#test/chaos/memory-cgroup.ts'
 import type { Context, Violations } from '#test/chaos/chaos.ts'
 import { sized } from '#test/support/size.ts'
@@ -56,7 +56,9 @@ function batchOf(n: number): Buffer {
     puts: Array.from({ length: 16 }, (_, k) => ({ key: `${n}/${i}/${k}`, value: 'value' })),
   }))
   const body = JSON.stringify({ commands })
-  return Buffer.from(`POST /run HTTP/1.1\r\nhost: localhost\r\ncontent-length: ${body.length}\r\n\r\n${body}`)
+  return Buffer.from(
+    `POST /run HTTP/1.1\r\nhost: localhost\r\nauthorization: ${AUTHORIZATION}\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+  )
 }
 
 async function offer(

@@ -9,6 +9,7 @@ import { environmentFor } from '#test/bench/workload/other-checkout.ts'
 import { EtcdProcess } from '#test/e2e/control/rig.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
+import { localSecretVariables } from '#test/support/local-secret.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
 import type { Stack } from '#test/chaos/chaos.ts'
@@ -38,6 +39,7 @@ export class MixedCluster {
 
   constructor(dir: string, ends: AsyncDisposableStack) {
     mkdirSync(dir)
+    Object.assign(process.env, localSecretVariables(dir))
     this.dir = dir
     this.#ends = ends
   }

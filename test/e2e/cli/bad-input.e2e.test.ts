@@ -3,6 +3,7 @@
  * hang or data loss.
  */
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -12,7 +13,7 @@ import { devGenesis } from '#cli/dev/genesis.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
+import { commandLine, DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall, post, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
@@ -229,7 +230,7 @@ test('an unknown DROVER_ variable is reported with the closest known name', asyn
 test('a feed host with a secret accepts only processes that have it, including from a file', {
   timeout: scaled(60_000),
 }, async () => {
-  const secretFile = file('cluster.secret', `${SECRET}\n`)
+  const secretFile = file('cluster.secret', `# the secret of the cluster\n${SECRET}\n`)
   const hostArgs = ['--datadir', join(dir, 'locked'), '--listen', '0.0.0.0:0']
   const host = new DroverProcess('feed', 'serve', ...hostArgs, '--secret-file', secretFile)
   try {
@@ -238,8 +239,42 @@ test('a feed host with a secret accepts only processes that have it, including f
     const known = await DroverProcess.run('feed', 'inspect', ...feed, '--secret', SECRET)
     assert.match(known.output, /^feed [0-9a-f]{32}: positions 0 to -1/m)
     const unknown = await DroverProcess.run('feed', 'inspect', ...feed)
-    assert.match(unknown.output, /no secret: the server requires one.*feed\/rejected/)
+    assert.match(unknown.output, /wrong secret.*With no secret set.*feed\/rejected/)
     assert.equal(unknown.code, 1)
+    const comment = await DroverProcess.run(
+      'feed',
+      'inspect',
+      ...feed,
+      '--secret',
+      '# the secret of the cluster',
+    )
+    assert.equal(comment.code, 2, comment.output)
+  } finally {
+    await host.stop()
+  }
+})
+
+test('a feed host without a secret accepts only the processes of its own user', {
+  timeout: scaled(60_000),
+}, async () => {
+  const asUser = (home: string, ...args: readonly string[]) =>
+    new DroverProcess(...args).withEnv({ HOME: join(dir, home) })
+  const serve = ['feed', 'serve', '--datadir', join(dir, 'by-hand'), '--listen', '127.0.0.1:0']
+  file('homeless', '')
+  await assert.rejects(asUser('homeless', ...serve).start(), /no secret is set.*set --secret-file/)
+
+  const host = asUser('alice', ...serve)
+  try {
+    const { address } = await host.start()
+    const inspect = (home: string): string => {
+      const words = commandLine(['feed', 'inspect', '--feed', String(address)])
+      const env = { ...process.env, HOME: join(dir, home) }
+      const { stdout, stderr } = spawnSync(process.execPath, words, { env, encoding: 'utf8' })
+      return stdout + stderr
+    }
+    assert.match(inspect('alice'), /^feed [0-9a-f]{32}: positions 0 to -1/m)
+    assert.match(inspect('bob'), /wrong secret/)
+    assert.match(inspect('homeless'), /no secret: the server requires one/)
   } finally {
     await host.stop()
   }

@@ -6,6 +6,8 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
+import { resolveSecret } from '#service/runtime/credentials/secret.ts'
+import { sendAdminRequest } from '#service/runtime/ports/master-port.ts'
 import { waitForNewBlocks } from './assertions.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
@@ -13,6 +15,12 @@ import { needs } from '#test/support/prerequisites.ts'
 import { openRig } from './rig.ts'
 
 const WAIT_MS = 60_000
+
+/** Sends an operator's request to a master, and returns the JSON of its response. */
+async function request(url: string, body?: object): Promise<unknown> {
+  const signed = { ...(body && { body }), secret: resolveSecret({}), timeoutMs: WAIT_MS }
+  return JSON.parse((await sendAdminRequest(new URL(url), signed)).text)
+}
 
 interface Status {
   readonly ready: boolean
@@ -30,8 +38,7 @@ test('drover maintain runs commands under a lease', needs('anvil'), async (t) =>
   try {
     const { gateway, masters, operators } = rig.cluster
     const [first, second] = operators as [string, string]
-    const status = async (url: string): Promise<Status> =>
-      (await (await fetch(`${url}/maintenance`)).json()) as Status
+    const status = async (url: string): Promise<Status> => (await request(`${url}/maintenance`)) as Status
     const maintain = (url: string, ...words: readonly string[]) =>
       DroverProcess.run('maintain', '--master', url, ...words)
     const bothServe = (): Promise<true> =>
@@ -65,12 +72,8 @@ test('drover maintain runs commands under a lease', needs('anvil'), async (t) =>
     // `bothServe`.
     const begin = (reason: string, alarmAfterMs: number): Promise<string> =>
       waitFor('a lease', WAIT_MS, async () => {
-        const response = await fetch(`${first}/maintenance`, {
-          method: 'POST',
-          headers: { 'content-type': 'application/json' },
-          body: JSON.stringify({ action: 'begin', reason, alarmAfterMs }),
-        })
-        const { lease, error } = (await response.json()) as { lease?: string; error?: string }
+        const response = await request(`${first}/maintenance`, { action: 'begin', reason, alarmAfterMs })
+        const { lease, error } = response as { lease?: string; error?: string }
         return lease ?? assert.fail(error)
       })
     /**
@@ -156,7 +159,7 @@ test('drover maintain runs commands under a lease', needs('anvil'), async (t) =>
       async () => {
         await bothServe()
         const lease = await begin('a long one', 500)
-        await fetch(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep polling its status
+        await request(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep polling its status
         await masters[1]?.kill('SIGKILL')
         for (const alarm of ['too few nodes are serving', 'longer than announced'])
           await masters[0]?.waitForLog(new RegExp(`${alarm}.*${lease}`))
@@ -170,8 +173,8 @@ test('drover maintain runs commands under a lease', needs('anvil'), async (t) =>
       assert.match((await maintain(first)).output, /no command to run/)
       assert.match((await maintain(first, '--release', 'x')).output, /16 hex digits/)
       assert.match((await maintain('http://127.0.0.1:9', '--status')).output, /maintain\/no-master/)
-      const asPage = await fetch(`${first}/maintenance`, { method: 'POST', body: '{"action":"end"}' })
-      assert.equal(asPage.status, 415)
+      const unsigned = await fetch(`${first}/maintenance`, { method: 'POST', body: '{"action":"end"}' })
+      assert.equal(unsigned.status, 401)
     })
   } finally {
     await rig.close()

@@ -4,7 +4,7 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { openControl } from '#service/control/open.ts'
@@ -17,6 +17,9 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 export const ENGINES = ['drover', 'etcd'] as const
 export type Engine = (typeof ENGINES)[number]
 const TIMEOUT_MS = 60_000
+const TOKEN = 'the-token-of-this-test'
+/** The header with which a POST to a member's HTTP port is accepted. */
+export const AUTHORIZATION = `Bearer ${TOKEN}`
 
 export interface RigMember {
   readonly process: DroverProcess | EtcdProcess
@@ -40,6 +43,8 @@ export async function startControlRig(
   { count = 3, flags = [], groups = [] }: RigOptions = {},
 ) {
   const dir = mkdtempSync(join(tmpdir(), 'drover-control-'))
+  const tokenPath = join(dir, 'token')
+  writeFileSync(tokenPath, TOKEN)
   const endpoints: Omit<RigMember, 'process'>[] = []
   for (let id = 1; id <= count; id++)
     endpoints.push({
@@ -50,7 +55,9 @@ export async function startControlRig(
   const members = endpoints.map((endpoint, i): RigMember => {
     const words = [...argsOf(engine, endpoints, i), ...flags]
     if (engine === 'etcd') return { ...endpoint, process: new EtcdProcess(words) }
-    const process = new DroverProcess('control', 'serve', ...words)
+    const process = new DroverProcess('control', 'serve', ...words).withEnv({
+      DROVER_CONTROL_TOKEN_FILE: tokenPath,
+    })
     return { ...endpoint, process: groups[i] === undefined ? process : process.inCgroup(groups[i]) }
   })
   const control =
@@ -93,6 +100,7 @@ export async function postJson(
 ): Promise<[status: number, Record<string, unknown>]> {
   const response = await fetch(`http://127.0.0.1:${port}${path}`, {
     method: 'POST',
+    headers: { authorization: AUTHORIZATION },
     body: JSON.stringify(body),
     signal: AbortSignal.timeout(scaled(TIMEOUT_MS)),
   })

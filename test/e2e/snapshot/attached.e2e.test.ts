@@ -8,6 +8,7 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { feedOpener } from '#service/runtime/feed.ts'
+import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { transportFor } from '#service/runtime/credentials/tls.ts'
 import { openExchange } from '#cluster/net/exchange.ts'
 import { fromHex } from '#base/lib/bytes.ts'
@@ -201,7 +202,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       const deps = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
       const request = createStateRequester(
         await openExchange(
-          { address: pool.linkOf('r2'), role: 'master', name: 'm', secret: undefined },
+          { address: pool.linkOf('r2'), role: 'master', name: 'm', secret: resolveSecret(NO_SECURITY) },
           deps,
           signal,
         ),

@@ -36,7 +36,7 @@ export const embeddedMemberOptions = {
     type: 'text',
     value: 'file',
     group: 'Control store member',
-    help: 'File with the bearer token of the HTTP API. Required on a non-loopback address, or if the cluster has a secret',
+    help: 'File with the bearer token of the HTTP API, without which the port serves only /metrics and health checks. Required on a non-loopback address, or if a secret is set',
   },
   ...vhostOptions,
 } as const satisfies OptionTable

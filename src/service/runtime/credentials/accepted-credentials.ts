@@ -3,8 +3,8 @@
  * remembers the last valid contents, and passes them in an environment variable. Nothing is copied to disk,
  * because the files may be on a tmpfs on purpose.
  */
-import { readFileSync } from 'node:fs'
 import type { Logger } from '#base/io/logger.ts'
+import { readTextFile } from '#base/io/node/disk/text-file.ts'
 import { messageOf } from '#base/lib/fault.ts'
 
 /**
@@ -20,7 +20,6 @@ export type ReadText = (path: string) => string
 /** Strings by name: the texts of files by path, or environment variables. */
 type Texts = Record<string, string>
 
-const readText: ReadText = (path) => readFileSync(path, 'utf8')
 /**
  * For each set of files that this process has loaded, the texts that were last valid, and the function that
  * validates them.
@@ -35,7 +34,7 @@ export function loadCredentials<T>(load: (read: ReadText) => T): T {
   const loadWith = (accepted: Texts): T => {
     const texts: Texts = {}
     const value = load((path) => {
-      const text = accepted[path] ?? readText(path)
+      const text = accepted[path] ?? readTextFile(path)
       texts[path] = text
       return text
     })
@@ -65,7 +64,7 @@ export function credentialVariables(log: Logger, isRead: (path: string) => boole
   const accepted: Texts = {}
   for (const { texts, load } of loaded.values())
     try {
-      if (Object.keys(texts).every(isRead)) load(readText)
+      if (Object.keys(texts).every(isRead)) load(readTextFile)
     } catch (error) {
       log.error('a file is rejected; using the last accepted credentials', { error: messageOf(error) })
       Object.assign(accepted, texts)

@@ -1,16 +1,20 @@
 /**
  * Options for the shared secrets that authenticate connections within a cluster. A secret comes from a flag,
- * or from the environment or a file, which keep it out of the process list.
+ * or from the environment or a file, which keep it out of the process list. In each of them, a line that
+ * begins with `#` is a comment.
  */
 import { tryFromHex } from '#base/lib/bytes.ts'
-import { Fault, messageOf } from '#base/lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { secretsIn } from '#cluster/net/handshake-codec.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import { loadCredentials, type ReadText } from './accepted-credentials.ts'
+import { loadLocalSecret } from './local-secret.ts'
 
 /** The minimum length of a secret. An attacker who captures one handshake could guess a shorter one. */
 const SECRET_CHARACTERS_MIN = 16
 const JWT_SECRET_BYTES = 32
+/** Matches a comment in another syntax, which would be a secret that anyone can guess. */
+const FOREIGN_COMMENT = /^\s*(\/[/*]|;|--|<!--)\S*\s+\S/
 
 /** Options of every process that connects to other members or accepts their connections. */
 export const secretOptions = {
@@ -20,14 +24,14 @@ export const secretOptions = {
     secret: 'value',
     value: 'secret',
     group: 'Security',
-    help: 'Secret shared by all members, at least 16 characters. Prefer the environment or a file, because other users can read command lines',
+    help: 'Secret shared by all members, at least 16 characters. Prefer the environment or a file, because other users can read command lines (default: generated in ~/.local/state/drover)',
   },
   secretPath: {
     flag: 'secret-file',
     type: 'text',
     value: 'file',
     group: 'Security',
-    help: 'File with the secret shared by all members. Secrets on further lines are accepted too, for a rotation',
+    help: 'File with the secret shared by all members. Secrets on further lines are accepted too, for a rotation, and # begins a comment line',
   },
 } as const satisfies OptionTable
 
@@ -66,9 +70,27 @@ export interface TrimSecretSettings {
  */
 type Check = (secret: string) => void
 
-/** Returns the cluster secret, or undefined if none is configured. @throws Fault options/secret */
-export function resolveSecret({ secret, secretPath }: SecretSettings): string | undefined {
-  return loadSecret('secret', { value: secret, path: secretPath })
+/**
+ * Returns the cluster secret or, if none is set, the user's local secret. Returns undefined if that cannot be kept
+ * either, because many commands need no secret. A process that opens an internal port refuses to start then.
+ *
+ * @throws Fault options/secret
+ */
+export function resolveSecret(settings: SecretSettings): string | undefined {
+  if (isSecretSet(settings))
+    return loadSecret('secret', { value: settings.secret, path: settings.secretPath })
+
+  try {
+    return loadLocalSecret()
+  } catch (error) {
+    if (faultCode(error) !== 'options/secret') throw error
+    return undefined
+  }
+}
+
+/** Returns true if the operator has set a cluster secret, which processes on other machines can have too. */
+export function isSecretSet({ secret, secretPath }: SecretSettings): boolean {
+  return secret !== undefined || secretPath !== undefined
 }
 
 /**
@@ -120,7 +142,7 @@ export function loadSecretFile(flag: string, path: string | undefined, check?: C
 /** Reads the secret of a node's Engine API. @throws Fault master/engine-secret, options/secret */
 export function loadJwtSecret(path: string | undefined): Uint8Array {
   return loadCredentials((read) => {
-    const text = path === undefined ? '' : readSecret('engine-jwt', path, read)
+    const text = path === undefined ? '' : withoutComments(readSecret('engine-jwt', path, read)).trim()
     const secret = tryFromHex(text.startsWith('0x') ? text : `0x${text}`)
     if (secret?.length === JWT_SECRET_BYTES) return secret
 
@@ -132,14 +154,27 @@ export function loadJwtSecret(path: string | undefined): Uint8Array {
   })
 }
 
-/** Validates a secret, each line of which must be long enough, and returns it. @throws Fault options/secret */
-function checkSecret(flag: string, secret: string, check: Check | undefined): string {
+/** Validates a secret, each line of which must be long enough, and returns it without comments. @throws Fault options/secret */
+function checkSecret(flag: string, text: string, check: Check | undefined): string {
+  const secret = withoutComments(text)
+  if (secret === '' && text !== '')
+    throw secretFault(`--${flag} has no secret: a line that begins with # is a comment`)
+  if (secretsIn(secret).some((line) => FOREIGN_COMMENT.test(line)))
+    throw secretFault(`--${flag} has a line that looks like a comment: begin it with #`)
+
   check?.(secret)
   const length = Math.min(...secretsIn(secret).map((one) => one.length))
   if (length >= SECRET_CHARACTERS_MIN) return secret
   throw secretFault(
     `--${flag} has only ${length} characters: use at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
   )
+}
+
+/** Removes the comment lines, and the empty lines and line ends that would otherwise be part of a token. */
+function withoutComments(text: string): string {
+  return secretsIn(text)
+    .filter((line) => !line.trimStart().startsWith('#'))
+    .join('\n')
 }
 
 function readSecret(flag: string, path: string, read: ReadText): string {

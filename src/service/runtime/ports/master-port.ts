@@ -17,7 +17,7 @@ export interface MasterRequest {
 export function describeAuthFailure(secret: string | undefined): string {
   return secret === undefined
     ? 'requires the cluster secret: set --secret-file or DROVER_SECRET'
-    : 'rejected the cluster secret: check --secret-file or DROVER_SECRET'
+    : 'requires the cluster secret: set --secret-file or DROVER_SECRET to the one that it has'
 }
 
 /**

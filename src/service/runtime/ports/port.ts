@@ -19,6 +19,7 @@ import {
 } from '#base/io/node/net/transport.ts'
 import type { Random } from '#base/io/random.ts'
 import type { ReportPart } from '#cluster/status/reports/member-report.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import {
   openPort,
@@ -35,6 +36,7 @@ import {
   withHost,
 } from './addresses.ts'
 import { externalAddressOf, withExternalPort } from './own-name.ts'
+import { loadLocalSecret } from '#service/runtime/credentials/local-secret.ts'
 import { followIdentity, type TlsSettings } from '#service/runtime/credentials/tls.ts'
 
 /** The internal port of a process, as its main thread sees it. */
@@ -67,19 +69,26 @@ interface PortRuntime {
  * Validates the options, and returns a function that opens the port until the scope closes. The port offers `gossip` and `status`
  * besides the role's services.
  *
- * @throws Fault options/invalid, options/tls, handshake/secret-required, net/bad-address; the returned function throws
+ * @throws Fault options/invalid, options/tls, options/secret, handshake/secret-required, net/bad-address; the returned function throws
  *   net/port-in-use, net/listen-failed
  */
 export function preparePort(
   role: PortRole,
   options: PortOptions,
-  runtime: PortRuntime & { readonly secret: string | undefined },
+  runtime: PortRuntime & { readonly secret: string | undefined; readonly isSecretLocal?: boolean },
 ): () => Promise<ProcessPort> {
-  const { log, secret, scope } = runtime
+  const { log, secret, isSecretLocal, scope } = runtime
   const { host } = parseSocketAddress(options.listen, role.kind)
   const advertise = parseAdvertise(options)
-  requireSecretUnlessLocal(options.listen, secret, role.kind)
-  requireSecretUnlessLocal(advertise?.(options.listen) ?? options.listen, secret, role.kind)
+
+  // The local secret is enough only for a port that no other machine uses, but no port opens without any secret.
+  const shared = isSecretLocal ? undefined : secret
+  requireSecretUnlessLocal(options.listen, shared, role.kind)
+  requireSecretUnlessLocal(advertise?.(options.listen) ?? options.listen, shared, role.kind)
+  if (secret === undefined) {
+    loadLocalSecret() // throws the reason, unless it has just ceased
+    throw new Fault('options/secret', 'no secret is set: set --secret-file or DROVER_SECRET')
+  }
 
   let divert: Divert | undefined
   const transport = createTransport(
