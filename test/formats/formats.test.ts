@@ -40,7 +40,7 @@ const FORMATS = [
 const UNRECORDED_FILES = {
   'no later process reads them': ['spools, prefetched witnesses', 'audit and request logs', 'compile cache'],
   'they are hints, or are created again': [
-    'markers of a repair; `scrub-cursor`, `*.bus-error`, `crashes`',
+    'markers of a repair; `accused`, `scrub-cursor*`, `*.bus-error`, `crashes`',
     'links to `--base-datadir`',
     'an unfinished snapshot',
     '`origin.json` of an import',
