@@ -2,6 +2,7 @@
 import { defineCommand, rejectFlagsWithout } from '#cli/command.ts'
 import { compareOptions, type Run, runComparison } from './run.ts'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
+import { adviseOnPortableCalls } from './portable-trial.ts'
 import { renderRun, verdictOf } from './report.ts'
 
 /**
@@ -14,7 +15,7 @@ const EVIDENCE_CALLS_MIN = 500
 export const compareCommand = defineCommand({
   name: 'compare',
   description:
-    'Sends the same reads to a node and a gateway at the same block, and compares the responses that Drover produced itself. With --file, it also forecasts the share of that traffic that leaves the node, and the cores that it needs. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
+    'Sends the same reads to a node and a gateway at the same block, and compares the responses that Drover produced itself. With --file, it also forecasts the share of that traffic that leaves the node, and the cores that it needs. Where portable calls are not enabled, it tries them, and says whether to enable them. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
   examples: [
     'drover compare --client ipc:/tmp/geth.ipc --gateway http://127.0.0.1:8545',
     'drover compare --client http://node:8545 --gateway http://gateway:8545 \\\n    --file requests.jsonl --requests 100000 --rate 2000',
@@ -44,11 +45,22 @@ export const compareCommand = defineCommand({
     const run = await runComparison(values)
     const { ok, text } = verdictOf(run)
     const trust = values.untrustedRules ? adviseOnTrust(run) : undefined
-    const notes = trust === undefined ? run.notes : [...run.notes, trust.advice]
+    const advice = [trust?.advice, run.portableCalls && adviseOnPortableCalls(run.portableCalls)]
+    const notes = [...run.notes, ...advice.filter((note) => note !== undefined)]
 
-    const { requests, firstBlock, forecast, summary } = run
+    const { requests, firstBlock, forecast, portableCalls, summary } = run
     const trustRulesAt = trust?.block
-    const json = { ok, verdict: text, requests, firstBlock, trustRulesAt, notes, forecast, ...summary }
+    const json = {
+      ok,
+      verdict: text,
+      requests,
+      firstBlock,
+      trustRulesAt,
+      notes,
+      forecast,
+      portableCalls,
+      ...summary,
+    }
     const detail = values.showsSummary ? 'full' : 'brief'
     const output = values.json ? JSON.stringify(json, null, 2) : renderRun({ ...run, notes }, detail)
     process.stdout.write(`${output}\n`)

@@ -15,6 +15,7 @@ import { coresAt, fetchCpuTimes, type Forecast, Offload } from './forecast.ts'
 import { generateCalls, generateRequests, sampleBlocks } from './generated-requests.ts'
 import { CLIENT_FAILED } from '#ethereum/rpc/compare/judge.ts'
 import { outcomeOf } from './outcome.ts'
+import type { TrialSummary } from './portable-trial.ts'
 import { ruleProbes } from './rule-probes.ts'
 import { Report, type Summary } from './tally.ts'
 
@@ -114,6 +115,8 @@ export interface Run {
    * without `--untrusted-rules`.
    */
   readonly forecast: Forecast | undefined
+  /** Present if calls went to the node because portable calls are not enabled. */
+  readonly portableCalls?: TrialSummary | undefined
   readonly notes: readonly string[]
   /** Present if the run stopped early. */
   readonly abortReason: string | undefined
@@ -216,7 +219,10 @@ export async function runComparison(values: Values): Promise<Run> {
       )
     if (path !== undefined && requests === requestsMax)
       notes.push(`The limit of --requests ${requestsMax} was reached.`)
-    return { requests, firstBlock: block.number, summary: report.summary(), forecast, notes, abortReason }
+
+    const summary = report.summary()
+    const portableCalls = comparison.portable.summary()
+    return { requests, firstBlock: block.number, summary, forecast, portableCalls, notes, abortReason }
   } finally {
     await source?.return(undefined)
     for (const { client, gateway } of pairs) {
