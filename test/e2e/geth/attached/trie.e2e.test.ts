@@ -202,9 +202,9 @@ test('an attached replica with --trie', { ...needs('geth'), timeout: scaled(600_
     )
   })
 
-  await step('drops the trie when the option is removed, and keeps the new copy', async () => {
+  await step('drops the trie when it is turned off, and keeps the new copy', async () => {
     await r1.process.stop()
-    r1 = await pool.replica('r1', ...FAST)
+    r1 = await pool.replica('r1', ...FAST, '--no-trie')
     await untilReported((permille) => permille === undefined)
     await waitFor(
       'the replica to serve',
