@@ -107,6 +107,25 @@ test('prune keeps the history of the snapshots that it keeps, and deletes nothin
   assert.equal(all.size, size)
 })
 
+test('no snapshot is taken without the history that an empty listing or a 404 hides', async () => {
+  const { take, objects } = await attached(7)
+  const first = await take(20)
+  const { list, get } = objects
+  const hide = (hidden: string) => async (name: string) => (name === hidden ? undefined : get(name))
+
+  for (const faulty of [
+    { list: async (folder: string) => (folder === 'manifests' ? [] : list(folder)) },
+    { get: hide(`manifests/${first.id}`) },
+    { get: hide(chunkName(first.history?.[0]?.index.hash ?? '')) },
+  ]) {
+    Object.assign(objects, { list, get }, faulty)
+    await assert.rejects(take(START + 1), /does not list|is missing from/)
+  }
+
+  Object.assign(objects, { list, get })
+  assert.deepEqual((await take(START + 1)).history, first.history)
+})
+
 test('after a gap or in a new generation, the blocks of earlier snapshots become history', async () => {
   for (const isNewFeed of [false, true]) {
     const { take, grow, repository, objects, encoded, verify } = await attached(3)

@@ -267,7 +267,7 @@ test('the run after a kill writes only the chunks that are missing or damaged', 
     store.commit((writer) =>
       writer.setFinality({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
     )
-    life.writesLeft = 4
+    life.writesLeft = 6 // two of them write and remove the probe of the listing
     await assert.rejects(take(), Killed)
     life.writesLeft = Number.POSITIVE_INFINITY
     const left = [...all].slice(1) // the join point is always written

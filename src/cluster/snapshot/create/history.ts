@@ -12,9 +12,9 @@ import { refOf } from '#ethereum/chain/block/frame.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
-import { faultCode, messageOf } from '#base/lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { chunksOf, framesOf, newestOfEachFeed, putSegment } from '#cluster/snapshot/repository/history.ts'
-import type { Repository } from '#cluster/snapshot/repository/repository.ts'
+import { isUnanswered, type Repository } from '#cluster/snapshot/repository/repository.ts'
 import { verifyBlocks, type VerifyDeps } from '#cluster/snapshot/repository/verify.ts'
 import type { Blob, Chunk } from '#store/chunks/chunk.ts'
 import type { Manifest, Run, Segment } from '#store/chunks/manifest.ts'
@@ -87,7 +87,8 @@ async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps
   const isNeeded = (from: number, to: number): boolean =>
     from <= plan.upTo && !(plan.dropsBlocks && to < oldest) && uncovered({ from, to }, kept).length > 0
 
-  const keepIfSound = async (load: () => Promise<Segment>): Promise<void> => {
+  /** Keeps the segment that `load` returns, unless the chunk `needed`, which says what it holds, is damaged or gone. */
+  const keepIfSound = async (needed: Blob, load: () => Promise<Segment>): Promise<void> => {
     try {
       const segment = await load()
       const { number, hash } = segment.last
@@ -101,7 +102,9 @@ async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps
       const isComplete = (await chunksOf(segment, repository)).every(isStored)
       if (isComplete || !canRewrite) kept.push(segment)
     } catch (error) {
-      if (faultCode(error) !== 'snapshot/damaged') throw error
+      if (!(error instanceof Fault) || error.code !== 'snapshot/damaged') throw error
+      // A chunk that is listed but not returned may be intact, and a prune would delete these blocks for good.
+      if (isUnanswered(error) && isStored(needed)) throw new Fault('snapshot/storage', error.message)
       log.warn('leaving out damaged block history of an earlier snapshot', { reason: messageOf(error) })
     }
   }
@@ -110,13 +113,13 @@ async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps
   for (const { history = [], blocks } of newestOfEachFeed(plan.earlier, chainId)) {
     for (const segment of history) {
       await deps.step('checking block history', history.indexOf(segment) / history.length)
-      if (isNeeded(segment.first, segment.last.number)) await keepIfSound(async () => segment)
+      if (isNeeded(segment.first, segment.last.number)) await keepIfSound(segment.index, async () => segment)
     }
 
     // Turn the snapshot's ordinary blocks into history if they are now at or below the start block. This happens after
     // their feed has been replaced, or has skipped a gap.
     const run = blocks.filter(({ first, last }) => isNeeded(Number(first), Number(last)))
-    for (const part of consecutive(run)) await keepIfSound(() => toSegment(part, deps))
+    for (const part of consecutive(run)) await keepIfSound(part.at(-1) as Chunk, () => toSegment(part, deps))
   }
   return kept
 }

@@ -17,7 +17,7 @@ import type { Logger } from '#base/io/logger.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { chunksOf } from '#cluster/snapshot/repository/history.ts'
 import type { WriteLock } from '#cluster/snapshot/repository/lock.ts'
-import { collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
+import { isUnanswered, collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { Retry } from '#cluster/snapshot/repository/retry.ts'
 import { ProgressRecord, readUnfinished } from '#cluster/snapshot/repository/unfinished.ts'
 import { verifyChain, type VerifyDeps, withProgress } from '#cluster/snapshot/repository/verify.ts'
@@ -242,11 +242,14 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   const isEarlier = (one: Manifest): boolean => one.feed === feed && one.position <= joined.position
   const { found } = await deps.retry(async () => {
     const listed = await repository.list()
-    // Fail if a storage error may hide the previous snapshot. It may have old blocks that the replica lacks,
+    if (dropsBlocks || listed.found.some(isEarlier)) return listed
+
+    // Fail if the storage may hide the previous snapshot. It may have old blocks that the replica lacks,
     // and a prune would delete them for good if this snapshot did not take them over.
-    const storageFault = listed.faults.find(({ code }) => code === 'snapshot/storage')
-    if (!listed.found.some(isEarlier) && storageFault !== undefined && !dropsBlocks) throw storageFault
-    return listed
+    const confirmed = await repository.withProbe(takenAtMs, (probe) => repository.list(probe))
+    const unanswered = confirmed.faults.find(isUnanswered)
+    if (unanswered !== undefined) throw unanswered
+    return confirmed
   })
   const earlier = found.filter(isEarlier)
   const [last] = earlier

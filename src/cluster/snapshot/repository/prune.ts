@@ -6,8 +6,8 @@
  * keep the newest complete snapshots of each feed, without querying the feed. A snapshot is complete if all
  * chunks that a restore needs are stored.
  *
- * A manifest that a listing omits would lose its chunks. So the listing counts only if it shows a *probe*, an
- * object that was written just before, and that sorts after all manifests.
+ * A manifest that a listing omits would lose its chunks. So the listing counts only if it shows a probe
+ * (`Repository.withProbe`).
  */
 import { Fault } from '#base/lib/fault.ts'
 import type { ObjectInfo } from '#base/io/storage/object-store.ts'
@@ -19,14 +19,11 @@ import {
   type Draft,
   isChecked,
   type Manifest,
-  manifestName,
 } from '#store/chunks/manifest.ts'
 import { chunksOf } from './history.ts'
 import type { Lock } from './lock.ts'
-import { collectFault, inParallel, type Repository } from './repository.ts'
+import { inParallel, type Repository } from './repository.ts'
 import { readUnfinished } from './unfinished.ts'
-
-const PROBE = 'probe'
 
 export interface PruneOptions {
   /** How many complete snapshots to keep. At least 1. */
@@ -60,7 +57,12 @@ export async function prune(
       `${repository.first.address} has node backups, which this release cannot restore: back the node up anew (docs/operations/upgrade.md#back-up-a-node), and delete the folder clients there`,
     )
 
-  const { snapshots, chunks } = await listWithProbe(repository)
+  // List the chunks between writing the probe and finding it, so that both listings are of the same file system even
+  // if a directory's mount comes or goes.
+  const { snapshots, chunks } = await repository.withProbe('prune', async (probe) => ({
+    chunks: await repository.first.list('chunks'),
+    snapshots: await repository.list(probe),
+  }))
   const [fault] = snapshots.faults
   if (fault !== undefined)
     throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
@@ -90,21 +92,6 @@ export async function prune(
 }
 
 /**
- * Lists the chunks and the snapshots. The probe is written before the first listing and must be in the second, so both
- * are also of the same file system, even if a directory's mount comes or goes.
- */
-async function listWithProbe(repository: Repository) {
-  const { first } = repository
-  await first.put(manifestName(PROBE), Uint8Array.of(0))
-  try {
-    const chunks = await first.list('chunks')
-    return { chunks, snapshots: await repository.list(PROBE) }
-  } finally {
-    await collectFault([], first.remove(manifestName(PROBE)))
-  }
-}
-
-/**
  * Lists the chunks with the snapshots' blocks from before the feed, and the indexes that list those chunks.
  */
 async function blobsOfHistory(snapshots: readonly Draft[], repository: Repository): Promise<Blob[]> {
@@ -119,14 +106,14 @@ async function blobsOfHistory(snapshots: readonly Draft[], repository: Repositor
 }
 
 /**
- * Lists leftover temporary files. Directory storage first writes each object as `NAME.UUID`, which a kill
+ * Lists leftover probes and temporary files. Directory storage first writes each object as `NAME.UUID`, which a kill
  * leaves behind.
  */
 async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   const names: string[] = []
   for (const folder of ['manifests', 'trials'])
     for (const { file } of await first.list(folder))
-      if (/^([0-9a-f]{64}|probe|last|unfinished|failed)\.[0-9a-f-]{36}$/.test(file))
+      if (/^probe-|^([0-9a-f]{64}|last|unfinished|failed)\.[0-9a-f-]{36}$/.test(file))
         names.push(`${folder}/${file}`)
   return names
 }

@@ -102,7 +102,7 @@ export class Repository {
    * Lists the manifests, newest first, except those that any location has withdrawn. `faults` has an entry
    * for each location and each manifest that cannot be read.
    *
-   * @param probe a file that was just written beside the manifests. A listing without it is a fault.
+   * @param probe a file from `withProbe`. A listing without it is a fault.
    */
   async list(probe?: string): Promise<{ found: Manifest[]; faults: Fault[] }> {
     const found = [] as Manifest[]
@@ -134,9 +134,24 @@ export class Repository {
    */
   async listAll(): Promise<Manifest[]> {
     const { found, faults } = await this.list()
-    const unanswered = faults.find(({ code, detail }) => code === 'snapshot/storage' || detail['isMissing'])
+    const unanswered = faults.find(isUnanswered)
     if (unanswered !== undefined) throw unanswered
     return found
+  }
+
+  /**
+   * Runs `work` while a *probe* exists: a file beside the manifests that sorts after them all. A listing that shows it
+   * is current and complete, so pass the probe to `list`.
+   * @param id distinguishes the probes of concurrent jobs
+   */
+  async withProbe<T>(id: string | number, work: (probe: string) => Promise<T>): Promise<T> {
+    const probe = `probe-${id}`
+    await this.first.put(manifestName(probe), Uint8Array.of(0))
+    try {
+      return await work(probe)
+    } finally {
+      await collectFault([], this.first.remove(manifestName(probe)))
+    }
   }
 
   /**
@@ -275,6 +290,11 @@ export class Repository {
       )
     }
   }
+}
+
+/** Returns true if the storage has failed to return an object, as opposed to returning a damaged one. */
+export function isUnanswered({ code, detail }: Fault): boolean {
+  return code === 'snapshot/storage' || detail['isMissing'] === true
 }
 
 /** Creates the fault for a listing that lacks an object which has just been written. */
