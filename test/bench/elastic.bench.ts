@@ -1,8 +1,8 @@
 /**
- * What it costs to add capacity: how soon an on-demand replica serves, what its calls leave to a complete replica and
- * to the node, and the CPU time of a snapshot. docs/reference/benchmarks.md describes the method.
+ * What it costs to add capacity: how soon an on-demand replica serves, and what its calls leave to a complete replica
+ * and to the node. docs/reference/benchmarks.md describes the method.
  *
- *   --only NAME,…  `first_call`, `left` (with `node_calls`), `cold` (`cold_peer`, `mixed_peer` and `cold_node`) or `snapshot`
+ *   --only NAME,…  `first_call`, `left` (with `node_calls`) or `cold` (`cold_peer`, `mixed_peer` and `cold_node`)
  */
 import { needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/lib/flags.ts'
@@ -10,13 +10,12 @@ import type { Bench } from './bench.ts'
 import { measureColdCalls } from './elastic/cold-calls.ts'
 import { measureFirstCall } from './elastic/first-call.ts'
 import { measurePeerCost } from './elastic/peer-cost.ts'
-import { measureSnapshotCost } from './elastic-snapshot.ts'
 
-const PARTS = ['first_call', 'left', 'cold', 'snapshot']
+const PARTS = ['first_call', 'left', 'cold']
 
 export const bench: Bench = {
   name: 'elastic',
-  summary: 'on-demand replicas vs. complete ones, and incremental snapshots vs. fully checked ones',
+  summary: 'on-demand replicas vs. complete ones',
   flags: ['only', 'rounds'],
   async run({ quick: isQuick, flags, log }) {
     const parts = flags['only']?.split(',') ?? PARTS
@@ -32,26 +31,16 @@ export const bench: Bench = {
     const start = parts.includes('first_call') ? await measureFirstCall(plan) : undefined
     const calls = parts.includes('left') ? await measurePeerCost(plan) : undefined
     const cold = parts.includes('cold') ? await measureColdCalls(plan) : undefined
-    if (parts.includes('snapshot')) log('taking snapshots')
-    const snapshot = parts.includes('snapshot') ? await measureSnapshotCost({ isQuick }) : undefined
     const figures = {
       first_call: start?.ratio,
       left: calls?.left,
       node_calls: calls?.nodeCalls,
-      snapshot,
       cold_peer: cold?.coldPeer,
       mixed_peer: cold?.mixedPeer,
       cold_node: cold?.coldNode,
     }
     return {
-      rows: [
-        ...(start?.rows ?? []),
-        ...(calls?.rows ?? []),
-        ...(cold?.rows ?? []),
-        ...(snapshot === undefined
-          ? []
-          : [{ what: 'snapshot', server: 'without the check', ratio: snapshot }]),
-      ],
+      rows: [...(start?.rows ?? []), ...(calls?.rows ?? []), ...(cold?.rows ?? [])],
       headline: Object.fromEntries(
         Object.entries(figures).map(([name, value]) => [name, value && Number(value.toPrecision(3))]),
       ),

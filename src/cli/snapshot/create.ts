@@ -14,17 +14,7 @@ export const createCommand = defineCommand({
     'drover snapshot create --datadir ./r1 --feed 127.0.0.1:8650 \\\n    --snapshots s3://backups/mainnet --interval 24h --keep 3',
   ],
   options: createOptions,
-  featured: [
-    'datadir',
-    'snapshots',
-    's3-endpoint',
-    'feed',
-    'interval',
-    'check-interval',
-    'keep',
-    'duty-cycle',
-    'trie',
-  ],
+  featured: ['datadir', 'snapshots', 's3-endpoint', 'feed', 'interval', 'keep', 'duty-cycle', 'trie'],
   limits: { ...snapshotLimits, ...storageLimits },
   run: ({ values, operands }) =>
     runScheduled({ ...values, replicaArgs: operands }, { job: 'create', run: createAndPrune, lastAtMs }),

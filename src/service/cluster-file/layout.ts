@@ -147,7 +147,6 @@ export const SECTIONS = {
       help: 'Where snapshots are kept: s3://BUCKET/PREFIX, or a directory that all machines share',
     },
     every: { ...scheduleOptions.everyMs, default: '24h', help: 'Interval between snapshots' },
-    checkEvery: scheduleOptions.checkEveryMs,
     keep: { ...keepOption, default: '3', help: 'Number of snapshots to keep' },
     trim: { flag: 'trim', type: 'switch', default: 'true', help: 'Trim the feed behind the snapshots' },
     retentionTime: scheduleOptions.retainAgeMs,

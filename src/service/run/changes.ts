@@ -35,7 +35,7 @@ const UNUSED = {
   control:
     /^(id|standalone|feed|chain|kafka-.*|accept-history-loss|datadir|min-free-disk|max-response-size)$/,
   snapshot: /^(control|chain|etcd-.*|max-response-size|trim|retention-time)$/,
-  retain: /^(control|chain|etcd-.*|max-response-size|trim|duty-cycle|trie|check-interval)$/,
+  retain: /^(control|chain|etcd-.*|max-response-size|trim|duty-cycle|trie)$/,
 } satisfies Record<Process['role'], RegExp>
 /**
  * The flags whose change interrupts a job's current run. They determine where it works, how fast, and what it

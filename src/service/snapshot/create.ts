@@ -15,13 +15,13 @@ import { mapOptions } from '#base/io/node/memory/address-space.ts'
 import { floorOf, floorOptions } from '#base/io/storage/disk-floor.ts'
 import { reservePort } from '#base/io/node/net/reserve-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from './children.ts'
-import { describeVerified } from './coverage.ts'
 import { holdReplica } from './hold.ts'
 import { replayAsMaster } from './master.ts'
 import { openChunkReader, openLocalChunks, usesSnapshots } from './locations.ts'
 import { printLine, formatSize, formatDuration } from './progress.ts'
 import { openSyncedStateReader } from '#service/replica/synced-state.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { recordAccusation } from '#service/repair/accusation.ts'
 import { openWatched } from '#service/repair/open-refillable.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
@@ -33,7 +33,7 @@ import { collectFault } from '#cluster/snapshot/repository/repository.ts'
 import { openWithReadRetries } from '#cluster/snapshot/repository/retry.ts'
 import { notReady } from '#cluster/snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#cluster/snapshot/create/take.ts'
-import { allBlobsOf, bytesOf, isChecked, type Manifest } from '#store/chunks/manifest.ts'
+import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { withView, type Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
@@ -58,7 +58,6 @@ export const createOptions = {
   dataPath: datadirOption('Data directory of a replica with the full state'),
   ...feedAndScheduleOptions,
   keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
-  checkEveryMs: scheduleOptions.checkEveryMs,
   loadPercent: scheduleOptions.loadPercent,
   waitMs: {
     flag: 'wait',
@@ -159,13 +158,14 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     base: openLocalChunks(values).withFallback(repository),
     chunks: openChunkReader(values, scope),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope, floorOf('scratch', values)),
+    accuse: (reason) => recordAccusation(values.dataPath, reason),
     holdHistory: holdReplica(values.dataPath, scope),
     feed,
     checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
   })
 
   const elapsedMs = clock.nowMs() - startedMs
-  printCreated(snapshot, { existedBefore, elapsedMs, nowMs: clock.wallMs() })
+  printCreated(snapshot, { existedBefore, elapsedMs })
   if (feed === undefined)
     printLine('without --feed, this snapshot can only start replicas, and does not count for retention')
 }
@@ -174,11 +174,10 @@ interface RunSummary {
   /** Reports whether the repository had an object before the run. */
   readonly existedBefore: Awaited<ReturnType<SnapshotTask['repository']['inventory']>>
   readonly elapsedMs: number
-  readonly nowMs: number
 }
 
-/** Prints the size of a new snapshot, how much of it is new, and how much was verified. */
-function printCreated(snapshot: Manifest, { existedBefore, elapsedMs, nowMs }: RunSummary): void {
+/** Prints the size of a new snapshot, and how much of it is new. */
+function printCreated(snapshot: Manifest, { existedBefore, elapsedMs }: RunSummary): void {
   const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)
   const added = [
@@ -188,9 +187,8 @@ function printCreated(snapshot: Manifest, { existedBefore, elapsedMs, nowMs }: R
   const sizes = `${formatSize(bytesOf([...blobs, ...history]))}, of which ${formatSize(bytesOf(added))} are new`
 
   printLine(
-    `${isChecked(snapshot) ? 'created and verified' : 'created'} snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(elapsedMs)})`,
+    `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(elapsedMs)})`,
   )
-  printLine(describeVerified(snapshot, nowMs))
   if (history.length > 0) printLine(`it includes ${countBlocks(history)} blocks from before the feed`)
 }
 

@@ -52,7 +52,7 @@ export interface Manifest {
   readonly takenAtMs: number
   /**
    * The `takenAtMs` of the newest snapshot that this one builds on and whose state root was recomputed. It is
-   * absent if this snapshot's own root was recomputed.
+   * absent if this snapshot's own root was recomputed, so only releases up to 0.4.0 write it.
    */
   readonly checkedAtMs?: number | undefined
   /**
@@ -95,7 +95,7 @@ export type Draft = Omit<Manifest, 'id'>
  * Reports whether a snapshot has had the *full check*, which reads all of its state back, recomputes the
  * state root and compares it with the block's.
  */
-export const isChecked = ({ checkedAtMs }: Draft): boolean => checkedAtMs === undefined
+export const isChecked = ({ checkedAtMs }: Pick<Draft, 'checkedAtMs'>): boolean => checkedAtMs === undefined
 
 /** Returns when the last full check began, either of this snapshot or of one that it builds on. */
 export const lastCheckMs = ({ checkedAtMs, takenAtMs }: Draft): number => checkedAtMs ?? takenAtMs

@@ -2,18 +2,16 @@
  * Verifies a snapshot's rows against its state root in a single pass. Only the code hashes are held in
  * memory.
  */
-import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
-import { RootBuilder, type SavedRootBuilder } from '#ethereum/chain/trie/root-builder.ts'
+import type { SavedRootBuilder } from '#ethereum/chain/trie/root-builder.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { equalBytes, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
+import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
-import { HASH_BYTES } from '#store/base-state/entries.ts'
+import { HASH_BYTES, splitKey } from '#store/base-state/entries.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
-import { encodeAccountLeaf } from '#store/trie/compute-root.ts'
+import { StateRootBuilder } from '#store/trie/compute-root.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { Manifest } from './manifest.ts'
-import { sharedBytes } from './page.ts'
 import type { SortedRows } from './sorted-rows.ts'
 
 export type Counts = Record<'accounts' | 'slots' | 'codes', number>
@@ -40,26 +38,21 @@ export class Prover {
 
   readonly #expected: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>
   readonly #counts: Counts
-  readonly #accounts: RootBuilder
-  readonly #storage: RootBuilder
+  readonly #builder: StateRootBuilder
 
   /**
    * Maps a code hash to whether its code has been read. False means that so far only an account references
    * it.
    */
   readonly #hasCode: Map<Hex, boolean>
-  /** The account whose slots are being read. */
-  #owner: Row | undefined
   #root: Hex | undefined
 
   constructor(expected: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>, saved?: SavedProver) {
     this.after = saved?.after ?? '0x'
     this.#expected = expected
     this.#counts = { accounts: 0, slots: 0, codes: 0, ...saved?.counts }
-    this.#accounts = new RootBuilder(saved?.accounts)
-    this.#storage = new RootBuilder(saved?.storage)
+    this.#builder = new StateRootBuilder(saved && { ...saved, trie: saved.accounts })
     this.#hasCode = new Map(saved?.hasCode)
-    this.#owner = saved?.owner && { key: fromHex(saved.owner[0]), value: fromHex(saved.owner[1]) }
     this.#root = saved?.root
   }
 
@@ -86,13 +79,14 @@ export class Prover {
 
   /** Returns the state from which a new prover can continue. It is not valid once `prove` has failed. */
   save(): SavedProver {
+    const { trie: accounts, storage, owner } = this.#builder.save()
     return {
       after: this.after,
       counts: { ...this.#counts },
-      accounts: this.#accounts.save(),
-      storage: this.#storage.save(),
+      accounts,
+      storage,
       hasCode: [...this.#hasCode],
-      owner: this.#owner && [toHex(this.#owner.key), toHex(this.#owner.value)],
+      owner,
       root: this.#root,
     }
   }
@@ -105,16 +99,12 @@ export class Prover {
   }
 
   #addLeaf(key: Uint8Array, value: Uint8Array): void {
+    if (!this.#builder.add({ ...splitKey(key), value })) throw unproven(`slot ${toHex(key)} has no account`)
     if (kindOf(key) === 'slot') {
-      if (this.#owner === undefined || sharedBytes(this.#owner.key, key) < HASH_BYTES)
-        throw unproven(`slot ${toHex(key)} has no account`)
-      this.#storage.leaf(key.slice(HASH_BYTES), encodeRlp(value))
       this.#counts.slots++
       return
     }
 
-    this.#finishOwner()
-    this.#owner = { key, value }
     this.#counts.accounts++
 
     const code = codeHashIn(value)
@@ -124,14 +114,7 @@ export class Prover {
   /** Checks that no referenced code is missing, and returns the state root. */
   #finish(): Uint8Array {
     for (const [hash, isPresent] of this.#hasCode) if (!isPresent) throw unproven(`code ${hash} is missing`)
-    this.#finishOwner()
-    return this.#accounts.root()
-  }
-
-  /** Adds the current account to the account trie, now that its storage root is known. */
-  #finishOwner(): void {
-    if (this.#owner)
-      this.#accounts.leaf(this.#owner.key, encodeAccountLeaf(this.#owner.value, this.#storage.root()))
+    return this.#builder.root()
   }
 }
 

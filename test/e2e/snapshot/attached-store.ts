@@ -21,8 +21,6 @@ import { stored } from '#store/testing/stored.ts'
 import { idleDeps, liveStore, step, withRoots } from './live-store.ts'
 import { memoryRepository } from './memory-objects.ts'
 
-export const WEEK_MS = 7 * 86_400_000
-
 export async function allRows(stream: SortedRows): Promise<Row[]> {
   const all: Row[] = []
   for await (const rows of stream) all.push(...rows)
@@ -67,13 +65,13 @@ export async function attachedCluster(seed: number, clearChance = 0) {
   }
 
   /** Adds a replica at block 1, which has restored the first snapshot or copied its state from a peer. */
-  const addReplica = async (source: 'snapshot' | 'copy' = 'snapshot') => {
+  const addReplica = async (source: 'snapshot' | 'copy' = 'snapshot', snapshot = first) => {
     const kv = memoryKeyValue()
     const copy = memoryKeyValue()
     const local = memoryRepository()
-    await fetchChunks(first, { repository, base: local.repository, step })
+    await fetchChunks(snapshot, { repository, base: local.repository, step })
     await restoreStore(
-      first,
+      snapshot,
       { trie: false },
       { kv, repository, base: local.repository, compress: stored, step },
     )
@@ -90,9 +88,10 @@ export async function attachedCluster(seed: number, clearChance = 0) {
     const store = openStore(kv, { compress: stored, policy: EAGER_MERGES, chunks: local.chunks(), copy })
     replicas.push(store)
     const clock = { nowMs: () => time.nowMs, wallMs: () => time.wallMs++, sleep: async () => grow() }
+    const accusations: string[] = []
     const take = (more: Partial<TakeDeps> = {}, options: Partial<Parameters<typeof takeSnapshot>[0]> = {}) =>
       takeSnapshot(
-        { waitMs: Number.POSITIVE_INFINITY, checkEveryMs: WEEK_MS, ...options },
+        { waitMs: Number.POSITIVE_INFINITY, ...options },
         {
           ...idleDeps(),
           store,
@@ -102,6 +101,7 @@ export async function attachedCluster(seed: number, clearChance = 0) {
           base: local.repository,
           chunks: local.chunks(),
           clock,
+          accuse: (reason) => accusations.push(reason),
           ...more,
         },
       )
@@ -110,11 +110,11 @@ export async function attachedCluster(seed: number, clearChance = 0) {
       if (withView(store, (view) => canRebaseOnto(onto, view))) {
         await fetchChunks(onto, { repository, base: local.repository, step })
         await local.repository.publish(onto)
-        store.commit((writer) => writer.setBaseSnapshot(onto))
+        store.commit((writer) => writer.setBaseSnapshot({ ...onto, isVerified: true }))
       }
       store.commit((writer) => writer.sweep(local.chunks(), shouldContinue))
     }
-    return { kv, store, local, take, rebase }
+    return { kv, copy, store, local, accusations, take, rebase }
   }
   return { ...location, feed: flat.feed, first, time, grow, undo, addReplica }
 }

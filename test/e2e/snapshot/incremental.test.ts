@@ -1,24 +1,28 @@
-/** Snapshots that read only what has changed, their full checks, and runs that continue after a kill. */
+/** Snapshots that add a layer to the previous one, their full checks, and runs that continue after a kill. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { silent } from '#base/io/logger.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { KEYS } from '#replica/state-sync/testing/changing-chain.ts'
+import type { Row, WriteTx } from '#base/io/storage/key-value.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { prune } from '#cluster/snapshot/repository/prune.ts'
 import { readUnfinished } from '#cluster/snapshot/repository/unfinished.ts'
 import { verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
 import { restoreIfNeeded, restoreStore } from '#cluster/snapshot/restore/restore.ts'
-import { FIRST_KEY, fractionBelow } from '#store/base-state/entries.ts'
+import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
+import { type Entry, FIRST_KEY, fractionBelow, nextHash } from '#store/base-state/entries.ts'
+import { readRange } from '#store/base-state/synced-state.ts'
 import { allBlobsOf, chunkName, isChecked, type Manifest, manifestName } from '#store/chunks/manifest.ts'
 import { Prover } from '#store/chunks/state-root.ts'
-import { u32 } from '#store/codec/bytes.ts'
-import { replaceParts } from '#store/parts.ts'
+import { codeHashIn } from '#store/rows/rows.ts'
+import { withView } from '#store/store.ts'
+import { removeParts, replaceParts } from '#store/parts.ts'
 import { Killed } from '#store/testing/kill-after.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { allRows, attachedCluster, WEEK_MS } from './attached-store.ts'
+import { allRows, attachedCluster } from './attached-store.ts'
 import { liveStore, lock, step } from './live-store.ts'
 
 type Cluster = Awaited<ReturnType<typeof attachedCluster>>
@@ -35,7 +39,7 @@ async function oneReplica(source?: 'copy') {
 }
 
 test('every snapshot has the state root of its block, whichever replica takes it and whatever it is based on', async () => {
-  const counts = { unchecked: 0, checked: 0, merged: 0 }
+  const counts = { layered: 0, newBase: 0, merged: 0 }
   for (let seed = 1; seed <= 8; seed++) {
     const prng = createPrng(seed)
     const cluster = await attachedCluster(seed, seed % 2 === 0 ? 0.01 : 0)
@@ -53,9 +57,10 @@ test('every snapshot has the state root of its block, whichever replica takes it
       const snapshot = await prng.pick(replicas).take({ log })
       await assert.doesNotReject(verify(snapshot, cluster), `seed ${seed}`)
       assert.deepEqual(warnings, [])
-      assert.ok(isChecked(snapshot) || snapshot.layers[0]?.[0]?.hash === last.layers[0]?.[0]?.hash)
-      counts[isChecked(snapshot) ? 'checked' : 'unchecked']++
-      if (!isChecked(snapshot) && snapshot.layers.length <= last.layers.length) counts.merged++
+      assert.ok(isChecked(snapshot))
+      const isLayered = snapshot.layers[0]?.[0]?.hash === last.layers[0]?.[0]?.hash
+      counts[isLayered ? 'layered' : 'newBase']++
+      if (isLayered && snapshot.layers.length <= last.layers.length) counts.merged++
       for (const { rebase } of replicas)
         if (prng.chance(0.9)) await rebase(snapshot, () => prng.chance(0.998))
       last = snapshot
@@ -67,113 +72,111 @@ test('every snapshot has the state root of its block, whichever replica takes it
   )
 })
 
-test('a snapshot without the full check downloads no chunk of the base', async (t) => {
-  const { cluster, replica } = await oneReplica()
-  const gets = [cluster.objects, replica.local.objects].map((objects) => t.mock.method(objects, 'get').mock)
-  const snapshot = await replica.take()
-  const read = gets.flatMap(({ calls }) => calls.map((call) => call.arguments[0]))
-  const wasRead = snapshot.layers.map(
-    (run) => run.filter(({ hash }) => read.includes(chunkName(hash))).length,
-  )
-  assert.deepEqual(
-    [snapshot.checkedAtMs, wasRead],
-    [cluster.first.takenAtMs, [0, snapshot.layers[1]?.length]],
-  )
-})
-
-test('code that arrives while a snapshot is written does not cause the full check', async () => {
-  const { replica } = await oneReplica()
-  let count = 0
-  const addCode = async (): Promise<void> => {
-    const code = u32(count++)
-    replica.kv.write((tx) => replaceParts(tx, 'code', keccak256(code), code))
-  }
-  assert.ok(!isChecked(await replica.take({ step: addCode })))
-})
-
-/** Takes a snapshot without the full check, and rebases the replica onto it. */
-async function addUnchecked({ take, rebase }: Replica): Promise<void> {
-  const snapshot = await take()
-  assert.ok(!isChecked(snapshot))
-  await rebase(snapshot)
+/** Gives a store a slot that no block has written. */
+function addWrongSlot({ kv }: Replica): void {
+  kv.write((tx) => tx.put('storage', WRONG_SLOT.key, WRONG_SLOT.value))
+}
+const WRONG_SLOT = {
+  key: Uint8Array.of(...keccak256(KEYS[0]?.address as Uint8Array), ...FIRST_KEY),
+  value: Uint8Array.of(1),
 }
 
-const NEEDS_CHECK: Record<string, (cluster: Cluster, replica: Replica) => Promise<Manifest>> = {
-  'the last check is a week old': ({ time }, { take }) => ((time.wallMs += WEEK_MS), take()),
-  'the last check is far in the future': ({ time }, { take }) => ((time.wallMs -= 2 * WEEK_MS), take()),
-  'the state is small and no interval is set': (_, { take }) => take({}, { checkEveryMs: undefined }),
-  'it includes the trie': (_, { take }) => take({}, { trie: true }),
-  'the replica is based on an older snapshot': (_, { take }) => take().then(() => take()),
-  'a block was not proven': ({ grow }, { take }) => (grow('receipts'), grow(), take()),
-  'a gap was healed': ({ grow }, { take }) => (grow('healing'), grow('healed'), take()),
-  'the replica was repaired': (_, { store, take }) => {
-    for (const verdict of ['wrongRows', 'trusted'] as const)
-      store.commit((writer) => writer.repair({ verdict }))
-    return take()
-  },
-  'the layers are merged into a new base': async ({ grow }, { take }) => {
-    for (let i = 0; i < 100; i++) grow()
-    const snapshot = await take()
-    assert.equal(snapshot.layers.length, 1)
-    return snapshot
-  },
-  'the repository has lost a chunk': async ({ objects, first }, { take }) => {
-    await objects.remove(chunkName(first.layers[0]?.[0]?.hash ?? ''))
-    return take()
-  },
-  'the last checked snapshot has been deleted': async ({ objects, first }, replica) => {
-    await addUnchecked(replica)
-    await objects.remove(manifestName(first.id))
-    return replica.take()
-  },
-  'the last checked snapshot has lost a chunk of its own': async ({ objects, first }, replica) => {
-    await addUnchecked(replica)
-    await objects.remove(chunkName(first.joinPoint.hash))
-    return replica.take()
-  },
-  'the last checked snapshot cannot start a master': (_, { take }) =>
-    take({ checkpointAt: async () => Uint8Array.of(1) }),
-  'the new layer is not read back as it was written': ({ repository }, { take }) => {
-    const skipping = repository.skipping.bind(repository)
-    repository.skipping = (isStored) => {
-      const target = skipping(isStored)
-      const rows = repository.rows.bind(repository)
-      let reads = 0
-      target.rows = (run) => rows(reads++ === 0 ? run.slice(1) : run)
-      return target
-    }
-    return take()
-  },
+/** Returns a function that replaces every entry that matches in a replica's copy, because blocks overwrite some. */
+const replacing =
+  (matches: (entry: Entry) => boolean, replace: (entry: Entry) => Entry[]) =>
+  ({ copy }: Replica): void =>
+    rewriteCopy(copy, (entries) => entries.flatMap((entry) => (matches(entry) ? replace(entry) : entry)))
+const isSlot = ({ slot }: Entry): boolean => slot.length > 0
+const isAccount = (entry: Entry): boolean => !isSlot(entry)
+const flipped = (entry: Entry): Entry[] => [
+  { ...entry, value: entry.value.with(-1, Number(entry.value.at(-1)) ^ 0x40) },
+]
+const withCode = (change: (tx: WriteTx, hash: Uint8Array) => void) => (replica: Replica) => {
+  const { entries } = readRange(replica.copy, { from: FIRST_KEY, packsMax: 100 })
+  const hashes = entries.filter(isAccount).flatMap(({ value }) => codeHashIn(value) ?? [])
+  for (const kv of [replica.copy, replica.kv]) kv.write((tx) => hashes.forEach((hash) => change(tx, hash)))
 }
-for (const [reason, take] of Object.entries(NEEDS_CHECK))
-  test(`a snapshot has the full check if ${reason}`, async () => {
-    const { cluster, replica } = await oneReplica()
-    const snapshot = await take(cluster, replica)
-    assert.ok(isChecked(snapshot))
-    await verify(snapshot, cluster)
+
+const PLANTED: Record<string, (replica: Replica) => void> = {
+  'a wrong balance': replacing(isAccount, flipped),
+  'a wrong slot': replacing(isSlot, flipped),
+  'a missing account': replacing(
+    (entry) => isAccount(entry) && !codeHashIn(entry.value),
+    () => [],
+  ),
+  'a missing slot': replacing(isSlot, () => []),
+  'an extra account': replacing(isAccount, (entry) => [
+    entry,
+    { ...entry, account: nextHash(entry.account) },
+  ]),
+  'an extra slot': addWrongSlot,
+  'wrong code': withCode((tx, hash) => replaceParts(tx, 'code', hash, Uint8Array.of(1))),
+  'missing code': withCode((tx, hash) => removeParts(tx, 'code', hash)),
+}
+for (const [name, plant] of Object.entries(PLANTED))
+  test(`${name} in a snapshot's source is not published, and the source is accused`, async () => {
+    const { cluster, replica } = await oneReplica('copy')
+    plant(replica)
+
+    await assert.rejects(replica.take(), { code: 'snapshot/unproven' })
+    assert.deepEqual((await cluster.repository.list()).found, [cluster.first])
+    assert.equal(replica.accusations.length, 1)
   })
 
-test('the first snapshot of a state that was copied from a peer has the full check', async () => {
-  assert.ok(isChecked(await (await oneReplica('copy')).replica.take()))
+test('a wrong row in a layer of changes is not published, however recent the last check is', async () => {
+  const cluster = await attachedCluster(1)
+  const bad = await cluster.addReplica()
+  const good = await cluster.addReplica()
+  cluster.grow()
+  addWrongSlot(bad)
+
+  const last = await good.take()
+  await bad.rebase(last)
+  await assert.rejects(bad.take(), { code: 'snapshot/unproven', message: /store .* is wrong/ })
+  assert.deepEqual((await cluster.repository.list()).found, [last, cluster.first])
+  assert.deepEqual([bad.accusations.length, good.accusations.length], [1, 0])
+})
+
+/** Replaces a snapshot with one that has had no full check, as release 0.4.0 published them. */
+async function asUnchecked(
+  { id, ...draft }: Manifest,
+  { repository, objects }: Cluster,
+  extra: Row[] = [],
+): Promise<Manifest> {
+  await objects.remove(manifestName(id))
+  const layers =
+    extra.length > 0 ? [...draft.layers, await repository.writeRun([extra], 'filters')] : draft.layers
+  return repository.publish({ ...draft, layers, checkedAtMs: 1 })
+}
+const isVerified = ({ store }: Replica): boolean => withView(store, (view) => view.isVerified())
+
+test('a replica on an unchecked snapshot is verified only by a later one, and none rebases onto it', async () => {
+  const cluster = await attachedCluster(1)
+  const verified = await cluster.addReplica()
+  const unverified = await cluster.addReplica('snapshot', await asUnchecked(cluster.first, cluster))
+  cluster.grow()
+  assert.deepEqual([isVerified(verified), isVerified(unverified)], [true, false])
+
+  await verified.rebase(await asUnchecked(await verified.take(), cluster))
+  assert.equal(
+    withView(verified.store, (view) => view.baseMarker()?.id),
+    cluster.first.id,
+  )
+
+  await unverified.rebase(await verified.take())
+  assert.ok(isVerified(unverified))
 })
 
 test('prune keeps the newest checked snapshot and all later ones', async () => {
   const { cluster, replica } = await oneReplica()
-  const taken: Manifest[] = []
-  for (const checkEveryMs of [WEEK_MS, 0, WEEK_MS]) {
-    taken.unshift(await replica.take({}, { checkEveryMs }))
-    await replica.rebase(taken[0] as Manifest)
-  }
-  await prune(cluster.repository, { keep: 1 }, lock)
-  assert.deepEqual(taken.map(isChecked), [false, true, false])
-  assert.deepEqual((await cluster.repository.list()).found, taken.slice(0, 2))
-})
+  const older = await asUnchecked(await replica.take(), cluster)
+  const checked = await replica.take()
+  const newer = await asUnchecked(await replica.take(), cluster)
+  assert.deepEqual((await cluster.repository.list()).found, [newer, checked, older, cluster.first])
 
-/** Gives a store a slot that no block has written. */
-function addWrongSlot({ kv }: Replica): void {
-  const account = keccak256(KEYS[0]?.address as Uint8Array)
-  kv.write((tx) => tx.put('storage', Uint8Array.of(...account, ...FIRST_KEY), Uint8Array.of(1)))
-}
+  await prune(cluster.repository, { keep: 1 }, lock)
+  assert.deepEqual((await cluster.repository.list()).found, [newer, checked])
+})
 
 test('a failed check withdraws the unchecked snapshots only if they are wrong, and a good replica recovers', async () => {
   for (const isLayerWrong of [false, true]) {
@@ -181,14 +184,12 @@ test('a failed check withdraws the unchecked snapshots only if they are wrong, a
     const bad = await cluster.addReplica()
     const good = await cluster.addReplica()
     cluster.grow()
-    if (isLayerWrong) addWrongSlot(bad)
-    const unchecked = await bad.take()
-    await bad.rebase(unchecked)
-    if (!isLayerWrong) addWrongSlot(bad)
-    const message = isLayerWrong
-      ? /1 since the last full check were withdrawn: rebuild/
-      : /store .* is wrong: rebuild/
-    await assert.rejects(bad.take({}, { checkEveryMs: 0 }), { code: 'snapshot/unproven', message })
+    const unchecked = await asUnchecked(await good.take(), cluster, isLayerWrong ? [WRONG_SLOT] : [])
+    await bad.local.repository.publish(unchecked)
+    addWrongSlot(bad)
+
+    const message = isLayerWrong ? /1 since the last full check were withdrawn/ : /store .* is wrong/
+    await assert.rejects(bad.take(), { code: 'snapshot/unproven', message })
     const restored: Manifest[] = []
     await restoreIfNeeded(
       { cursor: undefined, needs: 'state', restore: async (one) => void restored.push(one) },
@@ -199,34 +200,17 @@ test('a failed check withdraws the unchecked snapshots only if they are wrong, a
       },
     )
     assert.deepEqual(restored, [isLayerWrong ? cluster.first : unchecked])
-    await assert.rejects(bad.take({}, { checkEveryMs: 0 }), { code: 'snapshot/unproven' })
-    const recovered = await good.take({}, { checkEveryMs: 0 })
+    await verify(await good.take(), cluster)
     if (!isLayerWrong) continue
-    await bad.rebase(recovered)
-    await verify(await bad.take(), cluster)
+
     const { repository: base } = bad.local
     await restoreStore(
       cluster.first,
       { trie: false },
       { kv: memoryKeyValue(), repository: cluster.repository, base, compress: stored, step },
     )
-    assert.deepEqual((await base.list()).found, [recovered, cluster.first])
+    assert.deepEqual((await base.list()).found, [cluster.first])
   }
-})
-
-test('a replica that has failed the check publishes nothing, even after another has passed it', async () => {
-  const cluster = await attachedCluster(1)
-  const bad = await cluster.addReplica()
-  const good = await cluster.addReplica()
-  cluster.grow()
-  addWrongSlot(bad)
-  cluster.time.wallMs += WEEK_MS
-  await assert.rejects(bad.take(), { code: 'snapshot/unproven' })
-  await bad.rebase(await good.take())
-  await assert.rejects(bad.take(), { code: 'snapshot/unproven' })
-  cluster.time.wallMs += WEEK_MS
-  await good.rebase(await good.take())
-  await addUnchecked(good)
 })
 
 test('a prover that is saved and restored after every row computes the same root', async () => {
@@ -275,7 +259,7 @@ for (const [what, source, hasPrevious] of [
         }
         snapshot = await prng
           .pick(replicas)
-          .take({ step: slowStep }, { checkEveryMs: 0 })
+          .take({ step: slowStep })
           .catch((error: unknown) => (error === end ? undefined : Promise.reject(error)))
       }
       assert.ok(isChecked(snapshot))
@@ -295,7 +279,7 @@ test('a check that is continued still finds a wrong row that it had already read
     if (phase === 'verifying the state' && share > fractionBelow(keccak256(KEYS[0]?.address as Uint8Array)))
       throw new Killed()
   }
-  await assert.rejects(replica.take({ step: killLate }, { checkEveryMs: 0 }), Killed)
+  await assert.rejects(replica.take({ step: killLate }), Killed)
   await assert.rejects(replica.take(), { code: 'snapshot/unproven' })
   assert.equal(await readUnfinished(cluster.repository), undefined)
 })

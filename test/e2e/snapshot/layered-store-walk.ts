@@ -163,7 +163,7 @@ class Walk {
     const last = this.#snapshots.at(-1)
     const isIncremental = last !== undefined && last.id === state.baseId
     const layers = isIncremental
-      ? await addLayer((await state.changes(this.#chunks(last.id)))(), last.layers, parts)
+      ? await addLayer(await state.changes(this.#chunks(last.id)), last.layers, parts)
       : await writeLayers(state.rows(), last?.layers ?? [], parts)
     for await (const wrong of difference(repository.state(layers), state.rows())) assert.deepEqual(wrong, [])
     this.#snapshots.push(await repository.publish({ layers, block: this.#refAt(this.#final) } as Manifest))

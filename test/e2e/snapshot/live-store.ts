@@ -31,6 +31,7 @@ export function idleDeps() {
     retry,
     copy: undefined,
     scratch: memoryKeyValue(),
+    accuse() {},
     holdHistory: step,
     compress: stored,
     log: silent,

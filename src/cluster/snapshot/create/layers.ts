@@ -6,8 +6,6 @@
  * A new snapshot adds one layer to those of the previous snapshot. A layer that grows beyond half the size of
  * the one below is merged into it.
  */
-import { toHex } from '#base/lib/bytes.ts'
-import { Fault } from '#base/lib/fault.ts'
 import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { type ProgressCallback, withProgress } from '#cluster/snapshot/repository/verify.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
@@ -70,29 +68,6 @@ export async function addLayer(
     layers.push(await repository.writeRun(withProgress('merging layers', merged, step), filters))
   }
   return [bottom, ...layers]
-}
-
-/**
- * Reads back the layers that `addLayer` has written, and compares them with its input.
- * @throws Fault snapshot/damaged, snapshot/storage
- */
-export async function verifyLayers(
-  layers: readonly Run[],
-  { before, changes }: { readonly before: readonly Run[]; readonly changes: SortedRows },
-  { repository, step }: LayerDeps,
-): Promise<void> {
-  // Ignore the runs that both snapshots share. The new runs must equal the replaced ones, merged with the changes.
-  const rowsOf = (runs: readonly Run[], others: readonly Run[]): SortedRows[] =>
-    runs.filter((run) => !others.includes(run)).map((run) => repository.rows(run))
-  const expected = withProgress(
-    'verifying the new layer',
-    mergeLayers([...rowsOf(before, layers), changes]),
-    step,
-  )
-
-  for await (const [wrong] of difference(mergeLayers(rowsOf(layers, before)), expected))
-    if (wrong)
-      throw new Fault('snapshot/damaged', `the new layer differs from the store at row ${toHex(wrong.key)}`)
 }
 
 /**

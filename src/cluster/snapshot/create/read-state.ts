@@ -80,12 +80,12 @@ export interface StoreState {
   /** Streams the store's own rows and code. An empty value is a deletion. */
   ownRows(): SortedRows
   /**
-   * Returns a function that streams the changes from the store's base snapshot to this state, with the same
-   * rows at each call. The base is read only to look up code and the slots of cleared accounts, so a row may
+   * Streams the changes from the store's base snapshot to this state.
+   * The base is read only to look up code and the slots of cleared accounts, so a row may
    * repeat the value that the base already has.
    * @throws Fault snapshot/damaged if the replica lacks a chunk
    */
-  changes(base: ChunkReader): Promise<() => SortedRows>
+  changes(base: ChunkReader): Promise<SortedRows>
 }
 
 /**
@@ -154,8 +154,7 @@ export async function readState(
     },
     ownRows: () => mergeLayers([sortedRows(scratch), codesIn(kv)]),
     async changes(chunks) {
-      // List the code that the base lacks, because the store also keeps code that the base has. Do it only
-      // once, because the replica keeps adding code, and each stream must have the same rows.
+      // List the code that the base lacks, because the store also keeps code that the base has.
       const keys: Uint8Array[] = []
       for await (const rows of withProgress('listing new code', codesIn(kv), deps.step)) {
         for (const { key } of rows) {
@@ -164,7 +163,7 @@ export async function readState(
         }
       }
 
-      return () => mergeLayers([clearedSlots(scratch, chunks), sortedRows(scratch), codesAt(kv, keys)])
+      return mergeLayers([clearedSlots(scratch, chunks), sortedRows(scratch), codesAt(kv, keys)])
     },
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Takes a snapshot of a running store. It reads the store's own rows at the head, waits until that block is
- * finalized, writes what differs from the previous snapshot, and reads that back. From time to time it also
+ * finalized, and writes what differs from the previous snapshot. It then
  * runs the full check, which reads everything back and recomputes the state root (check.ts). Only then does
  * it publish the manifest, the list of chunks that makes the snapshot visible. Until then the snapshot is a
  * draft.
@@ -20,23 +20,16 @@ import type { WriteLock } from '#cluster/snapshot/repository/lock.ts'
 import { isUnanswered, collectFault, type Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { Retry } from '#cluster/snapshot/repository/retry.ts'
 import { ProgressRecord, readUnfinished } from '#cluster/snapshot/repository/unfinished.ts'
-import { verifyChain, type VerifyDeps, withProgress } from '#cluster/snapshot/repository/verify.ts'
+import { type VerifyDeps, withProgress } from '#cluster/snapshot/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import type { Blob, Chunk } from '#store/chunks/chunk.ts'
 import { chunkFinder, type ChunkReader } from '#store/chunks/lookup.ts'
-import {
-  allBlobsOf,
-  bytesOf,
-  type Draft,
-  lastCheckMs,
-  type Manifest,
-  type Run,
-} from '#store/chunks/manifest.ts'
+import { allBlobsOf, type Draft, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import { withView, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
-import { checkDraft, type Existing, needsCheck } from './check.ts'
+import { checkDraft } from './check.ts'
 import { writeHistory } from './history.ts'
-import { addLayer, type LayerDeps, verifyLayers, writeLayers, writeTrie } from './layers.ts'
+import { addLayer, type LayerDeps, writeLayers, writeTrie } from './layers.ts'
 import { readState, type StateDeps, type StoreState } from './read-state.ts'
 import { notReady, type PinnedBlock, pinHead, readForkChoiceState, storeMoved } from './pinned-block.ts'
 import { wasReverted } from './reverted-block.ts'
@@ -59,11 +52,6 @@ const POLL_INTERVAL_MS = 200
  */
 const HOT_BLOCKS = 32
 const HOT_CHUNKS_MAX = 1_024
-/**
- * Size from which a snapshot writes only the changes by default. A smaller state is compared and checked in
- * full every time, which takes seconds.
- */
-const LARGE_STATE_BYTES = 16 << 20
 /**
  * Matches the codes of Faults after which the next call may continue the unfinished snapshot from its saved
  * progress. After any other Fault the progress is discarded, because its chunks may be the cause.
@@ -88,6 +76,8 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
    * replica has skipped that reorg.
    */
   readonly feed?: RecordLog | undefined
+  /** Makes the store's replica check its own state. */
+  readonly accuse: (reason: string) => void
   readonly retry: Retry
   readonly lock: Pick<WriteLock, 'confirm'>
   readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
@@ -109,8 +99,6 @@ interface TakeOptions {
   readonly trie?: boolean
   /** The interval between snapshots. Writing block history may take up to half of it. */
   readonly everyMs?: number | undefined
-  /** The longest interval between full checks. */
-  readonly checkEveryMs?: number | undefined
 }
 
 /**
@@ -300,18 +288,14 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     if (!dropsBlocks) requireOldBlocks(blocks, lastBlocks)
 
     const buildsOnEarlier = before.layers.length > 0
-    const existing = { earlier: buildsOnEarlier ? earlier : [], isStored }
-    const { layers, checkedAtMs } = await writeState(capture, existing, writing)
+    const existing = { last: buildsOnEarlier ? last : undefined, isStored }
+    const layers = await writeState(capture, existing, writing)
     const trie = capture.trie
       ? await writeTrie({ rows: state.rows(), hasPlainKeys: fields.hasPlainKeys }, before.trie, writing)
       : undefined
 
-    const draft = { ...fields, checkedAtMs, layers, trie, blocks, hot: hotChunks(pinned, layers) }
-
-    // `writeState` leaves `checkedAtMs` undefined if the full check is due. Otherwise it has verified the
-    // state itself, and only the new blocks remain to be verified.
-    if (checkedAtMs === undefined) await checkDraft(draft, { earlier }, deps)
-    else await verifyChain({ ...draft, blocks: newBlocks(blocks, before.blocks) }, deps, before.blocks)
+    const draft = { ...fields, layers, trie, blocks, hot: hotChunks(pinned, layers) }
+    await checkDraft(draft, { earlier }, deps)
     return draft
   }
 
@@ -336,22 +320,25 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
   return publish(draft, found, deps)
 }
 
+/** What the repository already contains. */
+interface Existing {
+  /** The snapshot on which the new one builds. */
+  readonly last: Manifest | undefined
+  readonly isStored: (blob: Blob) => boolean
+}
+
 /**
  * Writes the state in the first of three ways that applies:
  * 1. It completes a base that an interrupted call has begun.
- * 2. It adds the store's own rows as a layer, if the store is based on the previous snapshot and the state is
- *    large.
+ * 2. It adds the store's own rows as a layer, if the store is based on the previous snapshot.
  * 3. It reads the whole state, and writes what differs from the previous snapshot, or a new base if there is
  *    none.
- *
- * @returns the layers, with the time of the last full check unless they need one now
  */
 async function writeState(
-  capture: Capture,
-  { earlier, isStored }: Existing,
+  { pinned, state }: Capture,
+  { last, isStored }: Existing,
   deps: RunDeps,
-): Promise<Pick<Manifest, 'layers' | 'checkedAtMs'>> {
-  const { pinned, state, trie, checkEveryMs } = capture
+): Promise<Manifest['layers']> {
   const { record, step, log } = deps
   const { feed } = pinned.point.identity
   const { number } = pinned.point.header
@@ -377,31 +364,20 @@ async function writeState(
       withProgress('writing the changes', state.ownRows(), step),
       'filters',
     )
-    return { layers: changes.length > 0 ? [...base, changes] : base }
+    return changes.length > 0 ? [...base, changes] : base
   }
 
   // If the store is based on the previous snapshot, its own rows are the changes, and nothing else needs to
   // be read.
-  const [last] = earlier
   const before = last?.layers ?? []
-  const isLarge = checkEveryMs !== undefined || bytesOf(before.flat()) >= LARGE_STATE_BYTES
   const isBasedOnLast = last !== undefined && last.id === state.baseId
-  if (isBasedOnLast && isLarge && allBlobsOf(last).every(isStored)) {
+  if (isBasedOnLast && allBlobsOf(last).every(isStored)) {
     try {
       const changes = await state.changes(deps.chunks(last.id))
-      const layers = await addLayer(withProgress('writing the changes', changes(), step), before, {
+      return await addLayer(withProgress('writing the changes', changes, step), before, {
         ...deps,
         newBase,
       })
-
-      // Leave the verification to the full check if it is due, or if the layers were merged into a new base.
-      // With a trie it is always due, because the trie is derived from the whole state.
-      const isDue = trie || (await needsCheck(capture, { earlier, isStored }, deps))
-      const wasMergedIntoBase = layers[0] !== before[0]
-      if (isDue || wasMergedIntoBase) return { layers }
-
-      await verifyLayers(layers, { before, changes: changes() }, deps)
-      return { layers, checkedAtMs: lastCheckMs(last) }
     } catch (error) {
       if (faultCode(error) !== 'snapshot/damaged') throw error
       log.warn('cannot write only the changes: reading the whole state', { reason: messageOf(error) })
@@ -409,7 +385,7 @@ async function writeState(
     }
   }
 
-  return { layers: await writeLayers(state.rows(), before, { ...deps, newBase }) }
+  return writeLayers(state.rows(), before, { ...deps, newBase })
 }
 
 /** Writes the manifest, after confirming that no prune has deleted the snapshot's chunks. */
@@ -452,12 +428,6 @@ function requireOldBlocks(blocks: Run, before: Run): void {
     throw notReady(
       `it would lack blocks from ${had} on, which the previous snapshot has. Take it from a replica that has them, or add --drop-old-blocks`,
     )
-}
-
-/** Returns the block chunks from the first new one on, and the one before it, which has the parent of its first block. */
-function newBlocks(blocks: Run, before: Run): Run {
-  const first = blocks.findIndex((chunk, i) => chunk !== before[i])
-  return blocks.slice(first < 0 ? -1 : Math.max(0, first - 1))
 }
 
 /** Returns those of the given chunks that can be read and are intact. */

@@ -69,7 +69,7 @@ export async function verifySnapshot(
  * reads back its checkpoint, if it has one, which is the saved view of the feed from which a master can
  * start. `proven` is as in `verifySnapshot`.
  */
-export async function verifyChain(manifest: Draft, deps: VerifyDeps, proven: Run): Promise<void> {
+async function verifyChain(manifest: Draft, deps: VerifyDeps, proven: Run): Promise<void> {
   const { repository } = deps
   const { header, joined, identity } = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const isSamePosition = joined.position === manifest.position && identity.feed === manifest.feed

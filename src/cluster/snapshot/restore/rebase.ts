@@ -63,14 +63,17 @@ export interface RebaseDeps extends BlockDeps {
 }
 
 /**
- * Checks whether the store can rebase onto a snapshot. The cluster must be attached, and the snapshot's block
- * must be finalized, on this chain, and newer than that of the current base. A block has only one state, so
+ * Checks whether the store can rebase onto a snapshot. The cluster must be attached, and the snapshot must have
+ * had the full check. Its block must be finalized, on this chain, and newer than that of the current base. A block has only one state, so
  * the snapshot may come from any feed.
  */
 export function canRebaseOnto(
-  { block, feed, hasPlainKeys }: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys'>,
+  snapshot: Pick<Manifest, 'block' | 'feed' | 'hasPlainKeys' | 'checkedAtMs'>,
   view: StoreView,
 ): boolean {
+  const { block, feed, hasPlainKeys } = snapshot
+  if (!isChecked(snapshot)) return false
+
   // Refuse a store that started from genesis, a snapshot of such a cluster (`hasPlainKeys`), and a store that
   // is in the middle of a move that takes several transactions (`catchingUpTo`).
   if (!view.hasPartialState || hasPlainKeys || view.catchingUpTo !== undefined) return false
@@ -158,7 +161,7 @@ async function rebase(own: readonly Manifest[], deps: RebaseDeps, signal: AbortS
   const next = withView(store, (view) => own.find((one) => canRebaseOnto(one, view)))
   const setBase = (manifest: Manifest): boolean =>
     commit((writer) => {
-      writer.setBaseSnapshot({ ...manifest, isVerified: isChecked(manifest) })
+      writer.setBaseSnapshot({ ...manifest, isVerified: true })
       // Report the new base as complete at once. Otherwise the replica would appear to have no state until
       // the task that downloads chunks (chunk-fetcher.ts) notices the switch.
       deps.sharedStatus.setBaseProgress({ permille: 1_000, secondsLeft: 0 })

@@ -15,13 +15,6 @@ export const scheduleOptions = {
     value: 'duration',
     help: 'Keep running, and repeat once the last run on any machine is this old. A failed run is logged and retried within ten minutes',
   },
-  checkEveryMs: {
-    flag: 'check-interval',
-    type: 'duration',
-    value: 'duration',
-    help: 'Longest time between full checks of the state root. Other snapshots read only what has changed (default: 7d, or 0 for a state below 16 MiB)',
-    over: 'the next snapshot has the full check',
-  },
   loadPercent: {
     flag: 'duty-cycle',
     type: 'integer',
