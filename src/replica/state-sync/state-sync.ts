@@ -33,6 +33,8 @@ const CONDITIONS = [
 const POLL_INTERVAL_MS = 250
 /** How often to check whether a source has appeared. Gossip offers one at most this often. */
 const SOURCE_INTERVAL_MS = 1_000
+/** After this many wrong copies from replicas, the cause is probably in the store's own rows, which each check includes. */
+const WRONG_COPIES_MAX = 3
 /** The attempts to deliver an accusation, which outlast a restart of the accused replica. */
 const ACCUSATION = { attemptsMax: 10, intervalMs: 30_000 }
 
@@ -41,6 +43,8 @@ export interface StateSyncDeps
   /** The files that may be reth's database. */
   readonly rethFiles?: RethFiles
   readonly sharedStatus: SharedStatus
+  /** Makes this replica suspect the rows that blocks have written to its store. */
+  readonly accuseSelf: (reason: string) => void
   readonly condition: LabelledGauge<{ code: typeof CONDITIONS }>
   /**
    * Opens the store, which reads the keys that it lacks from `copy`. Called once the applier has caught up.
@@ -101,6 +105,8 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     const onWrongState: StateSyncerDeps['onWrongState'] = (peers, reason) => {
       wrongCopies++
       onMismatch(reason)
+      if (wrongCopies === WRONG_COPIES_MAX)
+        deps.accuseSelf(`${wrongCopies} copies have been wrong, the last because ${reason}`)
       for (const address of peers)
         scope.spawn('accuse a replica', (until) => accuse({ ...options, address, reason }, deps, until))
     }

@@ -301,3 +301,16 @@ test('a wrong copy beside a verified trie is found too, and the trie verifies th
   assert.deepEqual([checked.results, checked.store.keepsTrie()], [['failed'], true])
   checked.replica.compare()
 })
+
+test('a replica whose copies keep failing their check discards its own rows only once it is accused', async () => {
+  const checked = await Checked.create()
+  await checked.blocks(4)
+  const first = () => withView(checked.store, (view) => view.first().number)
+  checked.conditions = ['state-sync/wrong-root']
+  await checked.blocks(2)
+  assert.equal(first(), 0)
+
+  checked.accusation = '3 copies have been wrong'
+  await checked.blocks(2)
+  assert.ok(first() > 0)
+})

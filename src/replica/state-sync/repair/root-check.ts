@@ -160,7 +160,9 @@ class RootChecker {
     if (isBusy) return 'idle'
 
     // A copy from a peer or from reth is verified together with the own rows, so wrong ones keep it from finishing.
-    if (!isTrusted(repair) && sharedStatus.conditions().includes('state-sync/wrong-root'))
+    // State sync accuses its own replica if that happens repeatedly.
+    const isCopyFailing = sharedStatus.conditions().includes('state-sync/wrong-root')
+    if (isCopyFailing && (!isTrusted(repair) || this.#deps.accusation.read() !== undefined))
       discardOwnRows('no copy of the state matches the state root', this.#deps)
 
     // There is nothing to check without the full state, or while the trie's build is about to compare the root.

@@ -20,6 +20,7 @@ import { createClock } from '#base/io/node/clock/clock.ts'
 import { createSpaceClaim } from '#base/io/node/disk/free-space.ts'
 import { floorOf } from '#base/io/storage/disk-floor.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
+import { recordAccusation } from '#service/repair/accusation.ts'
 import { openWatched } from '#service/repair/open-refillable.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { createPeerDialer } from '#ethereum/devp2p/rlpx/dialer.ts'
@@ -73,6 +74,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
 
   const deps = {
     dump: verifiedDump(options),
+    accuseSelf: (reason: string) => recordAccusation(options.dataPath, reason),
     rethFiles: createRethFiles(options),
     space: createSpaceClaim(syncedStatePath(options), floorOf('stateCopy', options), reusableBytes),
     needsTrie: options.isLocalStore === true,
