@@ -764,7 +764,7 @@ export const ERROR_SECTIONS = [
       'snapshot/unproven': {
         cause: "the state does not match its block's state root, so the snapshot is not published",
         remedy:
-          'take the snapshot from another replica. This one may serve a wrong value: restart it with `--trie`, which verifies and repairs its copy of the state, or delete its data directory',
+          'the replica checks and repairs its state by itself. Take the snapshot afterwards, or from another replica',
       },
       'snapshot/schema': {
         cause: 'a release with a different snapshot format wrote the snapshot',

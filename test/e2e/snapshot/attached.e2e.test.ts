@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
-import { readdirSync, readFileSync, rmSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { feedOpener } from '#service/runtime/feed.ts'
@@ -19,7 +19,7 @@ import { createRandom } from '#base/io/node/random/random.ts'
 import { reading } from '#base/io/storage/key-value.ts'
 import { recordsBetween } from '#cluster/snapshot/repository/feed-coverage.ts'
 import { readBaseMarker } from '#store/chunks/base-marker.ts'
-import type { Manifest } from '#store/chunks/manifest.ts'
+import { encodeManifest, type Manifest, manifestName } from '#store/chunks/manifest.ts'
 import { startPool, TRIM_SECRET, untilStateSynced } from '#test/e2e/geth/attached/pool.ts'
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { freePort } from '#test/support/free-port.ts'
@@ -58,8 +58,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       'create',
       '--datadir',
       path(id),
-      '--keep',
-      '1',
+      ...(more.includes('--keep') ? [] : ['--keep', '1']),
       '--duty-cycle',
       '100',
       ...snapshotFlags,
@@ -263,14 +262,18 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     async () => {
       const list = async (): Promise<(Manifest & { isChecked: boolean })[]> =>
         JSON.parse(await drover('snapshot', 'list', '--json', ...snapshotFlags)).snapshots
-      // A new base has the full check, and so has a snapshot of a replica that has not rebased yet.
-      for (let attempt = 0; attempt < 3 && (await list())[0]?.isChecked; attempt++) {
-        await untilRebased(path('r2'), (await list())[0]?.id)
-        await create('r2', '--check-interval', '7d')
-      }
+      await untilRebased(path('r2'), (await list())[0]?.id)
+      await create('r2', '--keep', '2')
+      assert.match(created, /created and verified/)
+
+      // Release 0.4.0 would have published this snapshot without the full check.
+      const file = path('snapshots', manifestName((await list())[0]?.id ?? assert.fail()))
+      const unchecked = encodeManifest({ ...JSON.parse(readFileSync(file, 'utf8')), checkedAtMs: Date.now() })
+      writeFileSync(path('snapshots', manifestName(unchecked.id)), unchecked.bytes)
+      rmSync(file)
+
       const [newest, checked] = await list()
       assert.deepEqual([newest?.isChecked, checked?.isChecked], [false, true])
-      assert.match(created, /only its new layer and blocks were read back/)
       assert.match(await drover('snapshot', 'list', ...snapshotFlags), /share one base/)
       assert.match(
         await drover('snapshot', 'verify', '--snapshots', path('snapshots')),

@@ -25,6 +25,7 @@ test('a wrong balance does not spread to a new replica, and leaves the on-demand
     accounts: 500,
     slots: 500,
     seed: 'copied',
+    history: 16,
     finalityLag: 3,
     payments: 1,
   })
