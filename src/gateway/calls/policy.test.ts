@@ -4,6 +4,7 @@ import * as fc from 'fast-check'
 import { type ForwardLists, PASS_THROUGH, TRACER_OPTIONS } from '#ethereum/rpc/pass-through/table.ts'
 import { hasEffect } from '#ethereum/rpc/methods/effects.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { openHarness, rpc } from '#gateway/testing/harness.ts'
 import { checkForwardLists, deniesServedMethod, forwardingError, isForwardedSubscription } from './policy.ts'
 
 const SCRIPT = '{fault(){},result(){return 1}}'
@@ -199,4 +200,18 @@ test('checkForwardLists rejects an entry that is forbidden or would have no effe
     [{ denyMethods: ['l2_a'] }, /matches nothing in docs\S+ or docs\S+\.md$/],
   ] as const)
     assert.throws(() => checkForwardLists(lists), message)
+})
+
+test('a gateway with default settings asks no node for the whole pool, even in a batch', async () => {
+  await using stage = await openHarness({
+    replicas: [{ respond: () => undefined }],
+    masters: [() => ({ result: 'pool' })],
+  })
+  const { json } = await stage.post([rpc('txpool_content'), rpc('txpool_inspect'), rpc('txpool_status')])
+
+  assert.deepEqual(
+    json.map(({ result, error }: { result?: string; error?: { code: number } }) => result ?? error?.code),
+    [-32601, -32601, 'pool'],
+  )
+  assert.deepEqual(stage.masters[0]?.received, ['txpool_status'])
 })

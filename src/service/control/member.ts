@@ -185,8 +185,6 @@ function readControlToken(
   if (token !== undefined || controlPort === undefined) return token
 
   if (!isSecretLocal || !isLocal(`${controlHost}:${controlPort}`))
-    throw controlOptionError(
-      '--control-port requires a token for its API: add --control-token-file',
-    )
+    throw controlOptionError('--control-port requires a token for its API: add --control-token-file')
   return randomUUID()
 }

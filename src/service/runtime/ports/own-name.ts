@@ -10,7 +10,7 @@ import { Fault } from '#base/lib/fault.ts'
 import { type OptionalAddresses, withHost } from './addresses.ts'
 
 export interface OwnNameSettings extends OptionalAddresses {
-  readonly join?: readonly string[] | undefined
+  readonly join?: readonly string[]
 }
 
 /**
