@@ -42,6 +42,8 @@ export interface OptionSpec {
   readonly choices?: readonly string[]
   readonly min?: number
   readonly max?: number
+  /** Set for a duration after which data is deleted. It refuses minutes, which may be meant as months. */
+  readonly isRetention?: true
   /** The help text, which begins with a capital and has no final period. The default is appended to it. */
   readonly help: string
   /** The heading under which the help lists the option. */

@@ -130,6 +130,22 @@ test('parseOptions states the bounds of durations and sizes with their units', (
   assert.throws(() => parseFlags('--history', '16,1GB'), /at least 128, not "16,1GB"/)
 })
 
+test('parseOptions refuses a duration that would delete data if it was meant as months', () => {
+  const table = {
+    history: { flag: 'history', type: 'horizon', help: 'History' },
+    ageMs: { flag: 'age', type: 'duration', isRetention: true, help: 'Age' },
+  } as const satisfies OptionTable
+  const parseFlags = (...args: string[]) => parseOptions(table, { args, environment: {} }).values
+
+  for (const text of ['6m', '59m,1GB', '30s'])
+    assert.throws(() => parseFlags('--history', text), /at least 1h/)
+  assert.throws(() => parseFlags('--age', '6m'), /minutes and not months/)
+  assert.deepEqual(parseFlags('--history', '60m', '--age', '360s'), {
+    history: { kind: 'time', seconds: 3_600 },
+    ageMs: 360_000,
+  })
+})
+
 test('a history limit is one bound, or blocks or a duration with a size, and its display is a valid value', () => {
   assert.deepEqual(parseHorizon('10000,16GB'), { kind: 'blocks', blocks: 10_000, bytes: 16e9 })
   assert.deepEqual(parseHorizon('1GiB, 2h'), { kind: 'time', seconds: 7_200, bytes: 2 ** 30 })

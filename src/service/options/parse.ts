@@ -9,7 +9,15 @@ import { formatValue } from './format.ts'
 import { parseBytes, parseDuration, parseHorizon } from '#base/lib/units.ts'
 import { normalizeAddress, optionsForCredentials } from './address.ts'
 
+/** A shorter history is most likely a mistake, such as `6m` for six months. */
+const HISTORY_SECONDS_MIN = 3_600
+
 export type Origin = 'flag' | 'environment' | 'cluster file' | 'default' | 'absent'
+
+/** Checks whether the operator has set an option. */
+export function isGiven(origin: Origin): boolean {
+  return origin !== 'default' && origin !== 'absent'
+}
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
@@ -23,6 +31,8 @@ export interface FileOption {
    * if the value is used.
    */
   readonly unset?: string
+  /** Set if the file lacks the key, and this is the default of its section. */
+  readonly isDefault?: true
 }
 
 /** Maps each flag to its value. */
@@ -100,7 +110,7 @@ function lookUp(
   const entry = sources.file?.[spec.flag]
   if (entry?.unset !== undefined)
     throw new Fault('options/config-file', `${entry.source}: the variable ${entry.unset} is not set`)
-  if (entry !== undefined) return { text: entry.text, origin: 'cluster file' }
+  if (entry !== undefined) return { text: entry.text, origin: entry.isDefault ? 'default' : 'cluster file' }
 
   if (spec.default !== undefined) return { text: spec.default, origin: 'default' }
   return { text: undefined, origin: 'absent' }
@@ -154,6 +164,8 @@ export function parseValue(
     case 'integer':
       return checkRange(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
     case 'duration':
+      if (spec.isRetention && /^\d\d? ?m$/.test(text))
+        throw invalid('written in seconds, hours or days, because "m" means minutes and not months')
       return checkRange(parseDuration(text), 'a duration such as 250ms, 2s or 5m')
     case 'bytes':
       return checkRange(parseBytes(text), 'a size such as 900KB, 64MB or 1GB')
@@ -168,6 +180,8 @@ export function parseValue(
           'a number of blocks, a duration such as 12h, a size such as 20GB, a pair such as 10000,20GB, or all',
         )
       if (horizon.kind === 'blocks') checkRange(horizon.blocks, 'a number of blocks')
+      if (horizon.kind === 'time' && horizon.seconds < HISTORY_SECONDS_MIN)
+        throw invalid('at least 1h ("m" means minutes, so six months are 180d)')
       return horizon
     }
     case 'choice': {

@@ -20,7 +20,7 @@ import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
 import { blocksToPrune } from '#replica/sync/follow/block-history.ts'
 import { oldestRetained, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
 import { formatValue } from '#service/options/format.ts'
-import type { Origin } from '#service/options/parse.ts'
+import { isGiven, type Origin } from '#service/options/parse.ts'
 import { type Store, withView } from '#store/store.ts'
 
 const RETENTION_FILE = 'retention'
@@ -65,7 +65,6 @@ export function recallRetention(
   origins: Readonly<Record<'horizon' | 'trie', Origin>>,
   log: Logger,
 ): RetentionOptions & GivenRetention {
-  const isGiven = (origin: Origin): boolean => origin !== 'default' && origin !== 'absent'
   const given: Partial<Retention> = {
     ...(isGiven(origins.horizon) && { stateHistory: options.horizon }),
     ...(options.history && { blockHistory: options.history, backfills: true }),

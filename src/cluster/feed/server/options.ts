@@ -33,6 +33,7 @@ export const feedHostOptions = {
   retainAgeMs: {
     flag: 'retention-time',
     type: 'duration',
+    isRetention: true,
     value: 'duration',
     group: 'Retention',
     help: 'Delete segments whose records are all older than this (default: unlimited)',
