@@ -7,6 +7,8 @@ import { ACCOUNT_BYTES } from '#ethereum/chain/state-view.ts'
 import { checksum } from '#base/io/node/checksum/crc32c.ts'
 import { sha256 } from '#base/io/node/checksum/sha256.ts'
 import { KEYS, viewOf } from '#replica/state-sync/testing/changing-chain.ts'
+import { silent } from '#base/io/logger.ts'
+import { remembered } from '#service/snapshot/remembered.ts'
 import { lastTestRestore, TEST_RESTORE_KEY, type TestRestore } from '#service/snapshot/test-restore.ts'
 import { chunksOf, framesOf, putSegment } from '#cluster/snapshot/repository/history.ts'
 import { lockRepository } from '#cluster/snapshot/repository/lock.ts'
@@ -103,8 +105,15 @@ const testRestore = files('testRestore', {
   check: async (dir) => assertSame(await lastTestRestore(repositoryIn(dir)), TRIAL),
 })
 
+const keptIn = (dir: string, option: Parameters<typeof remembered>[1]) =>
+  remembered('snapshots', option, { storage: openDirectoryStorage(dir), log: silent })
+const kept = files('kept', {
+  write: (dir) => keptIn(dir, { value: 30, origin: 'flag' }),
+  check: async (dir) => assertSame(await keptIn(dir, { value: 3, origin: 'default' }), 30),
+})
+
 export const SNAPSHOT: Format = {
   name: 'snapshot',
   version: constantOf('store/chunks/manifest.ts', 'SCHEMA'),
-  samples: [state, history, lock, testRestore],
+  samples: [state, history, lock, testRestore, kept],
 }

@@ -16,6 +16,9 @@ export const createCommand = defineCommand({
   options: createOptions,
   featured: ['datadir', 'snapshots', 's3-endpoint', 'feed', 'interval', 'keep', 'duty-cycle', 'trie'],
   limits: { ...snapshotLimits, ...storageLimits },
-  run: ({ values, operands }) =>
-    runScheduled({ ...values, replicaArgs: operands }, { job: 'create', run: createAndPrune, lastAtMs }),
+  run: ({ values, origins, operands }) =>
+    runScheduled(
+      { ...values, origins, replicaArgs: operands },
+      { job: 'create', run: createAndPrune, lastAtMs },
+    ),
 })

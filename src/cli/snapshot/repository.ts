@@ -143,7 +143,11 @@ export const pruneCommand = defineCommand({
     'For each feed, keeps the newest complete snapshots, and as many that can start a master. It also keeps the newest that had the full check, and all later ones. It never deletes the last snapshot from which a feed can be joined.',
   examples: ['drover snapshot prune --snapshots ./snapshots --keep 3'],
   options: {
-    keep: { ...keepOption, default: '2', help: 'Number of snapshots to keep per feed' },
+    keep: {
+      ...keepOption,
+      default: '2',
+      help: 'Number of snapshots to keep per feed. The repository remembers it',
+    },
     dropGeneration: {
       flag: 'drop-generation',
       type: 'integer',
@@ -153,10 +157,10 @@ export const pruneCommand = defineCommand({
     },
     ...commonOptions,
   },
-  run: ({ values }) =>
+  run: ({ values, origins }) =>
     runOnce(values, (task) => {
       requireDirectory(task.repository.first.address)
-      return pruneAndReport(values, task)
+      return pruneAndReport({ ...values, origins }, task)
     }),
 })
 

@@ -14,6 +14,6 @@ export const retainCommand = defineCommand({
     'drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 \\\n    --trim-secret-file trim.secret --datadir ./scratch --interval 1d',
   ],
   options: retainOptions,
-  run: ({ values }) =>
-    runScheduled({ ...values, logName: 'retain' }, { job: 'retain', run: retain, lastAtMs }),
+  run: ({ values, origins }) =>
+    runScheduled({ ...values, origins, logName: 'retain' }, { job: 'retain', run: retain, lastAtMs }),
 })

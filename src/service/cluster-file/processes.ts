@@ -153,9 +153,14 @@ export function snapshotOptions(
 ): FileOptions {
   const { document } = topology
   const replica = host?.roles.includes('replica') ? memberOptions(topology, host, 'replica') : {}
+  const keep = {
+    text: SECTIONS.snapshots.keep.default,
+    source: `derived from ${topology.path}`,
+    isDefault: true,
+  } as const
   const common = {
     ...clusterOptions(topology),
-    ...derived(topology, { keep: document.sections['snapshots'] && SECTIONS.snapshots.keep.default }),
+    ...(document.sections['snapshots'] && { keep }),
     ...pick(optionsIn(document, 'snapshots'), /^(?!interval$)/),
     ...pick(replica, /^(vhosts|min-free-disk|map-size)$/),
   }

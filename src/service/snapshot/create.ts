@@ -45,6 +45,7 @@ import {
   feedAndScheduleOptions,
   type SnapshotTask,
 } from './task.ts'
+import type { Origins } from './remembered.ts'
 import { lastCommon } from '#cluster/feed/codec/truncation.ts'
 
 /**
@@ -91,7 +92,7 @@ type Values = OptionValues<typeof createOptions>
 
 /** Performs one run of `drover snapshot create`. */
 export async function createAndPrune(
-  values: Values & { readonly replicaArgs: readonly string[] },
+  values: Values & Origins<'keep'> & { readonly replicaArgs: readonly string[] },
   task: SnapshotTask,
 ): Promise<void> {
   if (values.sync) await syncReplica(values, values.replicaArgs, task)
@@ -103,7 +104,7 @@ export async function createAndPrune(
   // Prune even after a failed run, because the chunks that it wrote may have filled the disk.
   const wasStopped = faults[0]?.code === 'snapshot/stopped' || task.scope.signal.aborted
   if (values.keep !== undefined && !wasStopped)
-    await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
+    await pruneAndReport({ keep: values.keep, origins: values.origins }, task).catch((error: unknown) => {
       // If another job has locked the repository, only print that. Also only print an error that would hide
       // the failure of the run.
       if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error

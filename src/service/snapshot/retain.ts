@@ -41,6 +41,7 @@ import { blobsOf, isChecked, type Manifest } from '#store/chunks/manifest.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
+import { type Origins, remembered } from './remembered.ts'
 import { restoreFully } from './restore.ts'
 import { lastTestRestore, type TestRestore, TEST_RESTORE_KEY } from './test-restore.ts'
 import {
@@ -63,7 +64,11 @@ export const retainOptions = {
   feed: { ...feedAndScheduleOptions.feed, required: true },
   dataPath: datadirOption('Scratch directory for the test restore, with space for one replica'),
   retainAgeMs: scheduleOptions.retainAgeMs,
-  keep: { ...keepOption, default: '2', help: 'Keep the records that this many of the newest snapshots need' },
+  keep: {
+    ...keepOption,
+    default: '2',
+    help: 'Keep the records that this many of the newest snapshots need. The repository remembers it',
+  },
   ...trimSecretOptions,
   ...commonOptions,
   ...floorOptions,
@@ -78,7 +83,10 @@ export async function lastAtMs(repository: SnapshotTask['repository']): Promise<
 }
 
 /** Performs one run of `drover snapshot retain`. */
-export async function retain(values: Values, task: SnapshotTask): Promise<void> {
+export async function retain(
+  values: Values & Origins<'keep' | 'retainAgeMs'>,
+  task: SnapshotTask,
+): Promise<void> {
   const { repository, scope, retry } = task
   const trimSecret = requireTrimSecret(values)
   await requireSameRepository(repository.first, values.dataPath, task.log)
@@ -130,13 +138,21 @@ export async function retain(values: Values, task: SnapshotTask): Promise<void> 
   await usableSnapshots([checked], feed)
 
   // Trim up to the oldest position that a kept snapshot or `--retention-time` needs.
-  const needs = [...usable.slice(0, values.keep), checked].map((one) => ({
+  const { origins } = values
+  const deps = { storage: repository.first, log: task.log }
+  const keep = await retry(() =>
+    remembered('snapshotsWithRecords', { value: values.keep, origin: origins.keep }, deps),
+  )
+  const ageMs = await retry(() =>
+    remembered('recordAgeMs', { value: values.retainAgeMs, origin: origins.retainAgeMs }, deps),
+  )
+  const needs = [...usable.slice(0, keep), checked].map((one) => ({
     reason: `snapshot ${shortId(one)}`,
     position: one.position,
   }))
   needs.push({
     reason: '--retention-time',
-    position: await positionAt(feed, Date.now() - values.retainAgeMs),
+    position: await positionAt(feed, Date.now() - ageMs),
   })
   const { reason, position: before } = needs.reduce((a, b) => (b.position < a.position ? b : a))
 

@@ -27,6 +27,7 @@ import { createProcessMeter } from '#base/telemetry/node/process-meter.ts'
 import type { OptionTable } from '#base/lib/options.ts'
 import type { Random } from '#base/io/random.ts'
 import type { TrimmableLog } from '#base/io/record-log/record-log.ts'
+import { type Origins, remembered } from './remembered.ts'
 import { openScope, type Scope } from '#base/lib/scope.ts'
 import { type MetricsOptions, metricsOptions } from '#base/telemetry/metrics/options.ts'
 import { repositoryOptions } from '#cluster/snapshot/options.ts'
@@ -263,8 +264,18 @@ export async function chooseSnapshot(repository: Repository, id = ''): Promise<M
 export const shortId = ({ id }: { readonly id: string }): string => id.slice(0, 12)
 
 /** Deletes old snapshots and their unused chunks under the repository's lock, and prints a summary. */
-export async function pruneAndReport(options: PruneOptions, task: SnapshotTask): Promise<void> {
-  await using lock = await lockRepository(task.repository.first, 'prune', task)
-  const { removed, kept, freedBytes } = await prune(task.repository, options, lock)
+export async function pruneAndReport(
+  { origins, ...options }: PruneOptions & Origins<'keep'>,
+  task: SnapshotTask,
+): Promise<void> {
+  const storage = task.repository.first
+  await using lock = await lockRepository(storage, 'prune', task)
+  const keep = await remembered(
+    'snapshots',
+    { value: options.keep, origin: origins.keep },
+    { ...task, storage },
+  )
+
+  const { removed, kept, freedBytes } = await prune(task.repository, { ...options, keep }, lock)
   printLine(`pruned snapshots: ${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
 }

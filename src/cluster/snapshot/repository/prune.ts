@@ -113,7 +113,11 @@ async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   const names: string[] = []
   for (const folder of ['manifests', 'trials'])
     for (const { file } of await first.list(folder))
-      if (/^probe-|^([0-9a-f]{64}|last|unfinished|failed)\.[0-9a-f-]{36}$/.test(file))
+      if (
+        /^probe-|^([0-9a-f]{64}|last|unfinished|failed|keep|keep-records|retention-time)\.[0-9a-f-]{36}$/.test(
+          file,
+        )
+      )
         names.push(`${folder}/${file}`)
   return names
 }

@@ -32,9 +32,10 @@ export const scheduleOptions = {
   retainAgeMs: {
     flag: 'retention-time',
     type: 'duration',
+    isRetention: true,
     default: '1d',
     value: 'duration',
-    help: 'Always keep records younger than this, for stopped members and for nodes that are restored from a backup',
+    help: 'Always keep records younger than this, for stopped members and for nodes that are restored from a backup. The repository remembers it',
   },
 } as const satisfies OptionTable
 
