@@ -135,13 +135,13 @@ groups:
             {{- if eq $labels.code "trie/mismatch" }}{{ $labels.instance }}: the copy of the state does not match the state root: other replicas or the node serve state until it is repaired (trie/mismatch){{ end }}
             {{- if eq $labels.code "replica/wrong-state" }}{{ $labels.instance }}: the store does not match the state root, and no new copy of the state has helped: this replica is out of service (replica/wrong-state){{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}{{ $labels.instance }}: the served head is stalled although a newer head exists (gateway/head-stalled){{ end }}
-            {{- if eq $labels.code "gateway/replica-differs" }}{{ $labels.instance }}: one replica answers a request differently from the others and the node (gateway/replica-differs){{ end }}
+            {{- if eq $labels.code "gateway/replica-differs" }}{{ $labels.instance }}: one replica answers a request differently from the others and the node, so gateways avoid it (gateway/replica-differs){{ end }}
           description: |-
             {{- if eq $labels.code "replica/bad-frame" }}See the log for the reason; stop the master that published the frame, which drover status names, and start a new generation, or install a fixed release and remove the store's directory.{{ end }}
             {{- if eq $labels.code "trie/mismatch" }}The replica copies the state again; if it is based on a snapshot and has no source of state, create a new one from another replica.{{ end }}
             {{- if eq $labels.code "replica/wrong-state" }}The store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory.{{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}Compare the releases and options of the replicas; see the gateway log for the reason.{{ end }}
-            {{- if eq $labels.code "gateway/replica-differs" }}drover status names the replica, the request and the field; stop that replica, and rebuild its store.{{ end }}
+            {{- if eq $labels.code "gateway/replica-differs" }}drover status names the replica, the request and the field; if its release and options are those of the others, rebuild its store.{{ end }}
           runbook: docs/reference/runbooks.md#droverreplicafaulty
       - alert: DroverGatewayGroupDown
         expr: |-
@@ -339,13 +339,13 @@ groups:
           summary: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}{{ $labels.instance }}: a replica or master has reported another head than the majority, and gets no requests (gateway/head-mismatch){{ end }}
             {{- if eq $labels.code "gateway/finality-reverted" }}{{ $labels.instance }}: the chain no longer has a block that was served as finalized (gateway/finality-reverted){{ end }}
-            {{- if eq $labels.code "master/call-differs" }}{{ $labels.instance }}: a replica has served a portable call with another result than the node: the calls of its sender or contract now go to the node (master/call-differs){{ end }}
-            {{- if eq $labels.code "gateway/differs-from-node" }}{{ $labels.instance }}: replicas answer a request differently from the node (gateway/differs-from-node){{ end }}
+            {{- if eq $labels.code "master/call-differs" }}{{ $labels.instance }}: a replica has served a portable call with another result than the node: if every node differs, such calls now go to the nodes (master/call-differs){{ end }}
+            {{- if eq $labels.code "gateway/differs-from-node" }}{{ $labels.instance }}: replicas answer a request differently from a node: if every node differs, only the nodes now serve such requests (gateway/differs-from-node){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}Find its address in the gateway's log, and compare its release and cluster file with drover doctor.{{ end }}
             {{- if eq $labels.code "gateway/finality-reverted" }}Check that the nodes follow the right chain, have callers discard what they have read of the old branch, and restart the gateway.{{ end }}
             {{- if eq $labels.code "master/call-differs" }}drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off.{{ end }}
-            {{- if eq $labels.code "gateway/differs-from-node" }}drover status shows the request and the field; upgrade the older of drover and the node, or list the method or tracer in --prefer-node.{{ end }}
+            {{- if eq $labels.code "gateway/differs-from-node" }}drover status shows the request and the field; upgrade the older of drover and the node, or accept the difference with --skip-self-check.{{ end }}
           runbook: docs/reference/runbooks.md#droverresultsdiffer
       - alert: DroverDiskLow
         expr: label_replace(drover_datadir_spare_bytes < 0, "code", "datadir/low", "", "")

@@ -431,8 +431,8 @@ export const CONDITIONS = {
   },
   'master/call-differs': {
     message:
-      'a replica has served a portable call with another result than the node: the calls of its sender or contract now go to the node',
-    resolved: 'no portable call has differed from the node for an hour, or its fingerprint has changed',
+      'a replica has served a portable call with another result than the node: if every node differs, such calls now go to the nodes',
+    resolved: 'no portable call has differed from the node for an hour, or the findings have ended',
     remedy:
       'drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off',
     ready: 'ready',
@@ -511,18 +511,19 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'gateway/differs-from-node': {
-    message: 'replicas answer a request differently from the node',
+    message:
+      'replicas answer a request differently from a node: if every node differs, only the nodes now serve such requests',
     resolved: 'this gateway no longer finds a difference from the node',
     remedy:
-      'drover status shows the request and the field; upgrade the older of drover and the node, or list the method or tracer in --prefer-node',
+      'drover status shows the request and the field; upgrade the older of drover and the node, or accept the difference with --skip-self-check',
     ready: 'ready',
     level: 'warn',
   },
   'gateway/replica-differs': {
-    message: 'one replica answers a request differently from the others and the node',
+    message: 'one replica answers a request differently from the others and the node, so gateways avoid it',
     resolved: 'this gateway no longer finds a replica that differs',
     remedy:
-      'drover status names the replica, the request and the field; stop that replica, and rebuild its store',
+      'drover status names the replica, the request and the field; if its release and options are those of the others, rebuild its store',
     ready: 'ready',
     level: 'error',
   },

@@ -4,11 +4,11 @@
  *
  * A master probes its node with test programs at each block, and derives a *profile* of how the node executes
  * calls. A *fact* records that the node and Drover's EVM agree on one further detail, such as a call to a
- * system account. A *sample* is a served call that the master repeats at the node; if the results differ, the
- * account at fault is *refuted*, and calls that involve it are forwarded.
+ * system account. A *sample* is a served call that the master repeats at the node; if the results differ at
+ * every node, such calls are *refuted*, and forwarded from then on.
  *
  * A replica asks a master for a *check*, which is a sample or a program that confirms facts. It also asks for
- * *reports*, which list the master's new profiles, facts and refuted accounts.
+ * *reports*, which list the master's new profiles, facts and refuted keys.
  *
  * Release 0.3.0 has the same methods with other contents. Members of that release and of later ones ignore
  * each other's profiles, and forward their calls instead.
@@ -118,7 +118,7 @@ export interface Comparison extends Program {
 
 /**
  * A call that a replica has already served, to be repeated at the node. If the results differ, the master
- * refutes `sender`, `recipient` or one of the callees in `parts`.
+ * blames `sender`, `recipient` or one of the callees in `parts`.
  */
 export interface Sample extends Comparison {
   readonly kind: 'sample'
@@ -129,7 +129,25 @@ export interface Sample extends Comparison {
    * add to the sample's. The master sends it to the node only if the sample's results differ.
    */
   readonly parts: (Comparison & { readonly callees: readonly string[] }) | undefined
+  /**
+   * Set for an estimate: the call as the caller has sent it, and the replica's result, which is undefined for a
+   * revert. The other fields then describe the run that has decided the estimate.
+   */
+  readonly estimate?: { readonly call: object; readonly gas: Hex | undefined }
 }
+
+/** What a sample's difference is blamed on. `estimate` means that the same request agrees as a call. */
+export type Culprit =
+  { readonly kind: 'sender' | 'recipient' | 'estimate' } | { readonly kind: 'callee'; readonly index: number }
+
+/**
+ * A master's response to a sample. Its node `abstains` if it cannot serve that call, and the outcome is `unclear`
+ * if it may on another try. `unhealthy` means that the node is down or far behind. `isError` is true if the node
+ * has returned an error other than a revert.
+ */
+export type SampleOutcome =
+  | { readonly kind: 'same' | 'abstains' | 'unclear' | 'unhealthy' }
+  | { readonly kind: 'different'; readonly culprit: Culprit; readonly isError: boolean }
 
 /** A program that confirms `facts` if it has the same outcome on the node as on Drover's EVM. */
 export interface Confirmation extends Comparison {
@@ -199,7 +217,7 @@ export interface ReportCursor {
 export interface PortableReport {
   readonly version?: number
   readonly cursor: ReportCursor
-  /** True if portable calls are turned off, or suspended because too many samples have differed. */
+  /** True if portable calls are turned off. */
   readonly isOff: boolean
   /** The fingerprint at the node's head. */
   readonly fingerprint?: string | undefined
@@ -219,11 +237,13 @@ export interface PortableReport {
 }
 
 /**
- * A replica's request to run a check at the node. The response lists the check's facts as far as they are
- * known, and is empty if the check could not be made.
+ * A replica's request to run a check at the node. The response to a confirmation lists its facts as far as they
+ * are known, and is empty if the check could not be made. That to a sample is a {@link SampleOutcome}.
  */
 export interface CheckRequest extends Pick<CallProfile, 'block' | 'fingerprint'> {
   readonly check: CallCheck
   /** The caller whose call needs the facts. */
   readonly caller?: CallerKey
+  /** Set for a sample that examines a difference, which has a budget of its own. */
+  readonly isRecheck?: boolean
 }

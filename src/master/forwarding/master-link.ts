@@ -34,6 +34,8 @@ import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource, TrackedStatus } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
 import type { Spools } from '#base/io/storage/spools.ts'
+import { FindingSet } from '#cluster/link/findings/finding-set.ts'
+import type { Refutation } from '#cluster/link/findings/refutation.ts'
 import type { FindingSets } from '#cluster/link/findings/sync.ts'
 import { withFilterStore } from '#cluster/link/filter-store.ts'
 
@@ -230,6 +232,8 @@ function createPortableCalls(
     random,
     metrics,
     call: (method, params) => callForPortable({ method, params }, permits, deps),
+    findings: (deps.findings?.portable ?? new FindingSet(clock)) as FindingSet<Refutation>,
+    isConnected: () => clientStateOf(deps) === 'connected',
     isBusy: () => clientStateOf(deps) !== 'connected' || permits.hasWaitingTransactions,
     policy,
     status: statusSource.now,

@@ -10,7 +10,8 @@ import { blockProbe, EXAMPLE, isSpare } from '#ethereum/evm/portable/probe.ts'
 import { alwaysWarm, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
-import { Refutations } from '#master/forwarding/portable/refutations.ts'
+import { AGREEMENTS_MIN, RECHECK_MS } from '#cluster/link/findings/recurrence.ts'
+import { clearFindings } from '#master/forwarding/stored-findings.ts'
 import { addressOf } from '#test/bench/workload/world.ts'
 import { type Accounts, type Call, type Received, refusal, startChain, word } from './virtual-chain.ts'
 
@@ -96,10 +97,19 @@ const start = (t: TestContext) => startChain(t, ACCOUNTS)
 type Bed = Awaited<ReturnType<typeof start>>
 
 /** Makes a call the sample of its second, and waits until every replica knows the outcome. */
-async function sample({ clock, send }: Bed, ...request: Parameters<Bed['send']>): Promise<void> {
-  await clock.advance(1_100)
-  assert.match(await send(...request), /^0x/)
-  await clock.advance(2_000)
+async function sample(bed: Bed, ...request: Parameters<Bed['send']>): Promise<void> {
+  await bed.clock.advance(1_100)
+  assert.match(await bed.send(...request), /^0x/)
+  await serveOthers(bed, { times: 4, everyMs: 10 })
+  await bed.clock.advance(2_000)
+}
+
+/** Serves the calls of another caller, along with which a replica runs its controls and rechecks. */
+async function serveOthers({ clock, serve }: Bed, { times, everyMs }: Record<'times' | 'everyMs', number>) {
+  for (let i = 0; i < times; i++) {
+    await clock.advance(everyMs)
+    serve(balanceOf(1, token(9)), { callerKey: 99 })
+  }
 }
 
 test('ordinary contracts and senders need no fact', async (t) => {
@@ -275,10 +285,10 @@ test('a check in which a system callee is overridden does not confirm it for cal
 
   // As in geth, any override of an account turns its native code off.
   const { call } = chain
-  chain.call = (request) => {
+  chain.call = (request, master) => {
     const [, [, , given = {}]] = request
     chain.native = PREDEPLOY in (given as object) ? {} : { [PREDEPLOY]: NATIVE }
-    return call(request)
+    return call(request, master)
   }
 
   // The second callee halts when it is called by itself, so both are checked within the whole call.
@@ -596,7 +606,7 @@ for (const [name, theirs] of Object.entries(UNSEEN))
     }
     await clock.advance(1_000)
     for (const on of [send, sendToOther])
-      assert.deepEqual([await on(balanceOf(1)), await on(balanceOf(1, token(1)))], ['call_refuted', word(1)])
+      assert.deepEqual([await on(balanceOf(FROZEN)), await on(balanceOf(1))], ['call_refuted', word(1)])
     assert.match(
       JSON.stringify([...conditions]),
       new RegExp(`master/call-differs.*${token(0)}.*${hexOf(FROZEN)}`),
@@ -605,10 +615,10 @@ for (const [name, theirs] of Object.entries(UNSEEN))
 
     clock.pause(HOUR_MS)
     await clock.advance(2_000)
-    assert.deepEqual([conditions.size, await send(balanceOf(1))], [0, 'call_refuted'])
+    assert.deepEqual([conditions.size, await send(balanceOf(FROZEN))], [0, 'call_refuted'])
   })
 
-test('one token that differs in a Multicall is the only thing that is refuted', async (t) => {
+test('one input to a token that differs in a Multicall is the only thing that is refuted', async (t) => {
   const tokens = Array.from({ length: 8 }, (_, i) => token(i))
   for (const [differing, call] of [
     [token(3), multicall(tokens, [1, 1, 1, FROZEN])],
@@ -620,9 +630,9 @@ test('one token that differs in a Multicall is the only thing that is refuted', 
     await sample(bed, call)
 
     for (const on of [bed.send, bed.sendToOther]) {
-      assert.equal(await on(balanceOf(1, differing)), 'call_refuted')
-      assert.equal(await on(multicall([token(0), differing])), 'call_refuted')
-      assert.match(await on(multicall(tokens.filter((one) => one !== differing))), /^0x/)
+      assert.equal(await on(balanceOf(FROZEN, differing)), 'call_refuted')
+      assert.equal(await on(multicall([token(0), differing], [1, FROZEN])), 'call_refuted')
+      assert.match(await on(multicall([...tokens, differing])), /^0x/)
     }
   }
 })
@@ -655,7 +665,7 @@ test('differences under overrides never suspend portable calls', async (t) => {
   const bed = await start(t)
   for (let i = 0; i < 8; i++) {
     bed.chain.native = { [token(i)]: { code: assemble(TOKEN.source) } }
-    await sample(bed, balanceOf(1, token(i)), { overrides: { [token(i)]: NATIVE } })
+    await sample(bed, balanceOf(1, token(i)), { overrides: { [token(i)]: NATIVE }, callerKey: i })
   }
   assert.equal(await bed.send(balanceOf(1)), word(1))
 })
@@ -673,36 +683,135 @@ test('one cause in many contracts does not suspend portable calls, even if the s
   })
   bed.chain.native = { [token(0)]: FREEZING }
 
-  for (const to of wrappers) await sample(bed, { to })
+  for (const [callerKey, to] of wrappers.entries()) await sample(bed, { to }, { callerKey })
   assert.equal(await bed.send({ to: wrappers[0] }), 'call_refuted')
   assert.equal(await bed.send(balanceOf(1, token(1))), word(1))
 })
 
-test('refuted senders and recipients push out no contract', () => {
-  const refutations = new Refutations()
-  refutations.refute({ kind: 'contract', key: token(0) })
-  for (const kind of ['sender', 'recipient'] as const)
-    for (let i = 0; i < 5_000; i++) refutations.refute({ kind, key: `${kind} ${i}` })
-
-  assert.ok(refutations.keys().includes(token(0)))
-  assert.equal(refutations.keys().length, 2 * 1_024 + 1)
-})
-
-test('several unrelated differences suspend portable calls until the fingerprint changes', async (t) => {
+test('native code refutes its function for every input, and no other function', async (t) => {
   const bed = await start(t)
-  const { serve, send, chain, clock, node, mine } = bed
-  chain.native = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [token(i), FREEZING]))
+  bed.chain.native = { [token(0)]: NATIVE }
+  await sample(bed, balanceOf(1))
 
-  let differences = 0
-  while (serve(balanceOf(1, token(9))) !== 'no_rules')
-    await sample(bed, balanceOf(FROZEN, token(differences++)))
-  assert.equal(differences, 5)
-
-  node.version = 'node/2'
-  await mine()
-  await clock.advance(1_000)
-  assert.equal(await send(balanceOf(1)), word(1))
+  for (const on of [bed.send, bed.sendToOther]) {
+    assert.equal(await on(balanceOf(2), { callerKey: 2 }), 'call_refuted')
+    assert.equal(await on(multicall([token(1), token(0)], [3, 3])), 'call_refuted')
+    assert.equal(await on({ to: token(0), data: `0x18160ddd${hexOf(77)}` }), word(77))
+  }
 })
+
+test("one caller's differences move only that caller's calls, and those of three callers the function", async (t) => {
+  const bed = await start(t)
+  const { send, chain } = bed
+  chain.native = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [token(i), FREEZING]))
+  const variant = (i: number): Call => ({ to: token(0), data: `${balanceOf(FROZEN)['data']}${hexOf(i)}` })
+
+  for (let i = 0; i < 3; i++) await sample(bed, variant(i), { callerKey: 666 })
+  for (let i = 1; i < 8; i++) await sample(bed, balanceOf(FROZEN, token(i)), { callerKey: 666 })
+  assert.deepEqual(
+    [await send(balanceOf(1), { callerKey: 666 }), await send(balanceOf(1))],
+    ['call_refuted', word(1)],
+  )
+
+  for (const callerKey of [3, 4]) await sample(bed, variant(callerKey), { callerKey })
+  assert.deepEqual([await send(balanceOf(1)), await send(balanceOf(1, token(1)))], ['call_refuted', word(1)])
+})
+
+test('one faulty node of two refutes nothing, even while the other is down, until that differs too', async (t) => {
+  const bed = await start(t)
+  const { send, chain, node, masters } = bed
+  const differAt = (...indexes: number[]) => {
+    chain.change = ({ call, master }, outcome) =>
+      call['to'] === token(0) && indexes.includes(master) ? { result: word(0) } : outcome
+  }
+
+  for (const faulty of [0, 1]) {
+    differAt(faulty)
+    for (let i = 0; i < 3; i++) await sample(bed, balanceOf(1))
+  }
+  const faulty = masters.findIndex((master) => master.summary().difference !== undefined)
+  differAt(faulty)
+  node.down = String(1 - faulty)
+  for (let i = 0; i < 3; i++) await sample(bed, balanceOf(1))
+
+  node.down = ''
+  differAt(0, 1)
+  await sample(bed, balanceOf(1))
+  assert.equal(await send(balanceOf(1)), 'call_refuted')
+})
+
+test('an estimate is sampled as an estimate, with its fees, and refutes only estimates', async (t) => {
+  const bed = await start(t)
+  const { send, chain, conditions } = bed
+  const estimate = { method: 'estimate' } as const
+  const padBy = (factor: number) => {
+    chain.change = ({ method, call }, outcome) =>
+      method === 'eth_estimateGas' && call['to'] === token(0) && 'result' in outcome
+        ? { result: `0x${Math.floor(factor * Number(outcome.result)).toString(16)}` }
+        : outcome
+  }
+
+  padBy(1.015)
+  await sample(bed, balanceOf(1), estimate)
+  assert.equal(conditions.size, 0)
+
+  padBy(1.03)
+  await sample(bed, balanceOf(1), estimate)
+  assert.deepEqual([await send(balanceOf(2), estimate), await send(balanceOf(1))], ['call_refuted', word(1)])
+
+  const paid = { ...balanceOf(1, token(1)), from: OWNER, maxFeePerGas: '0x3b9aca00' }
+  chain.change = ({ call }, outcome) =>
+    call['from'] === OWNER && call['maxFeePerGas'] ? refusal('insufficient funds for the L1 fee') : outcome
+  await sample(bed, paid, estimate)
+  assert.equal(await send(paid, estimate), 'call_refuted')
+  assert.match(await send(balanceOf(1, token(1)), estimate), /^0x/)
+})
+
+/** The ways in which all portable calls are suspended. */
+const SUSPENSIONS: Record<string, (bed: Bed) => Promise<void>> = {
+  async 'five unrelated differences of five callers'(bed) {
+    bed.chain.native = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [token(i), FREEZING]))
+    for (let i = 0; i < 5; i++) await sample(bed, balanceOf(FROZEN, token(i)), { callerKey: i })
+  },
+  async 'a difference that a call to a precompile shows too'(bed) {
+    bed.chain.change = ({ isProbe }, outcome) => (isProbe ? outcome : { result: word(0) })
+    await sample(bed, balanceOf(1))
+  },
+}
+
+for (const [name, suspend] of Object.entries(SUSPENSIONS)) {
+  test(`a suspension after ${name} outlasts restarts and a new version, until rechecks agree`, async (t) => {
+    const bed = await start(t)
+    const { chain, clock, node, mine, masters, replicas } = bed
+    const state = () => [replicas[1].serve(balanceOf(1, token(8))), masters[0].summary().state]
+    await suspend(bed)
+
+    node.version = 'node/2'
+    for (const index of [0, 1] as const) bed.restartMaster(index)
+    bed.restartReplica(1)
+    await clock.advance(2_000)
+    await mine()
+
+    const rechecks = { times: ((AGREEMENTS_MIN + 2) * RECHECK_MS) / 1_000, everyMs: 1_000 }
+    await serveOthers(bed, rechecks)
+    assert.deepEqual(state(), ['call_refuted', 'suspended'])
+
+    Object.assign(chain, { native: {}, change: (_: Received, outcome: RpcOutcome) => outcome })
+    await serveOthers(bed, rechecks)
+    assert.deepEqual(state(), [word(1), 'on'])
+  })
+
+  test(`a suspension after ${name} ends with the command at one master`, async (t) => {
+    const bed = await start(t)
+    await suspend(bed)
+    assert.equal(await bed.sendToOther(balanceOf(1, token(8))), 'call_refuted')
+
+    clearFindings(bed.stored[1])
+    await bed.clock.advance(3_000)
+    assert.deepEqual([bed.stored[0].portable.list(), bed.conditions.size], [[], 0])
+    assert.equal(await bed.sendToOther(balanceOf(1, token(8))), word(1))
+  })
+}
 
 const lengthOf = (outcome: RpcOutcome): number => ('result' in outcome ? String(outcome.result).length : 0)
 /** What a node may do to the large call, and to no small one, without a difference in execution. */
@@ -744,8 +853,8 @@ test('a limit on the size of requests refutes nothing, whichever part of a call 
   ] as const) {
     const bed = await start(t)
     const { call } = bed.chain
-    bed.chain.call = async (request) =>
-      JSON.stringify(request).length > 40_000 ? refusal('nope') : call(request)
+    bed.chain.call = async (request, master) =>
+      JSON.stringify(request).length > 40_000 ? refusal('nope') : call(request, master)
 
     for (let i = 0; i < 3; i++) await sample(bed, { ...balanceOf(1), ...fields }, { overrides })
     assert.equal(bed.conditions.size, 0)

@@ -15,6 +15,10 @@ import { type Pace, unpaced } from '#base/lib/pace.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { complete } from '#base/lib/steps.ts'
+import type { FindingSet } from '#cluster/link/findings/finding-set.ts'
+import type { Refutation } from '#cluster/link/findings/refutation.ts'
+import { type FindingSets, serveFindings, SYNC_FINDINGS } from '#cluster/link/findings/sync.ts'
+import { createFindingSets } from '#master/forwarding/stored-findings.ts'
 import type { NodeCall } from '#master/forwarding/portable/node-checks.ts'
 import { type PortableMode, PortablePolicy } from '#master/forwarding/portable/policy.ts'
 import { PortableCalls, type PortableDeps } from '#master/forwarding/portable/portable-calls.ts'
@@ -75,6 +79,8 @@ export function startMembers(chain: Chain, clock: Clock) {
     connectionId: 1,
     /** The address of a master that does not respond. */
     silent: '',
+    /** The address of a master whose node is down. */
+    down: '',
     /** Changes each request to a master, and each response, as another release would. */
     onLink: (message: object): object => message,
   }
@@ -105,6 +111,8 @@ export function startMembers(chain: Chain, clock: Clock) {
       isDevNode: false,
     }),
   )
+  /** What each master keeps across a restart. */
+  const stored = [createFindingSets(clock), createFindingSets(clock)] as const
   const startMaster = (index: number): PortableCalls => {
     const status = {
       get clientChain() {
@@ -123,6 +131,8 @@ export function startMembers(chain: Chain, clock: Clock) {
       call: (...request) => chain.call(request, index),
       status: (() => status) as unknown as PortableDeps['status'],
       isBusy: () => node.isBusy,
+      isConnected: () => String(index) !== node.down,
+      findings: stored[index]?.portable as FindingSet<Refutation>,
       policy,
       connectionId: () => node.connectionId,
       clock,
@@ -140,6 +150,8 @@ export function startMembers(chain: Chain, clock: Clock) {
         if (address === node.silent) return undefined
         const master = masters[Number(address)] as PortableCalls
         const request = overLink(params[0]) as never
+        if (method === SYNC_FINDINGS)
+          return overLink(serveFindings(stored[Number(address)] as FindingSets, request))
         return overLink(
           await (method === PORTABLE_METHODS.check ? master.check(request) : master.report(request)),
         )
@@ -163,6 +175,7 @@ export function startMembers(chain: Chain, clock: Clock) {
     node,
     entry,
     conditions,
+    stored,
     masters: masters as Pair<typeof masters>,
     replicas: replicas as Pair<typeof replicas>,
     restartMaster: (index: 0 | 1): void => void (masters[index] = startMaster(index)),

@@ -289,14 +289,24 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   let wrong = 0
   while (wrong < 1_000 && !(await send(frozen)).isRight) wrong++
   t.diagnostic(`sampling ended the unseen difference after ${wrong} wrong results`)
-  assert.ok(wrong > 0 || (await status()).portable?.difference, 'the difference was visible to the guard')
-  const { difference = '' } = await waitFor('the condition', WAIT_MS, async () => {
-    const { masters, portable } = await status()
-    return masters[0]?.conditions.includes('master/call-differs') && portable?.difference
-      ? portable
-      : undefined
-  })
-  assert.ok(difference.includes(String(frozen['data'])), difference)
+  assert.ok(wrong > 0, 'the difference was visible to the guard')
+  await waitFor(
+    'the condition',
+    WAIT_MS,
+    async () => (await status()).masters[0]?.conditions.includes('master/call-differs') || undefined,
+  )
+
+  // The log shows the caller's call, and no page of the public port does.
+  const input = String(frozen['data']).slice(2)
+  await cluster.process.waitForLog(new RegExp(input))
+  for (const page of ['status', 'status/cluster', 'metrics']) {
+    const text = await (await fetch(`${url}/${page}`)).text()
+    assert.ok(
+      text.includes(page === 'metrics' ? 'drover_gateway' : '"hasDiffered":true') && !text.includes(input),
+      page,
+    )
+  }
+
   await waitFor('both replicas to forward the call', WAIT_MS, async () => {
     const answers = await Promise.all(Array.from({ length: 20 }, () => send(unique(frozen))))
     return answers.every(({ isRight }) => isRight) || undefined
@@ -306,7 +316,7 @@ test(`no wrong result is served beside another chain, and an unseen difference e
   const { output } = await DroverProcess.run('status', '--gateway', url)
   assert.match(
     output,
-    /calls +[\d.]+ % of [\d,]+ calls stayed off the node.* Samples checked at the node: \d+\. Last difference: eth_call/,
+    /calls +[\d.]+ % of [\d,]+ calls stayed off the node.* Samples checked at the node: \d+\. One has differed/,
   )
 
   const setPortableCalls = (portableCalls: string): void => {

@@ -44,6 +44,8 @@ export interface Received {
   readonly call: Call
   readonly blockNumber: number
   readonly isProbe: boolean
+  /** The index of the master whose node gets it. */
+  readonly master: number
 }
 
 export const word = (value: number): Hex => `0x${hexOf(value)}`
@@ -85,13 +87,13 @@ export async function startChain(
     /** Overrides that the node applies to every call, after the caller's. They play native code. */
     native: {} as Record<Hex, { readonly code: Hex }>,
     change: (_request: Received, outcome: RpcOutcome): RpcOutcome | Promise<RpcOutcome> => outcome,
-    async call([method, params]: Parameters<NodeCall>) {
+    async call([method, params]: Parameters<NodeCall>, master: number) {
       const [call, { blockHash }, overrides] = params as [Call, { blockHash: Hex }, object?]
       const header = chain.headers.find(({ hash }) => hash === blockHash)
       if (header === undefined) return refusal('header for hash not found')
 
-      const isProbe = method === 'eth_estimateGas' || probeCalls.has(JSON.stringify(call))
-      const request = { method, call, blockNumber: header.number, isProbe }
+      const isProbe = probeCalls.has(JSON.stringify(call))
+      const request = { method, call, blockNumber: header.number, isProbe, master }
       chain.received.push(request)
       return chain.change(request, execute(method, call, header, overrides))
     },
@@ -149,7 +151,8 @@ export async function startChain(
   }
 }
 
-const probeCalls = new Set(blockProbe().programs.map(({ call }) => JSON.stringify(call)))
+const { programs, estimates } = blockProbe()
+const probeCalls = new Set([...programs, ...Object.values(estimates)].map(({ call }) => JSON.stringify(call)))
 
 function outcomeOf(outcome: CallOutcome): RpcOutcome {
   if (outcome.kind === 'returned') return { result: toHex(outcome.output) }

@@ -66,12 +66,12 @@ export class FindingSet<Evidence = unknown> {
 
   /** Adds a finding, or replaces the one with the same key. */
   add(finding: Omit<Finding<Evidence>, 'revision'>): void {
-    this.merge([{ ...finding, revision: this.#nextRevision() }])
+    this.merge([{ ...finding, revision: this.#nextRevision(0) }])
   }
 
   /** Ends the findings with these keys. */
   end(keys: readonly string[]): void {
-    const revision = this.#nextRevision()
+    const revision = this.#nextRevision(1)
     const tombstones = keys.flatMap((key) => {
       const record = this.#records.get(key)
       return record?.evidence === undefined ? [] : { key, kind: record.kind, revision, evidence: undefined }
@@ -96,15 +96,18 @@ export class FindingSet<Evidence = unknown> {
     this.#changes.notify()
   }
 
-  #nextRevision(): number {
+  /** Returns an even revision for a finding, and an odd one for a tombstone, so that the two never tie. */
+  #nextRevision(parity: 0 | 1): number {
     const newest = [...this.#records.values()].at(-1)?.revision ?? 0
-    return Math.max(Math.floor(this.#clock.wallMs()), newest + 1)
+    const least = Math.max(Math.floor(this.#clock.wallMs()), newest + 1)
+    return least + ((least + parity) % 2)
   }
 }
 
-/** Returns a call if it is short enough to be part of a finding's evidence. */
+/** Returns a call as plain JSON if it is short enough to be part of a finding's evidence. */
 export function ifShort<Call>(call: Call): Call | undefined {
-  return JSON.stringify(call).length <= CALL_CHARACTERS_MAX ? call : undefined
+  const text = JSON.stringify(call)
+  return text.length <= CALL_CHARACTERS_MAX ? (JSON.parse(text) as Call) : undefined
 }
 
 function byAge(a: FindingRecord, b: FindingRecord): number {

@@ -55,7 +55,7 @@ export function describePortable({
 }: Pick<GatewayReport, 'portable' | 'readsInLastMinute'>): string | null {
   if (portable === undefined) return null
 
-  const { state, samples, problem, difference } = portable
+  const { state, samples, problem, difference, hasDiffered } = portable
   const { calls = 0, forwardedCalls = 0 } = readsInLastMinute ?? {}
   const share = Math.floor((1_000 * (calls - forwardedCalls)) / calls) / 10
   const summary = {
@@ -66,15 +66,16 @@ export function describePortable({
     off: problem
       ? `The nodes serve all calls, because ${problem}. Next: ${OPT_IN}.`
       : 'Turned off by the setting portableCalls of a master.',
-    suspended: 'Suspended, because several samples have differed. Restart the masters to resume.',
+    suspended: 'Suspended until rechecks agree, or until drover maintain --release findings.',
   }[state]
 
-  const checked = `Samples checked at the node: ${samples.toLocaleString('en')}${difference ? '' : ', all equal'}.`
+  const checked = `Samples checked at the node: ${samples.toLocaleString('en')}${difference || hasDiffered ? '' : ', all equal'}.`
   return [
     summary,
     state === 'on' && problem && `The probe fails: ${problem}.`,
     samples > 0 && checked,
     difference && `Last difference: ${difference}.`,
+    hasDiffered && "One has differed: see the masters' logs.",
   ]
     .filter(Boolean)
     .join(' ')

@@ -5,14 +5,13 @@
  * not confirmed. A *fact* is something else that the run depends on and that the node must confirm: the
  * behaviour of a system account as a *callee* (any account that the run calls), as the recipient or as the
  * sender, or the call's *form* (which optional fields it has, and what kind of gas limit). A *confirmation*
- * checks facts that are still unknown. A *sample* repeats a call that was already served. If the node's
- * result differs, the account at fault is *refuted*, and calls that involve it are forwarded.
+ * checks facts that are still unknown.
  *
  * Each check is a *program*, an `eth_call` that runs on Drover's EVM first to produce the expected output.
  * Many use the *driver*, a contract that calls a list of accounts and reports each one's result and gas
  * (probe.ts).
  */
-import type { Comparison, Confirmation, Program, ProgramCall, Sample } from '#ethereum/chain/call-profile.ts'
+import type { Comparison, Confirmation, Program, ProgramCall } from '#ethereum/chain/call-profile.ts'
 import { equalBytes, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
@@ -83,38 +82,6 @@ export function factsOf(run: GuardedRun): string[] {
 export function sameResultFact(run: GuardedRun): string {
   const digest = keccak256(utf8(JSON.stringify([run.block.header.hash, programOfRun(run), factsOf(run)])))
   return `result ${toHex(digest, 0, 16)}`
-}
-
-/**
- * Lists the keys under which a sample may have refuted something that a run depends on: its sender, its
- * recipient and its callees. A call with state overrides also has separate keys for the last two
- * (`scopeKey`).
- */
-export function refutableKeysOf(run: GuardedRun): string[] {
-  const keys = [recipientKey(run), ...calleesOf(run).map(addressOf)]
-  const scoped = keys.map((key) => scopeKey(key, run))
-  return [FACTS.sender(toHex(run.prepared.call.from)), ...keys, ...scoped]
-}
-
-/** Builds the check that repeats a served call at the node, with the program that finds the cause of a difference. */
-export function* sampleOf(run: GuardedRun, context: GuardContext): Steps<Sample> {
-  const program = programOfRun(run)
-  const { environment, origin, gasCap } = run.block
-
-  // Sort the innermost callees first: a callee has always used less gas than the frames that enclose it.
-  const callees = calleesOf(run).sort((a, b) => a.gasUsed - b.gasUsed)
-  const driver = driverFor(itemsWithin(callees, Number(gasCap / 2n)))
-  const { view } = run.prepared.overridden
-  const outcome = yield* runProgram(driver, { ...context, view, environment, origin, gas: gasCap })
-  const parts = comparisonOf(driver, outcome)
-
-  return {
-    kind: 'sample',
-    ...(comparisonOf(program, run.outcome) as Comparison),
-    sender: senderKey(run),
-    recipient: scopeKey(recipientKey(run), run),
-    parts: parts && { ...parts, callees: callees.map((callee) => scopeKey(addressOf(callee), run)) },
-  }
 }
 
 /**
@@ -397,48 +364,33 @@ function* runAt(
  * Pairs a program with the result that the node must match. Returns undefined unless the program has returned
  * or reverted.
  */
-function comparisonOf(program: Program, outcome: CallOutcome): Comparison | undefined {
+export function comparisonOf(program: Program, outcome: CallOutcome): Comparison | undefined {
   if (outcome.kind !== 'returned' && outcome.kind !== 'reverted') return undefined
   const { kind, output, gasSpent } = outcome
   return { ...program, output: toHex(output), isRevert: kind === 'reverted', gas: Number(gasSpent) }
 }
 
 /** Returns the call of a run as it goes to the node: without fees, and with a sender or a limit only if it needs one. */
-function programOfRun({ prepared, block, gas }: GuardedRun): Program {
+export function programOfRun({ prepared, block, gas }: GuardedRun): Program {
   const { from, ...call } = prepared.call
   const sender = equalBytes(from, block.origin) ? {} : { from }
   return programOfCall({ ...call, ...sender, ...(gas < block.gasCap && { gas }) }, prepared.request.state)
 }
 
-function calleesOf({ usage }: Pick<GuardedRun, 'usage'>): Callee[] {
+/** Lists all calls of a run. */
+export function calleesOf({ usage }: Pick<GuardedRun, 'usage'>): Callee[] {
   return [...usage.systemCallees, ...decodeCallees(usage.encodedCallees)]
 }
 
-function itemOf(callee: Callee): Item {
+/** Returns the item with which the driver repeats a call. */
+export function itemOf(callee: Callee): Item {
   return { to: addressOf(callee), gas: 2 * callee.gasUsed + SPARE_GAS, input: toHex(callee.input).slice(2) }
 }
 
-/** Returns the items of the first callees, as far as the gas that they have used stays within `gasMax`. */
-function itemsWithin(callees: readonly Callee[], gasMax: number): Item[] {
-  let gas = 0
-  const items: Item[] = []
-  for (const callee of callees) {
-    gas += callee.gasUsed
-    if (gas <= gasMax) items.push(itemOf(callee))
-  }
-  return items
-}
-
 /** Returns the key of the sender's fact, or undefined for the default sender. */
-function senderKey({ prepared, block }: GuardedRun): string | undefined {
+export function senderKey({ prepared, block }: GuardedRun): string | undefined {
   const { from } = prepared.call
   return equalBytes(from, block.origin) ? undefined : FACTS.sender(toHex(from))
-}
-
-/** Returns the key of the call's recipient and selector. */
-function recipientKey({ prepared }: GuardedRun): string {
-  const { to, input = new Uint8Array(0) } = prepared.call
-  return to === undefined ? 'to none' : `to ${toHex(to)} ${toHex(input, 0, Math.min(4, input.length))}`
 }
 
 /**

@@ -13,13 +13,14 @@ import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { TokenBucket } from '#base/lib/token-bucket.ts'
 
 /**
- * The limits of each use. `costly` is for probes of older blocks and for checks with much gas, which would
+ * The limits of each use. `rechecks` is for the samples that examine a difference. `costly` is for probes of older blocks and for checks with much gas, which would
  * otherwise overdraw a bucket and block the cheap ones. The limit in flight lowers a use's rate when the node
  * is slow.
  */
 const SHARES = {
   probes: { unitsPerSecond: 50, inFlightMax: 3 },
   samples: { unitsPerSecond: 20, inFlightMax: 3 },
+  rechecks: { unitsPerSecond: 10, inFlightMax: 3 },
   confirmations: { unitsPerSecond: 20, inFlightMax: 8 },
   costly: { unitsPerSecond: 20, inFlightMax: 3 },
 } as const

@@ -7,7 +7,7 @@
  * has served.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import type { CallProfile, Comparison, Program, Sample } from '#ethereum/chain/call-profile.ts'
+import type { CallProfile, Comparison, Program } from '#ethereum/chain/call-profile.ts'
 import { assemble } from '#ethereum/evm/portable/assemble.ts'
 import { blockProbe, programOf, rowsOf } from '#ethereum/evm/portable/probe.ts'
 import { type NodeIdentity, profileFrom } from '#ethereum/evm/portable/profile.ts'
@@ -45,12 +45,6 @@ export type NodeResponse =
   | { readonly kind: 'unclear' }
   | { readonly kind: 'transient' }
 export type ClearResponse = Extract<NodeResponse, { text: string }>
-
-/** The account or function that is blamed for a difference. Calls that involve it are no longer portable. */
-export interface Culprit {
-  readonly kind: 'sender' | 'contract' | 'recipient'
-  readonly key: string
-}
 
 const UNCLEAR: NodeResponse = { kind: 'unclear' }
 const TRANSIENT: NodeResponse = { kind: 'transient' }
@@ -156,22 +150,6 @@ export async function refusesSender({ call }: Program, theirs: ClearResponse, as
   if ('result' in outcome) return false
   const kind = classifyError(outcome.error)
   return !isAboutTheServer(kind) && !isMissingData(kind)
-}
-
-/**
- * Finds the cause of a sample's difference. It is the sender, if the node refuses every call from it.
- * Otherwise the node runs `sample.parts`, a program that calls each of the sample's callees by itself, and
- * the cause is the innermost one that differs. If none does, it is the recipient.
- */
-export async function findCulprit(sample: Sample, theirs: ClearResponse, ask: Ask): Promise<Culprit> {
-  const { sender, recipient, parts } = sample
-  if (sender !== undefined && (await refusesSender(sample, theirs, ask)))
-    return { kind: 'sender', key: sender }
-
-  const overrides = { ...sample.overrides, ...parts?.overrides }
-  const output = parts && (await resultOf(ask({ call: parts.call, overrides })))
-  const callee = parts && output && parts.callees[firstDifferentRow(parts.output, output)]
-  return callee ? { kind: 'contract', key: callee } : { kind: 'recipient', key: recipient }
 }
 
 /** Cuts a text to the length that a status line can show. */

@@ -7,12 +7,11 @@
  *   node's version. All other outcomes hold for one fingerprint only.
  * - A *confirmation* is a test call for details that the probe does not cover, such as a call to one system
  *   account. Each such detail is recorded as a *fact*, which is confirmed or has failed.
- * - A *sample* repeats a call that a replica has served. If the results differ, the account at fault is
- *   *refuted*, and calls that involve it go to the node. Several unrelated differences *suspend* portable
- *   calls.
+ * - A *sample* repeats a call that a replica has served. Replicas make findings of the differences, from which
+ *   the master derives the *refuted* keys (refutations.ts). Calls with such a key go to the node.
  *
  * Replicas request confirmations and samples, which are both *checks*. They also poll for *reports*, which
- * list the new profiles, facts and refuted accounts. While they do, the master probes each new head of its
+ * list the new profiles, facts and refuted keys. While they do, the master probes each new head of its
  * node, in parallel with the proving of that block.
  *
  * All of this work has one budget (`budget.ts`), with a *share* for each kind. A check that exceeds it is not
@@ -31,23 +30,27 @@ import {
   RENEWAL_MS,
   type ReportRequest,
   type Sample,
+  type SampleOutcome,
 } from '#ethereum/chain/call-profile.ts'
 import { unmarked } from '#ethereum/chain/listed-profile.ts'
 import { BORROWED_BLOCKS } from '#ethereum/evm/portable/guarded-block.ts'
 import { rowsOf } from '#ethereum/evm/portable/probe.ts'
+import { SUSPENDED } from '#ethereum/evm/portable/samples.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Random } from '#base/io/random.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { PortableSummary } from '#cluster/link/codec/master-status.ts'
+import type { FindingSet } from '#cluster/link/findings/finding-set.ts'
+import type { Refutation } from '#cluster/link/findings/refutation.ts'
 import type { TrackedStatus } from '#master/forwarding/status-tracker.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { Budget, type Share } from './budget.ts'
+import { type Asks, compareSample } from './compare-sample.ts'
 import {
   type Ask,
   type ClearResponse,
-  findCulprit,
   firstDifferentRow,
   isEqual,
   type NodeCall,
@@ -57,10 +60,12 @@ import {
   responseTo,
 } from './node-checks.ts'
 import type { PortablePolicy } from './policy.ts'
-import { Refutations } from './refutations.ts'
+import { refutedKeys } from './refutations.ts'
 
 /** What a probe costs in units of the budget, of which a cheap call costs one. */
 const PROBE_UNITS = 10
+/** What an estimate costs in calls, because the node runs it several times. */
+const ESTIMATE_CALLS = 4
 /** A check with more gas than this is charged to the share for costly work. */
 const COSTLY_GAS = 5_000_000
 /**
@@ -75,6 +80,10 @@ const UNCLEAR_MS = 60_000
  * little.
  */
 const HEAD_BLOCKS = 4
+/** A node that lacks this many blocks below a sample's is syncing, so that other nodes decide without it. */
+const SYNCING_BLOCKS = 64
+/** How long a sample that has differed is reported as a condition. */
+const ATTENTION_MS = 3_600_000
 /**
  * How many of the newest profiles every new replica receives, and how many are kept for replicas that ask for
  * a certain block. The latter exceeds the default state history of 10,000 blocks.
@@ -92,6 +101,8 @@ export interface PortableDeps {
   readonly call: NodeCall
   /** True while the node has no capacity to spare, such as when transactions wait for it. */
   readonly isBusy: () => boolean
+  readonly isConnected: () => boolean
+  readonly findings: FindingSet<Refutation>
   readonly policy: Pick<PortablePolicy, 'support' | 'complete' | 'forks'>
   /**
    * Returns the master's status. There, `clientChain` has the node's newest blocks, head first, and `profile`
@@ -140,7 +151,9 @@ export class PortableCalls {
   readonly #confirming = new Map<string, Promise<void>>()
   /** The facts by key. They are read only with `peek`, so that iteration yields the most recently written first. */
   readonly #facts = new LRUCache<string, StoredFact>({ max: FACTS_MAX })
-  #refutations = new Refutations()
+  #refuted: readonly string[]
+  /** The last sample that has differed at this node. */
+  #difference: { readonly atMs: number; readonly text: string } | undefined
 
   /**
    * A random ID of this process. A replica's cursor, its position in the reports, includes it, so that a
@@ -149,7 +162,7 @@ export class PortableCalls {
   #epoch: string | undefined
   /** Counts the changes that a report can carry. */
   #sequence = 0
-  /** The sequence number of the last change to `#refutations`. */
+  /** The sequence number of the last change to `#refuted`. */
   #refutedSequence = 0
   /** When a replica last asked for a report. */
   #askedMs = Number.NEGATIVE_INFINITY
@@ -162,6 +175,15 @@ export class PortableCalls {
   constructor(deps: PortableDeps) {
     this.#deps = deps
     this.#budget = new Budget(deps.clock)
+
+    const { findings } = deps
+    this.#refuted = refutedKeys(findings.list())
+    findings.watch(() => {
+      this.#refuted = refutedKeys(findings.list())
+      this.#refutedSequence = ++this.#sequence
+      if (this.#refuted.length === 0) this.#difference = undefined
+      this.#updateCondition()
+    })
   }
 
   /**
@@ -214,29 +236,23 @@ export class PortableCalls {
     return {
       version,
       cursor: { epoch, sequence: this.#sequence },
-      isOff: this.#isOff() || this.#refutations.isSuspended,
+      isOff: this.#isOff(),
       fingerprint: this.#head?.fingerprint,
       profiles: [...new Set([...newer.map(({ profile }) => profile), ...(wanted?.profiles ?? [])])],
       isUnprobeable: wanted?.isUnprobeable,
       facts: this.#factsSince(since),
-      refuted: this.#refutedSequence > since ? this.#refutations.keys() : undefined,
+      refuted: this.#refutedSequence > since ? this.#refuted : undefined,
     }
   }
 
   /**
-   * Makes a check at the node. For a confirmation, returns what is then known of its facts. Returns nothing
-   * for a sample, or if the replica's fingerprint is not the current one.
+   * Makes a check at the node. For a confirmation, returns what is then known of its facts, or nothing if the
+   * replica's fingerprint is not the current one.
    */
-  async check(request: CheckRequest): Promise<readonly Fact[]> {
+  async check(request: CheckRequest): Promise<readonly Fact[] | SampleOutcome> {
     const { block, fingerprint, check } = request
+    if (check.kind === 'sample') return this.#sample(check, request)
     if (!this.#isCurrent(fingerprint)) return []
-
-    // Run a sample without waiting for its block's probe. If the block has no profile yet, the replica has
-    // served the call with an earlier block's, and such calls need sampling most.
-    if (check.kind === 'sample') {
-      await this.#withinBudget(request, 'samples', (ask) => this.#sample(check, request, ask))
-      return []
-    }
 
     // Check the block's fingerprint, because the replica's profile may be from before the node was replaced.
     if ((await this.#profileAt(block))?.fingerprint !== fingerprint) return []
@@ -248,20 +264,20 @@ export class PortableCalls {
       const [fact] = this.#factOf(key)
       return fact !== undefined && (!fact.isConfirmed || fact.ttlMs > RENEWAL_MS)
     }
-    const { facts, failureKey } = check
+    const { facts, failureKey, sender } = check
     const hasFailed = failureKey !== undefined && isSettled(failureKey)
     if (!hasFailed && !facts.every(isSettled)) await this.#confirmOnce(check, request)
 
-    const keys = failureKey === undefined ? facts : [...facts, failureKey]
+    const keys = [...facts, failureKey, sender].filter((key) => key !== undefined)
     return this.#isCurrent(fingerprint) ? keys.flatMap((key) => this.#factOf(key)) : []
   }
 
   summary(): PortableSummary {
-    const summary = { samples: this.#samples, problem: this.#problem, difference: this.#refutations.lastText }
+    const summary = { samples: this.#samples, problem: this.#problem, difference: this.#difference?.text }
     const support = this.#deps.policy.support()
     if (support.kind === 'off') return { ...summary, state: 'off', problem: undefined }
     if (support.kind === 'unlisted') return { ...summary, state: 'off', problem: support.reason }
-    return { state: this.#refutations.isSuspended ? 'suspended' : 'on', ...summary }
+    return { state: this.#refuted.includes(SUSPENDED) ? 'suspended' : 'on', ...summary }
   }
 
   /**
@@ -305,9 +321,9 @@ export class PortableCalls {
     return this.#deps.policy.support().kind === 'off'
   }
 
-  /** Returns whether a fingerprint is that of the node's head, and portable calls are not suspended. */
+  /** Returns whether a fingerprint is that of the node's head. */
   #isCurrent(fingerprint: string): boolean {
-    return fingerprint === this.#head?.fingerprint && !this.#refutations.isSuspended
+    return fingerprint === this.#head?.fingerprint
   }
 
   /** Returns a list with the fact of a key, or an empty list if it is unknown or has expired. */
@@ -339,18 +355,22 @@ export class PortableCalls {
   async #withinBudget(
     { block, check, caller }: CheckRequest,
     share: Share,
-    work: (ask: Ask) => Promise<void>,
+    work: (asks: Asks) => Promise<void>,
   ): Promise<void> {
     const units = 1 + check.gas / 1e6
     const release = this.#spend(check.gas > COSTLY_GAS ? 'costly' : share, units, caller)
     if (release === undefined) return
 
     let calls = 0
+    const askWith =
+      (method: Parameters<NodeCall>[0], cost: number): Ask =>
+      (program) => {
+        calls += cost
+        return this.#deps.call(method, paramsOf(program, block))
+      }
+
     try {
-      await work((program) => {
-        calls++
-        return this.#deps.call('eth_call', paramsOf(program, block))
-      })
+      await work({ call: askWith('eth_call', 1), estimate: askWith('eth_estimateGas', ESTIMATE_CALLS) })
     } catch (error) {
       if (faultCode(error) === undefined) throw error
     } finally {
@@ -358,26 +378,32 @@ export class PortableCalls {
     }
   }
 
-  /** Repeats a served call at the node, and refutes the account at fault if the outcome differs. */
-  async #sample(sample: Sample, { block, fingerprint }: CheckRequest, ask: Ask): Promise<void> {
-    const { clock, metrics } = this.#deps
-    const theirs = await responseTo(sample, ask, clock)
-    if (!('text' in theirs) || !this.#isCurrent(fingerprint)) return
+  /**
+   * Repeats a served call at the node. It does not wait for the probe of its block. If the block has no profile yet,
+   * the replica has served the call with an earlier block's, and such calls need sampling most.
+   */
+  async #sample(sample: Sample, request: CheckRequest): Promise<SampleOutcome> {
+    const { status, isConnected, clock, metrics } = this.#deps
+    const { block, fingerprint, isRecheck } = request
 
-    const isSame = isEqual(sample, theirs)
-    metrics.portableChecks.add(1, { kind: 'sample', outcome: isSame ? 'same' : 'different' })
-    this.#samples++
-    if (isSame) return
+    const nodeNumber = status()?.clientChain?.blocks[0].number ?? -Infinity
+    if (!isConnected() || nodeNumber < block.number - SYNCING_BLOCKS) return { kind: 'unhealthy' }
+    if (!this.#isCurrent(fingerprint)) return { kind: 'unclear' }
 
-    const culprit = await findCulprit(sample, theirs, ask)
-    if (!this.#isCurrent(fingerprint)) return
+    let outcome: SampleOutcome = { kind: 'unclear' }
+    await this.#withinBudget(request, isRecheck ? 'rechecks' : 'samples', async (asks) => {
+      const { text, ...compared } = await compareSample(sample, asks, clock)
+      if (!this.#isCurrent(fingerprint)) return
+      outcome = compared
+      if (isRecheck || (compared.kind !== 'same' && compared.kind !== 'different')) return
 
-    this.#refutations.addDifference(
-      { sample, theirs, blockNumber: block.number, atMs: clock.nowMs() },
-      culprit,
-    )
-    this.#refutedSequence = ++this.#sequence
-    this.#updateCondition()
+      metrics.portableChecks.add(1, { kind: 'sample', outcome: compared.kind })
+      this.#samples++
+      if (text === undefined) return
+      this.#difference = { atMs: clock.nowMs(), text: `${text} at block ${block.number}` }
+      this.#updateCondition()
+    })
+    return outcome
   }
 
   /** Makes a confirmation, or waits for the one with the same facts that is in flight. */
@@ -386,7 +412,9 @@ export class PortableCalls {
     const running = this.#confirming.get(name)
     if (running !== undefined) return running
 
-    const work = this.#withinBudget(request, 'confirmations', (ask) => this.#confirm(check, request, ask))
+    const work = this.#withinBudget(request, 'confirmations', ({ call }) =>
+      this.#confirm(check, request, call),
+    )
     const started = work.finally(() => this.#confirming.delete(name))
     this.#confirming.set(name, started)
     return started
@@ -418,34 +446,28 @@ export class PortableCalls {
     })
     if (failed.length === 0) return this.#setFacts(facts, { isConfirmed: true, ttlMs: FACT_MS })
 
-    // If the node refuses the sender, refute only the sender. Other senders may still confirm the accounts
-    // that it calls.
+    // If the node refuses the sender, fail only the sender's fact, which makes the replica examine it. Other
+    // senders may still confirm the accounts that it calls.
     const isRefused = sender !== undefined && (await refusesSender(check, theirs, ask))
     if (!this.#isCurrent(fingerprint)) return
-    if (!isRefused) return fail(failed, FACT_MS)
 
-    this.#refutations.refute({ kind: 'sender', key: sender })
-    this.#refutedSequence = ++this.#sequence
+    if (isRefused) this.#setFacts([sender], { isConfirmed: false, ttlMs: UNCLEAR_MS })
+    else fail(failed, FACT_MS)
   }
 
   #updateCondition(): void {
     const { status, clock } = this.#deps
-    const isActive = this.#refutations.needsAttention(clock.nowMs())
-    const fields = isActive ? { difference: this.#refutations.lastText } : {}
-    status()?.setCondition?.('master/call-differs', isActive, fields)
+    const { atMs = -Infinity, text } = this.#difference ?? {}
+    const isActive = this.#refuted.includes(SUSPENDED) || clock.nowMs() < atMs + ATTENTION_MS
+    status()?.setCondition?.('master/call-differs', isActive, isActive ? { difference: text } : {})
   }
 
-  /**
-   * Forgets the profiles, facts and refutations, because the fingerprint has changed or portable calls were
-   * turned off.
-   */
+  /** Forgets the profiles and facts, because the fingerprint has changed or portable calls were turned off. */
   #restart(head: CallProfile | undefined): void {
     if (head === undefined) this.#probes.clear()
     this.#head = head
     this.#profiles = []
     this.#facts.clear()
-    this.#refutations = new Refutations()
-    this.#refutedSequence = ++this.#sequence
   }
 
   /**

@@ -9,20 +9,12 @@
  *
  * The result is served only if the node has confirmed all of these facts. It confirms one through a *check*,
  * a small call whose result must equal the replica's. Some served calls are also repeated at the node as
- * *samples*. A sample that differs *refutes* the account that caused the difference, and calls that use it
- * are then forwarded.
+ * *samples*. A sample that differs at every node *refutes* such calls, which are then forwarded.
  */
 import type { Confirmation } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
-import {
-  type CheckSite,
-  confirmationsFor,
-  factsOf,
-  refutableKeysOf,
-  sameResultFact,
-  sampleOf,
-} from '#ethereum/evm/portable/checks.ts'
+import { type CheckSite, confirmationsFor, factsOf, sameResultFact } from '#ethereum/evm/portable/checks.ts'
 import { estimateGuarded } from '#ethereum/evm/portable/estimate.ts'
 import {
   type GuardContext,
@@ -34,10 +26,13 @@ import {
 } from '#ethereum/evm/portable/guard.ts'
 import { BORROWED_BLOCKS, type GuardedBlock } from '#ethereum/evm/portable/guarded-block.ts'
 import { type PortableRequest, prepareCall } from '#ethereum/evm/portable/request.ts'
+import { isRefuted, sampleOf } from '#ethereum/evm/portable/samples.ts'
 import { runWithinSize } from '#ethereum/evm/portable/trace-size.ts'
 import type { MissingOutcome } from '#ethereum/evm/pre-check.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { complete, type Steps } from '#base/lib/steps.ts'
+import { callObject } from '#ethereum/rpc/decode/call-object.ts'
+import { stateOverrides } from '#ethereum/rpc/decode/overrides.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { nodeLimits } from '#ethereum/rpc/node-load/limits.ts'
@@ -104,6 +99,7 @@ export function* conclude(outcome: GuardOutcome, setting: Setting): Steps<Portab
 
   // Test the conditions first, so that most calls, which need no fact and are not sampled, create neither
   // generator.
+  if (setting.evidence.hasRerun) yield* rerun(setting)
   if (factsOf(run).length > 0 || setting.evidence.refuted.size > 0)
     yield* requireFacts([run], setting, { needsResultOnly: true })
   if (wantsSample(setting)) yield* takeSample(run, setting)
@@ -116,7 +112,8 @@ export function* conclude(outcome: GuardOutcome, setting: Setting): Steps<Portab
 export function isConclusive(run: GuardedRun, setting: Setting): boolean {
   const { evidence, block } = setting
   const isConfirmed = (key: string): boolean => evidence.stateOf(block.profile, key) === 'confirmed'
-  return evidence.refuted.size === 0 && factsOf(run).every(isConfirmed) && !wantsSample(setting)
+  const hasOtherWork = evidence.refuted.size > 0 || evidence.hasRerun
+  return !hasOtherWork && factsOf(run).every(isConfirmed) && !wantsSample(setting)
 }
 
 /**
@@ -192,6 +189,7 @@ function* estimate(request: PortableRequest, setting: Setting): Steps<bigint | R
   const afterRun = () => context.storeView.pageCache.endIfMissed()
   const run = accept(yield* estimateGuarded(request, setting.block, { ...setting.limits, afterRun }), setting)
 
+  if (setting.evidence.hasRerun) yield* rerun(setting)
   yield* requireFacts([run], setting, { needsResultOnly: false })
   if (wantsSample(setting)) yield* takeSample(run, setting)
   return run.estimate ?? revertError(run.outcome.output)
@@ -206,6 +204,7 @@ export function settingFor({ view, header, overrides }: PortableBlock, context: 
   const { evidence, settings, storeView, isSliceOver } = context
   if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
   if (evidence.isUnlisted && !context.servesUnlisted) throw withReason('call_unlisted', header)
+  if (evidence.isSuspended) throw withReason('call_refuted', header)
   if (overrides && Object.values(overrides).some((value) => value !== null))
     throw withReason('call_request', header)
 
@@ -247,8 +246,9 @@ function* requireFacts(
   const { block, evidence, context } = setting
   const { profile, header } = block
 
-  const isRefuted = (run: GuardedRun) => refutableKeysOf(run).some((key) => evidence.refuted.has(key))
-  if (evidence.refuted.size > 0 && runs.some(isRefuted)) throw withReason('call_refuted', header)
+  const { refuted } = evidence
+  if (refuted.size > 0 && runs.some((run) => isRefuted(run, refuted, context.callerKey)))
+    throw withReason('call_refuted', header)
 
   const wanted = runs.flatMap(factsOf).filter((key) => evidence.stateOf(profile, key) !== 'confirmed')
   if (wanted.length === 0) return
@@ -345,9 +345,29 @@ function wantsSample(setting: Setting): boolean {
 /** Has the node repeat a served call, so that its result is compared with the replica's. */
 function* takeSample(run: GuardedRun, setting: Setting): Steps<void> {
   const { block, limits, evidence, context } = setting
-  const sample = yield* sampleOf(run, limits)
+  const sampled = yield* sampleOf(run, limits)
   context.storeView.pageCache.endIfMissed()
-  evidence.sample(block, sample, isRecent(setting))
+  evidence.sample(block, sampled, { isRecent: isRecent(setting), caller: context.callerKey })
+}
+
+/** Runs a call with which the main thread examines or rechecks a difference, at the block of the caller's call. */
+function* rerun(setting: Setting): Steps<void> {
+  const { block, limits, evidence, context } = setting
+  const wanted = isRecent(setting) && !block.isBorrowed ? evidence.takeRerun() : undefined
+  if (wanted === undefined) return
+
+  const { call: json, overrides: overridesJson, isEstimate } = wanted
+  const request = {
+    json,
+    call: callObject(json, 0),
+    overridesJson,
+    state: stateOverrides(overridesJson ?? {}, 2),
+  }
+  const run = yield* (isEstimate ? estimateGuarded : runGuarded)(request, block, limits)
+  const sampled = run.kind === 'ran' ? yield* sampleOf(run, limits) : undefined
+
+  context.storeView.pageCache.endIfMissed()
+  evidence.reran(wanted, block, sampled)
 }
 
 function isRecent({ block, context }: Setting): boolean {

@@ -4,8 +4,8 @@
  * output of a precompile. Both hold for one *fingerprint*, which identifies the EVM behaviour of a node.
  *
  * The RPC and compute threads request two kinds of *checks*, which this class passes to the masters. A
- * *confirmation* asks the node to confirm facts. A *sample* repeats a served call at the node, and *refutes*
- * an account if the result differs because of it.
+ * *confirmation* asks the node to confirm facts. A *sample* repeats a served call at the node. One that
+ * differs goes on to refuter.ts.
  *
  * Each master keeps its evidence, and returns what is new as a *report*. This class reads every master's
  * report each second, so that a fact confirmed for any replica is known here too.
@@ -26,15 +26,26 @@ import {
   type PortableReport,
   type ReportCursor,
   type ReportRequest,
+  type SampleOutcome,
 } from '#ethereum/chain/call-profile.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
+import type { Rerun } from '#cluster/link/findings/refutation.ts'
+import { SYNC_FINDINGS, syncFindings } from '#cluster/link/findings/sync.ts'
 import type { ExecutionClientRpc } from '#replica/rpc/state-fetch/state-fetcher.ts'
-import { type CheckList, type ConfirmerMethods, type EvidenceMethods, WAIT_MS } from './evidence.ts'
+import {
+  type CheckList,
+  type ConfirmerMethods,
+  type EvidenceMethods,
+  type RerunRequest,
+  type SampleRequest,
+  WAIT_MS,
+} from './evidence.ts'
 import { Knowledge, type KnowledgeUpdate } from './knowledge.ts'
+import { Refuter, type SampleAt } from './refuter.ts'
 
 const REPORT_INTERVAL_MS = 1_000
 /**
@@ -49,6 +60,8 @@ const REPORTS_MAX = 8
  * requests the check again.
  */
 const IN_FLIGHT_MAX = { confirmations: 16, samples: 4 }
+/** How long a call that is to be run again waits for a thread, which runs it along with a caller's. */
+const RERUN_MS = 10_000
 
 /** The connection to one master, and the state from its latest report. */
 interface Master {
@@ -64,7 +77,8 @@ interface Master {
   /** True if the master has turned portable calls off. */
   isOff?: boolean
   fingerprint?: string | undefined
-  /** The accounts that the master's samples have refuted. */
+  isSyncing?: boolean
+  /** The keys that the master reports as refuted. */
   refuted?: readonly string[] | undefined
   /** The epoch in which the master was last sent the profiles that it had lost by restarting. */
   restoredEpoch?: string
@@ -86,18 +100,32 @@ type Thread = Channel<ConfirmerMethods, EvidenceMethods>
 export class Confirmer {
   readonly #deps: ConfirmerDeps
   readonly #knowledge: Knowledge
+  readonly #refuter: Refuter
   readonly #threads = new Set<Thread>()
   readonly #masters = new Map<string, Master>()
   readonly #confirmations = new Semaphore(IN_FLIGHT_MAX.confirmations, { fairShare: true })
   readonly #samples = new Semaphore(IN_FLIGHT_MAX.samples)
   /** The requests for which calls may be waiting. */
   readonly #pending = new Set<Promise<void>>()
+  /** The calls that wait for a thread to run them, by id. */
+  readonly #reruns = new Map<
+    number,
+    { readonly call: RerunRequest; readonly end: (sampled?: SampleAt) => void }
+  >()
+  #nextRerunId = 0
   /** When a thread last requested a profile or a sample. */
   #usedMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: ConfirmerDeps) {
     this.#deps = deps
     this.#knowledge = new Knowledge(deps.clock)
+    this.#refuter = new Refuter({
+      ...deps,
+      repeat: (sampled) => this.#repeat(sampled),
+      rerun: (call) => this.#rerun(call),
+    })
+    this.#refuter.findings.watch(() => this.#syncFindings())
+    deps.scope.defer(() => this.#reruns.forEach(({ end }) => end()))
     deps.scope.spawn('read reports on portable calls', (signal) => this.#followReports(signal))
   }
 
@@ -110,7 +138,8 @@ export class Confirmer {
         this.#usedMs = this.#deps.clock.nowMs()
         this.#readReports(block)
       },
-      sample: (list) => void this.#sample(list),
+      sample: (request) => void this.#sample(request),
+      reran: ({ id, block, sampled }) => this.#reruns.get(id)?.end(sampled && { ...sampled, block }),
       confirm: (list) => this.#track(this.#confirm(list)),
       settled: () => this.#settled(),
     })
@@ -126,7 +155,24 @@ export class Confirmer {
       // other is while portable calls are off (`fingerprints` is undefined), because only a report can turn
       // them on again.
       const isInUse = clock.nowMs() < this.#usedMs + FACT_MS || this.#knowledge.fingerprints === undefined
-      if (isInUse || hasNoRules()) this.#readReports()
+      if (!isInUse && !hasNoRules()) continue
+
+      this.#readReports()
+      this.#syncFindings()
+    }
+  }
+
+  /** Exchanges the findings with each master, which then reports their keys as refuted. */
+  #syncFindings(): void {
+    for (const master of this.#masters.values()) {
+      if (master.isSyncing) continue
+
+      master.isSyncing = true
+      void syncFindings('portable', this.#refuter.findings, (request) =>
+        master.request(SYNC_FINDINGS, [request]),
+      ).finally(() => {
+        master.isSyncing = false
+      })
     }
   }
 
@@ -220,16 +266,54 @@ export class Confirmer {
       fingerprints?.join() === this.#knowledge.fingerprints?.join() && report.refuted === undefined
     if (isSame && profiles.length + facts.length === 0) return
 
-    const allRefuted = [...this.#masters.values()].flatMap((one) => one.refuted ?? [])
+    const allRefuted = responding.flatMap((one) => one.refuted ?? [])
     this.#send({ fingerprints, profiles, facts, ...(!isSame && { refuted: allRefuted }) })
   }
 
-  async #sample({ profile, checks: [check] }: CheckList): Promise<void> {
+  async #sample({ profile, caller, sample, callees }: SampleRequest): Promise<void> {
     this.#usedMs = this.#deps.clock.nowMs()
-    if (check === undefined || !this.#samples.tryAcquire()) return
+    if (!this.#samples.tryAcquire()) return
 
-    await this.#check(check, { profile, caller: undefined })
+    const outcome = (await this.#check(sample, { profile, caller: undefined })) as SampleOutcome | undefined
     this.#samples.release()
+    if (outcome?.kind === 'different')
+      this.#refuter.examine({ sample, callees, block: profile.block }, caller)
+  }
+
+  /** Repeats a sample at every master whose node has a profile. Returns the outcomes at the healthy nodes. */
+  async #repeat({ sample: check, block }: SampleAt): Promise<Map<string, SampleOutcome>> {
+    const outcomes = new Map<string, SampleOutcome>()
+    const repeatAt = async ([address, { fingerprint, request }]: [string, Master]): Promise<void> => {
+      if (fingerprint === undefined) return
+
+      const params: CheckRequest = { block, fingerprint, check, isRecheck: true }
+      const outcome = (await request(PORTABLE_METHODS.check, [params])) as SampleOutcome | undefined
+      if (outcome?.kind !== 'unhealthy') outcomes.set(address, outcome?.kind ? outcome : { kind: 'unclear' })
+    }
+
+    await Promise.all(this.#responding().map(repeatAt))
+    return outcomes
+  }
+
+  /** Asks all threads to run a call, and resolves to the sample of the first that does. */
+  #rerun(call: Rerun): Promise<SampleAt | undefined> {
+    const id = this.#nextRerunId++
+    const publish = (): void => {
+      const calls = [...this.#reruns.values()].map((one) => one.call)
+      for (const thread of this.#threads) thread.notify('reruns', [...calls])
+    }
+
+    return new Promise((resolve) => {
+      const end = (sampled?: SampleAt): void => {
+        timer.cancel()
+        this.#reruns.delete(id)
+        publish()
+        resolve(sampled)
+      }
+      const timer = this.#deps.clock.after(RERUN_MS, end)
+      this.#reruns.set(id, { call: { ...call, id }, end })
+      publish()
+    })
   }
 
   /** Runs the checks in order, and stops at the first that does not confirm all its facts. */
@@ -239,20 +323,27 @@ export class Confirmer {
 
     for (const check of list.checks) {
       const outcome = await this.#check(check, list)
-      const facts = outcome.map((fact) => ({ ...fact, fingerprint: profile.fingerprint }))
+      const known: readonly Fact[] = Array.isArray(outcome) ? outcome : []
+      const facts = known.map((fact) => ({ ...fact, fingerprint: profile.fingerprint }))
       if (facts.length > 0) this.#send({ fingerprints: this.#knowledge.fingerprints, facts })
 
+      // If the node has refused the sender, examine the check like a sample.
+      const { sender } = check
+      if (facts.some(({ key, isConfirmed }) => key === sender && !isConfirmed)) {
+        const sample = { ...check, kind: 'sample', sender, recipient: '', parts: undefined } as const
+        this.#refuter.examine({ sample, callees: [], block: profile.block }, caller)
+      }
+
       const confirmed = new Set(facts.filter(({ isConfirmed }) => isConfirmed).map(({ key }) => key))
-      if (check.kind !== 'confirmation' || !check.facts.every((key) => confirmed.has(key))) break
+      if (!check.facts.every((key) => confirmed.has(key))) break
     }
     this.#confirmations.release(caller)
   }
 
-  /** Sends a check to the master that made the profile. Returns the resulting facts, or none if the request fails. */
-  async #check(check: CallCheck, { profile, caller }: Omit<CheckList, 'checks'>): Promise<readonly Fact[]> {
+  /** Sends a check to the master that made the profile. Returns its result, or undefined if the request fails. */
+  async #check(check: CallCheck, { profile, caller }: Omit<CheckList, 'checks'>): Promise<unknown> {
     const request: CheckRequest = { block: profile.block, fingerprint: profile.fingerprint, check, caller }
-    const result = await this.#masters.get(profile.master)?.request(PORTABLE_METHODS.check, [request])
-    return Array.isArray(result) ? result : []
+    return this.#masters.get(profile.master)?.request(PORTABLE_METHODS.check, [request])
   }
 
   /** Keeps a request in `#pending` until it ends. */

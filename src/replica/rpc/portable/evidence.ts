@@ -9,7 +9,7 @@
  */
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import type { CallCheck, CallProfile, Confirmation, Sample } from '#ethereum/chain/call-profile.ts'
+import type { CallProfile, Confirmation } from '#ethereum/chain/call-profile.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { isUnlisted } from '#ethereum/chain/listed-profile.ts'
 import {
@@ -18,6 +18,8 @@ import {
   type GuardedBlock,
   guardBlock,
 } from '#ethereum/evm/portable/guarded-block.ts'
+import { type SampledCall, SUSPENDED } from '#ethereum/evm/portable/samples.ts'
+import type { Rerun } from '#cluster/link/findings/refutation.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 import type { Random } from '#base/io/random.ts'
@@ -41,23 +43,36 @@ const BACKOFF = { firstMs: 100, maxMs: 60_000, keysMax: 4_096 }
  */
 const PREPARED_MAX = 256
 
-/** Checks for one master to run at the block of a profile, on behalf of a caller. */
-export interface CheckList {
+/** The block and the master at which checks run, and the caller on whose behalf they do. */
+interface CheckTarget {
   readonly profile: Pick<SourcedProfile, 'block' | 'fingerprint' | 'master'>
-  readonly checks: readonly CallCheck[]
   readonly caller: CallerKey
 }
+
+export type CheckList = CheckTarget & { readonly checks: readonly Confirmation[] }
+export type SampleRequest = CheckTarget & SampledCall
+
+/** A call that the main thread wants a sample of. */
+export type RerunRequest = Rerun & { readonly id: number }
 
 /** The methods of the main thread. Their results arrive as updates. */
 export interface ConfirmerMethods {
   fetchProfile(block: BlockRef): void
-  sample(list: CheckList): void
+  sample(request: SampleRequest): void
+  /** `sampled` is undefined if the call is not portable. */
+  reran(result: {
+    readonly id: number
+    readonly block: BlockRef
+    readonly sampled: SampledCall | undefined
+  }): void
   confirm(list: CheckList): void
   settled(argument: undefined): Promise<void>
 }
 
 export interface EvidenceMethods {
   update(change: KnowledgeUpdate): void
+  /** Replaces the calls that wait to be run again. */
+  reruns(calls: RerunRequest[]): void
 }
 
 /** Returns the header of a block on the caller's chain, if it is stored. */
@@ -87,6 +102,7 @@ export class Evidence {
 
   /** The next sample is due after this many more calls, or at this time. */
   #sample = { afterCalls: 0, atMs: 0 }
+  #reruns: RerunRequest[] = []
 
   constructor(mailbox: ChannelMailbox, deps: { readonly clock: Clock; readonly random: Random }) {
     this.#channel = new Channel(mailbox)
@@ -96,6 +112,9 @@ export class Evidence {
       update: (change) => {
         this.#knowledge.apply(change)
         for (const { block } of change.profiles ?? []) this.#awaited.peek(block.hash)?.done?.resolve()
+      },
+      reruns: (calls) => {
+        this.#reruns = calls
       },
     })
   }
@@ -117,7 +136,27 @@ export class Evidence {
     return Boolean(this.#knowledge.fingerprints?.length)
   }
 
-  /** The keys of all accounts and calls for which a sample has differed from the node's result. */
+  /** True while all calls are refuted, and none is needed to run a recheck. */
+  get isSuspended(): boolean {
+    const { refuted } = this.#knowledge
+    return refuted.size > 0 && refuted.has(SUSPENDED) && !this.hasRerun
+  }
+
+  /** True if the next served call should also run one for the main thread, which has no state. */
+  get hasRerun(): boolean {
+    return this.#reruns.length > 0
+  }
+
+  /** Removes the next call that the main thread wants a sample of. Pass the outcome to `reran`. */
+  takeRerun(): RerunRequest | undefined {
+    return this.#reruns.shift()
+  }
+
+  reran({ id }: RerunRequest, { profile }: GuardedBlock, sampled: SampledCall | undefined): void {
+    this.#channel.notify('reran', { id, block: profile.block, sampled })
+  }
+
+  /** The keys of the calls for which samples have differed from the nodes' results. */
   get refuted(): ReadonlySet<string> {
     return this.#knowledge.refuted
   }
@@ -228,7 +267,11 @@ export class Evidence {
   /**
    * Asks a master to repeat a served call at the node, and draws the number of calls until the next sample.
    */
-  sample({ profile }: GuardedBlock, sample: Sample, isRecent: boolean): void {
+  sample(
+    { profile }: GuardedBlock,
+    sampled: SampledCall,
+    { isRecent, caller }: { readonly isRecent: boolean; readonly caller: CallerKey },
+  ): void {
     const { clock, random } = this.#deps
 
     // Draw from a geometric distribution, so that no pattern of calls can avoid being sampled.
@@ -236,11 +279,7 @@ export class Evidence {
     const atMs = isRecent ? clock.nowMs() + SAMPLING.intervalMs : this.#sample.atMs
     this.#sample = { afterCalls, atMs }
 
-    this.#channel.notify('sample', {
-      profile: targetOf(profile),
-      checks: [sample],
-      caller: undefined,
-    })
+    this.#channel.notify('sample', { ...sampled, profile: targetOf(profile), caller })
   }
 
   #ownBlock(header: Header): GuardedBlock | undefined {

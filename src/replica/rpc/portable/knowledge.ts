@@ -3,8 +3,7 @@
  * - the call profile of each block;
  * - *facts*, which are behaviours that a node has confirmed or failed to confirm, such as a precompile's
  * output;
- * - the *refuted* keys, which name the accounts and calls for which a spot check differed from the node's
- * result.
+ * - the *refuted* keys, which name the calls for which samples have differed from the nodes' results.
  *
  * Profiles and facts hold for one *fingerprint*, which identifies the EVM behaviour of a node. A replica's
  * main thread and each of its RPC and compute threads keep a copy, and apply the same updates.

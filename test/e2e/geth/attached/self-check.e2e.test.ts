@@ -1,20 +1,17 @@
 /** The self-check beside a real geth: it raises no false alarm, and finds what a future release might change. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
 import { EXAMPLES } from '#gateway/self-check/examples.ts'
-import type { GatewayStatus } from '#gateway/status/status.ts'
 import { createPrng } from '#base/lib/prng.ts'
-import { type Lie, startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
+import type { Lie } from '#test/e2e/geth/dishonest/proxy.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { type AttachedRig, startAttachedRig } from './rig.ts'
+import { reportAt, startBehindProxy, startRig } from './behind-proxy.ts'
 
 delete process.env['DROVER_SKIP_SELF_CHECK']
 
@@ -27,53 +24,9 @@ const FIELD = /"\w+":"0x[\da-f]+(?=")/g
 test('the self-check beside geth', { ...OPTIONS, concurrency: 2 }, async (t) => {
   await Promise.all([
     t.test('raises no alarm through reorgs, at no more than one call a second', OPTIONS, followReorgs),
-    t.test("names ten drawn changes, and the setting then serves the node's answers", OPTIONS, findChanges),
+    t.test("names ten drawn changes, and then serves the node's answers", OPTIONS, findChanges),
   ])
 })
-
-async function startRig(t: TestContext): Promise<AttachedRig> {
-  const rig = await startAttachedRig({ accounts: 50, slots: 100, seed: t.name, history: 8 })
-  t.after(() => rig.stop())
-  return rig
-}
-
-function reportAt(url: string) {
-  return async () =>
-    ((await (await fetch(`${url}/status`)).json()) as GatewayStatus).selfCheck ?? assert.fail()
-}
-
-/** Starts `drover run` with a gateway of two workers, behind a proxy. */
-async function startBehindProxy(t: TestContext, lie: Lie) {
-  const rig = await startRig(t)
-  const proxy = await startProxy(rig.twin, lie, {})
-  t.after(() => proxy.stop())
-  const dir = mkdtempSync(join(tmpdir(), 'drover-self-check-'))
-  const file = join(dir, 'drover.yaml')
-  const address = `127.75.${process.pid % 250}.2`
-  const configure = (lists: object): void => {
-    const document = {
-      cluster: 'test',
-      chain: 1337,
-      datadir: dir,
-      machines: { a: { address, roles: ['master', 'replica', 'gateway'] } },
-      feed: { embedded: 'a' },
-      master: { client: proxy.url, genesis: rig.genesisFile },
-      replica: { rpcThreads: 1, trie: true },
-      gateway: { processes: 2, drainDelay: '0s', forwardMethods: ['unboundedCalls'], ...lists },
-    }
-    writeFileSync(`${file}.new`, JSON.stringify(document))
-    renameSync(`${file}.new`, file)
-  }
-  configure({})
-  const run = new DroverProcess('run', '--config', file, '--machine', 'a')
-  t.after(() => run.stop().then(() => rmSync(dir, { recursive: true })))
-  await run.start()
-  const url = `http://${address}:8545`
-  const admin = `http://${address}:8611`
-  const head = await result(rig.twin, 'eth_blockNumber')
-  await waitFor('the head', 120_000, async () => (await result(url, 'eth_blockNumber')) === head || undefined)
-  return { run, proxy, url, admin, configure }
-}
 
 async function followReorgs(t: TestContext): Promise<void> {
   const rig = await startRig(t)
@@ -142,14 +95,15 @@ async function findChanges(t: TestContext): Promise<void> {
     const method = name.replace(/:.*/, '')
     t.diagnostic(`${name}: ${field}`)
     assert.match(field, new RegExp(`\\b${fields.get(method)}(\\[\\d+\\])?$`))
-    assert.match(remedy, /--prefer-node \w+/)
+    assert.match(remedy, /only the nodes now serve \w+/)
     const { output } = await DroverProcess.run('status', '--gateway', admin)
     assert.ok(output.includes(field) && output.includes('Answers checked against the node'), output)
     // A request that contains a whole block is cut short.
     const params =
       method === 'debug_traceBlock' ? [rawHead, { tracer: 'callTracer' }] : JSON.parse(request).params
     const ask = async (at: string) => (await rpcCall(at, method, params)).result
-    assert.notDeepEqual(await ask(url), await ask(proxy.url))
+    const isEqual = async () => isDeepStrictEqual(await ask(url), await ask(proxy.url)) || undefined
+    await waitFor("the node's answer", ROUND_MS, isEqual)
     preferNode.push(method)
     left.delete(method)
     configure({ preferNode })
