@@ -195,9 +195,9 @@ export const ALERTS = {
     severity: 'warning',
     forSeconds: 300,
     title: 'Members or nodes give different results',
-    callers: "may get a result that is not the node's.",
+    callers: "may get a result that is not the node's. What differs at every node moves to the nodes, or fails.",
     action:
-      'Compare the releases of Drover and of the nodes, and upgrade the older. If the difference remains, [report it](../operations/monitoring.md#report-a-bug).',
+      'Compare the releases of Drover and of the nodes, and upgrade the older. Calls then return to the replicas within minutes, or at once with `drover maintain --release findings`. If the difference remains, [report it](../operations/monitoring.md#report-a-bug).',
   },
   DroverDiskLow: {
     severity: 'warning',
