@@ -90,7 +90,7 @@ export const masterOptions = {
     min: 0,
     value: 'block',
     group: 'Verification',
-    help: 'Let replicas run calls under the nearest rules that Drover knows, despite the unknown forks, untested rule sets and failed executions up to this block, once the chain has reached it. A later fork or failure withdraws the trust. Run `drover compare --untrusted-rules` first',
+    help: 'Let replicas run calls under the nearest rules that Drover knows, despite the unknown forks, untested rule sets, failed executions and differences of the node up to this block, once the chain has reached it. A later one withdraws the trust. Run `drover compare --untrusted-rules` first',
   },
   feed: {
     flag: 'feed',

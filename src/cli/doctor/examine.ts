@@ -53,6 +53,7 @@ import { createReadOnlyPeer } from './read-only-peer.ts'
 import { requireClient } from './require-client.ts'
 import { describeUntrustedForks } from './untrusted-forks.ts'
 import { SettingsTracker } from '#master/profile/settings-tracker.ts'
+import { checkNodeRules } from './node-rules.ts'
 import { checkOutage } from './outage.ts'
 
 export interface ExamineOptions {
@@ -227,8 +228,8 @@ async function checkHead(client: ExecutionClient, wallMs: number): Promise<Findi
  * trusted rules. The finding's status is:
  * - `failed` if a master would exit, for example because this is the wrong chain.
  * - `waiting` if the node is not ready, or has returned a transient error.
- * - `limited` if the rules are missing or unconfirmed, a fork is unknown, untested or not scheduled at the
- *   node, or a source of rules other than the node's config was rejected.
+ * - `limited` if the rules are missing or unconfirmed, the node differs from them, a fork is unknown, untested
+ *   or not scheduled at the node, or a source of rules other than the node's config was rejected.
  * - `ok` otherwise.
  */
 async function checkRules(
@@ -273,6 +274,9 @@ async function checkRules(
     if (end) return { topic, status: 'ok', text: `${text}; ${end}`, subject, hasRules: false }
     if (forks) return { ...limited(forks.text, forks.remedy), hasUntrustedForks: true }
 
+    const { objection, note } = await checkNodeRules(client, chain, chosen)
+    if (objection) return { ...limited(objection.text, objection.remedy), hasUntrustedForks: true }
+
     const [missing] = chosen.missingAtClient
     if (missing)
       return limited(
@@ -282,7 +286,7 @@ async function checkRules(
     if (chosen.rejected.some(({ source }) => source !== 'node config'))
       return limited(`rejected: ${describeRejections(chosen)}`)
 
-    return { topic, status: 'ok', text, subject }
+    return { topic, status: 'ok', text: note ? `${text}; ${note}` : text, subject }
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     if (isTransientClientError(error)) return { topic, status: 'waiting', text: error.message }

@@ -16,6 +16,7 @@ import { fetchChainId, fetchGenesisHeader, fetchHead, fetchRef } from '#master/c
 import { retryingClient } from '#master/client/retrying-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { fetchRules, requireAgreement, type RulesTracker, trackRules } from '#master/rules/chain-config.ts'
+import { RulesCheck } from '#master/rules/rules-check.ts'
 import { probeChangeSources } from '#master/prove/change-sources.ts'
 import type { Candidate, ClientChain } from '#master/rules/choose-rules.ts'
 import { acceptGenesisFeed, genesisFeed } from './genesis-feed.ts'
@@ -176,7 +177,17 @@ export async function identifyChain(
     async open(readBack, executor, upTo = Number.POSITIVE_INFINITY) {
       feed = readBack
       const records = () => readBack.rulesRecords()
-      tracker ??= trackRules(client, { chain, feed: feedRules(readBack, chain), trustRulesAt, records }, log)
+      tracker ??= trackRules(
+        client,
+        {
+          chain,
+          feed: feedRules(readBack, chain),
+          trustRulesAt,
+          check: new RulesCheck(client, chain),
+          records,
+        },
+        log,
+      )
 
       // Use the node's current config, because the one on the feed is as old as the feed and may lack a later fork.
       const { text: chainConfig } = await tracker.refresh()

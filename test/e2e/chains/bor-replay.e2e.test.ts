@@ -27,6 +27,8 @@ const TAGS: readonly unknown[] = ['safe', 'finalized']
 const ACCOUNT = `0x${'11'.repeat(20)}`
 /** Methods that only bor can answer. */
 const BOR_ONLY = /^bor_|^eth_(config|getRootHash|getBorBlockReceipt|getTransactionReceiptsByBlock)$|Witness/
+/** This bor lacks `eth_config`, so it gets the calls that reach 0x0a or 0x7777, which are patterned and have no code. */
+const MAY_BE_PRECOMPILE = /5f61000a61|0x0{36}7777/
 /** The recorded methods that need rules. */
 const NEED_RULES = [
   'debug_traceBlockByNumber',
@@ -188,7 +190,8 @@ async function compareAnswers(bor: RecordedBor, { gateway }: Cluster): Promise<s
     const isAsked = (call: Exchange) =>
       call.method === method && isDeepStrictEqual(call.params[0], params[0]) && !TAGS.includes(params[0])
     const isForwarded = bor.calls.slice(before).some(isAsked)
-    if (isForwarded && !BOR_ONLY.test(method)) forwarded.add(method)
+    const isExpected = BOR_ONLY.test(method) || MAY_BE_PRECOMPILE.test(JSON.stringify(params))
+    if (isForwarded && !isExpected) forwarded.add(method)
     const theirs = isForwarded ? (error ?? expected) : asOnReplica(error ?? expected)
     const call = `${method} ${JSON.stringify(params)}`
     assert.deepEqual({ call, answer: got.error ?? withoutNewerFields(got.result) }, { call, answer: theirs })

@@ -98,6 +98,7 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
     'a fork that no config names, undecodable JSON, and a witness that is refused once': {
       kinds: ['witness'],
       lie: (json, call) => undecodable(hiddenFork.lie(json, call), call),
+      trustRulesAt: hiddenFork.trustRulesAt,
       // The second request is the one for the proven block.
       refuses: (call) =>
         hiddenFork.refuses(call) || isProofBefore(call) || (isWitness(call) && ++witnesses === 2),

@@ -259,7 +259,9 @@ export class RulesTrust {
   /** Returns those of the recorded differences with these reasons that the operator has not accepted. */
   openDifferences(reasons: readonly string[]): NodeDifference[] {
     const accepted = this.#declared()?.number ?? -1
-    return this.#differences.filter(({ reason, number }) => reasons.includes(reason) && number > accepted)
+    return reasons.flatMap((reason) =>
+      this.#differences.filter((one) => one.reason === reason && one.number > accepted),
+    )
   }
 
   /** Returns whether the chain has reached the block of `--trust-rules-at`. */
