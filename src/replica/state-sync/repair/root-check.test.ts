@@ -11,6 +11,7 @@ import { mustDropState } from '#replica/sync/follow/compaction.ts'
 import type { TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
 import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
 import { Replica, World } from '#replica/state-sync/testing/world.ts'
+import { emptyTables } from '#store/base-state/empty-tables.ts'
 import { FIRST_KEY } from '#store/base-state/entries.ts'
 import { isTrusted } from '#store/base-state/repair-marker.ts'
 import { baseIdOf } from '#store/base-state/verified.ts'
@@ -306,6 +307,8 @@ test('a replica whose copies keep failing their check discards its own rows only
   const checked = await Checked.create()
   await checked.blocks(4)
   const first = () => withView(checked.store, (view) => view.first().number)
+  checked.replica.stop()
+  emptyTables(checked.replica.copy)
   checked.conditions = ['state-sync/wrong-root']
   await checked.blocks(2)
   assert.equal(first(), 0)

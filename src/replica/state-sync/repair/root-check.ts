@@ -161,7 +161,7 @@ class RootChecker {
 
     // A copy from a peer or from reth is verified together with the own rows, so wrong ones keep it from finishing.
     // State sync accuses its own replica if that happens repeatedly.
-    const isCopyFailing = sharedStatus.conditions().includes('state-sync/wrong-root')
+    const isCopyFailing = baseId === undefined && sharedStatus.conditions().includes('state-sync/wrong-root')
     if (isCopyFailing && (!isTrusted(repair) || this.#deps.accusation.read() !== undefined))
       discardOwnRows('no copy of the state matches the state root', this.#deps)
 
