@@ -6,16 +6,20 @@ import { utf8 } from '#base/lib/bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createMasterMetrics } from './metrics.ts'
-import { createAdminHandler } from './admin-server.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { CLEAR_FINDINGS_PATH, createAdminHandler } from './admin-server.ts'
+import { createFindingSets } from './forwarding/stored-findings.ts'
 
 const meter = createMeterRegistry()
 const metrics = createMasterMetrics(meter)
+const findings = createFindingSets(createVirtualClock())
 
 function port(secret?: string) {
   const handler = createAdminHandler(secret, {
     random: createPrng(1),
     renderMetrics: meter.render,
     maintenance: () => undefined,
+    findings: () => findings,
   })
   return async (method: string, target: string, headers: Record<string, string> = {}, body = '{}') => {
     const { signal } = new AbortController()
@@ -41,6 +45,17 @@ test('the admin server serves no JSON-RPC, and rejects maintenance requests duri
   assert.equal((await port()('POST', '/')).status, 404)
   assert.equal((await port()('PUT', '/')).status, 405)
   for (const method of ['POST', 'GET']) assert.equal((await port()(method, '/maintenance')).status, 503)
+})
+
+test('one request ends the findings of both kinds, but not one from a web page or without the secret', async () => {
+  for (const set of Object.values(findings)) set.add({ key: 'key', kind: 'kind', evidence: {} })
+  const json = { 'content-type': 'application/json' }
+
+  assert.equal((await port('sesame')('POST', CLEAR_FINDINGS_PATH, json)).status, 401)
+  assert.equal((await port()('GET', CLEAR_FINDINGS_PATH, json)).status, 415)
+  assert.equal((await port()('POST', CLEAR_FINDINGS_PATH, { 'content-type': 'text/plain' })).status, 415)
+  assert.equal((await port()('POST', CLEAR_FINDINGS_PATH, json)).text, '2')
+  assert.deepEqual([findings.selfCheck.list(), findings.portable.list()], [[], []])
 })
 
 test("an operator's proof of the secret is valid once, and only for its own request", async () => {

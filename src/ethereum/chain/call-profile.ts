@@ -77,6 +77,11 @@ export interface CallProfile {
  */
 export const ESTIMATE_TOLERANCE = 0.016
 
+/** Returns true if a node's result is as close to a portable estimate as those of two nodes are. */
+export function isCloseEstimate(theirs: unknown, ours: unknown): boolean {
+  return Math.abs(Number(theirs) / Number(ours) - 1) <= ESTIMATE_TOLERANCE
+}
+
 /** The opcodes that read a call's environment. */
 export const ENVIRONMENT = ['NUMBER', 'TIMESTAMP', 'COINBASE', 'PREVRANDAO', 'GASLIMIT', 'CHAINID', 'BASEFEE', 'BLOBBASEFEE', 'ORIGIN', 'BLOCKHASH'] as const // biome-ignore format: one table
 

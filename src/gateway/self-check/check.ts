@@ -9,6 +9,8 @@
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { ownCall } from '#gateway/calls/calls.ts'
 import { encodeCall, type ForwardRequest, requestMaster } from '#gateway/forward/master-request.ts'
+import { masterStatus } from '#gateway/forward/master-selector.ts'
+import { isCloseEstimate } from '#ethereum/chain/call-profile.ts'
 import { toCheck } from '#gateway/forward/pin.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { collectBody } from '#base/io/net/http.ts'
@@ -108,7 +110,7 @@ export class Check {
     // Ask the node. Only after a difference, ask again with the call pinned to the served chain, because pinning
     // costs two more calls.
     const judgeAll = (nodeReply: Reply | undefined) =>
-      answers.map(({ from, reply }) => ({ from, outcome: nodeReply && judgeResults(call, nodeReply, reply) }))
+      answers.map(({ from, reply }) => ({ from, outcome: nodeReply && this.#judge(call, nodeReply, reply) }))
     await this.#waitForNode(head)
     const reply = await this.askNode({ ...call, traceFormat })
     if (isLasting(reply?.error)) return 'abstains'
@@ -136,6 +138,14 @@ export class Check {
     const isLimitedToThem = someAgree || names.every((name) => suspects.includes(name))
     const links = differing.map(({ replica }) => replica)
     return { ...first.difference, call, replicas: isLimitedToThem ? names : [], differing: links }
+  }
+
+  /** Judges two replies. At a block without trusted rules, estimates need only be close. */
+  #judge(call: Call, node: Reply, replica: Reply): Verdict {
+    const isPortable = masterStatus(this.master.lastStatus()?.status)?.rules !== undefined
+    const isClose =
+      isPortable && call.method === 'eth_estimateGas' && isCloseEstimate(node.result, replica.result)
+    return isClose ? { kind: 'same' } : judgeResults(call, node, replica)
   }
 
   /** Waits a moment if the node lacks the head, because nodes get each block at slightly different times. */

@@ -422,6 +422,23 @@ test('a difference in the transactions of most senders covers the method, and es
   assert.equal(await stage.served(callTo(OTHER.address)), 'replica')
 })
 
+test('a portable estimate may differ by 1.6 %, and no more', async () => {
+  await using stage = await openStage()
+  stage.master.rules = { reason: 'unknown chain', remedy: '' }
+  stage.lists.skipSelfCheck = SHARED_METHODS.filter((method) => method !== 'eth_estimateGas')
+  stage.changes.replicas = changing('eth_estimateGas', { result: '0x2710' })
+
+  const conditionsAt = async (gas: number) => {
+    stage.changes.node = changing('eth_estimateGas', { result: `0x${gas.toString(16)}` })
+    await stage.clock.advance(60_000)
+    return stage.conditions()
+  }
+  assert.deepEqual(
+    [await conditionsAt(10_150), await conditionsAt(10_170)],
+    [[], ['gateway/differs-from-node']],
+  )
+})
+
 test('a replica that differs alone gets no call while another can take over, and then all but those that differ', async () => {
   await using stage = await openStage({ cacheBytes: 2 ** 20 })
   stage.changes.r2 = changing('eth_getBalance', withField('r2'))

@@ -10,7 +10,12 @@ import type { Clock } from '#base/io/clock.ts'
 import { silent } from '#base/io/logger.ts'
 import type { Transport } from '#base/io/net/transport.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
-import { CLIENT_HEAD, type ClientStatus, writeMasterResponse } from '#cluster/link/codec/master-status.ts'
+import {
+  CLIENT_HEAD,
+  type ClientStatus,
+  type UntrustedRules,
+  writeMasterResponse,
+} from '#cluster/link/codec/master-status.ts'
 import { PROVE_ABSENCE, RECORD_TRANSACTION } from '#cluster/link/codec/sent-transactions.ts'
 import type { ResponseItem, RetryItem } from '#ethereum/rpc/server/response.ts'
 import { block, SECRET } from './stub-replica.ts'
@@ -39,6 +44,7 @@ export interface StubMaster {
   findings: FindingSets
   client: ClientStatus
   conditions?: readonly ConditionCode[]
+  rules?: UntrustedRules
   /** The newest head that the feed has decided; undefined until the master has read it. */
   head: HeadContext | undefined
   /** Handles a forwarded call. Returning undefined simulates a node that is down. */
@@ -128,6 +134,7 @@ export async function startStubMaster(
         passed: [],
         client: master.client,
         conditions: master.conditions,
+        rules: master.rules,
       }),
       onChange(changed) {
         listeners.add(changed)

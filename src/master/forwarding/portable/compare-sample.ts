@@ -1,6 +1,11 @@
 /** Repeats a *sample*, a call or an estimate that a replica has served, at the node, and finds the cause of a difference. */
-import type { Culprit, Sample, SampleOutcome } from '#ethereum/chain/call-profile.ts'
-import { blockProbe, type Row, rowsOf } from '#ethereum/evm/portable/probe.ts'
+import {
+  type Culprit,
+  isCloseEstimate,
+  type Sample,
+  type SampleOutcome,
+} from '#ethereum/chain/call-profile.ts'
+import { type Row, rowsOf } from '#ethereum/evm/portable/probe.ts'
 import type { Clock } from '#base/io/clock.ts'
 import {
   type Ask,
@@ -29,8 +34,8 @@ export async function compareSample(sample: Sample, asks: Asks, clock: Clock): P
 
   const theirs = await responseTo(request, ask, clock)
   if (!('text' in theirs)) return { kind: theirs.kind === 'unclear' ? 'abstains' : 'unclear' }
-  if (estimate?.gas === undefined ? isEqual(sample, theirs) : isClose(estimate.gas, theirs))
-    return { kind: 'same' }
+  const isClose = theirs.kind === 'result' && isCloseEstimate(theirs.text, estimate?.gas)
+  if (estimate?.gas === undefined ? isEqual(sample, theirs) : isClose) return { kind: 'same' }
 
   const culprit = await (estimate
     ? blameEstimate(sample, asks.call, clock)
@@ -39,13 +44,6 @@ export async function compareSample(sample: Sample, asks: Asks, clock: Clock): P
   const method = estimate ? 'eth_estimateGas' : 'eth_call'
   const text = `${method} ${shorten(JSON.stringify(request.call))}: the node has ${theirs.kind} ${shorten(theirs.text)}, and a replica served ${ours}`
   return { kind: 'different', culprit, isError: theirs.kind === 'error', text }
-}
-
-/** Returns true if the node's estimate is as close to the replica's as those of two nodes are. */
-function isClose(gas: string, { kind, text }: ClearResponse): boolean {
-  const { tolerance } = blockProbe().estimates.refund
-  const difference = Math.abs(Number(text) - Number(gas))
-  return kind === 'result' && difference <= tolerance * Math.max(Number(text), Number(gas))
 }
 
 /** Finds the cause of an estimate's difference by making the same request as a call. */
