@@ -10,7 +10,7 @@ test('a stored key whose denial matches nothing stays valid, and drover key name
   const warnings = ineffectiveRules(
     new Map([
       ['anonymous', key],
-      ['shop', { deny: ['debug_*'] }],
+      ['shop', { denyMethods: ['debug_*'] }],
     ]),
   )
   assert.equal(warnings.length, 1)

@@ -1,3 +1,4 @@
+import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import * as fc from 'fast-check'
