@@ -60,7 +60,7 @@ function handleClearRequest(
   // Require JSON as a protection against CSRF, because a web page cannot send this content type.
   if (method !== 'POST' || !headers['content-type']?.startsWith('application/json'))
     return plain(415, 'use POST with the content type application/json')
-  if (findings === undefined) return plain(503, 'this master is starting: try again')
+  if (findings === undefined) return plain(409, 'this master is starting: try again')
   return plain(200, String(clearFindings(findings)))
 }
 

@@ -195,7 +195,8 @@ export const ALERTS = {
     severity: 'warning',
     forSeconds: 300,
     title: 'Members or nodes give different results',
-    callers: "may get a result that is not the node's. What differs at every node moves to the nodes, or fails.",
+    callers:
+      "may get a result that is not the node's. What differs at every node moves to the nodes, or fails.",
     action:
       'Compare the releases of Drover and of the nodes, and upgrade the older. Calls then return to the replicas within minutes, or at once with `drover maintain --release findings`. If the difference remains, [report it](../operations/monitoring.md#report-a-bug).',
   },

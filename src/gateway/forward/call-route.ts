@@ -374,7 +374,7 @@ export class CallRoute {
     const request = { ...pinned, isOptional, search, callerKey: this.#context.limits.caller.callerKey }
     const others = () => (mayForward ? forwarder.sourcesFor<Served>(request, this.#attempts, send) : [])
 
-    const reason = this.#reason()
+    const reason = this.#context.differs ? 'differs' : this.#reason()
     const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
     if (!isForwarded(served)) return served
 
@@ -737,7 +737,6 @@ export class CallRoute {
 
   /** Returns why the call is forwarded, for metrics and for `X-Drover-Explain`. */
   #reason(): ForwardReason {
-    if (this.#context.differs) return 'differs'
     const reason = this.#isSuspect ? 'suspect_state' : (this.lack?.reason ?? 'stand_in')
 
     // Blame an unavailable replica if it might have served the call. `stand_in` already says that there is no

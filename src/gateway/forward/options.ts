@@ -20,7 +20,7 @@ export const methodListOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: "Serve these methods and tracers from replicas even if they differ from the node; * turns the self-check off. A change in the cluster file applies at once",
+    help: 'Serve these methods and tracers from replicas even if they differ from the node; * turns the self-check off. A change in the cluster file applies at once',
   },
 } as const satisfies OptionTable
 

@@ -29,6 +29,7 @@ export interface Finding<Evidence> {
 /** A finding, or the tombstone of one that has ended, which has no evidence. */
 export type FindingRecord<Evidence = unknown> = Finding<Evidence | undefined>
 
+/** One member's copy of the set. */
 export class FindingSet<Evidence = unknown> {
   readonly #clock: Pick<Clock, 'wallMs'>
   readonly #changes = new Listeners()

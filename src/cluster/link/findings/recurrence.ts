@@ -35,6 +35,7 @@ interface Recheck {
   agreements: number
 }
 
+/** Judges comparisons, and schedules the rechecks of a set of findings. */
 export class Recurrence<Evidence> {
   readonly #findings: FindingSet<Evidence>
   readonly #clock: Clock
