@@ -7,6 +7,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fetchMasterPositions } from '#service/feed/master-positions.ts'
+import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -176,7 +177,7 @@ async function fillGap(context: Context): Promise<string> {
   await rig.network.quiet()
   await waitForSync(context)
   await waitFor("the master's next checkpoint, which the trimmed feed has", WAIT_MS, async () => {
-    const [checkpoint] = await fetchMasterPositions([pool.master.url], undefined)
+    const [checkpoint] = await fetchMasterPositions([pool.master.url], resolveSecret({}))
     return (checkpoint?.kind === 'ok' && checkpoint.needsFrom >= context.trimmedTo) || undefined
   })
   await pool.master.process.kill('SIGKILL')
