@@ -545,7 +545,7 @@ export const ERROR_SECTIONS = [
       },
       'store/schema': {
         cause:
-          'the store was written by a release with a different schema, or by 0.1.0, without page checksums. Downgrades are not supported',
+          'the store was written by a release with a later schema, or by a build of LMDB that differs in page checksums',
         remedy: 'run that release, or delete the directory to resync from a snapshot or the feed',
       },
       'store/state-root': {
