@@ -297,7 +297,7 @@ groups:
           description: |-
             {{- if eq $labels.code "feed/unreachable" }}See the log for the reason; check the feed host or the brokers, and the network.{{ end }}
             {{- if eq $labels.code "feed/truncated" }}Check that a master runs and that its node has caught up; on Kafka, set flush.messages=1 on the topic.{{ end }}
-            {{- if eq $labels.code "feed/throttled" }}Raise the quota that the log names (consumer_byte_rate, producer_byte_rate or request_percentage), which all members share as the client ID drover.{{ end }}
+            {{- if eq $labels.code "feed/throttled" }}Raise the quota that the log names (consumer_byte_rate, producer_byte_rate or request_percentage), which all members share under the Kafka client ID drover.{{ end }}
             {{- if eq $labels.code "feed/silent" }}Check that a master is running, and see its log for why it cannot append.{{ end }}
             {{- if eq $labels.code "gateway/following-node" }}Wait if the masters or the replicas are catching up, and otherwise check them and the feed; until then the node serves the new blocks, which are unproven.{{ end }}
             {{- if eq $labels.code "gateway/head-held" }}Repair the feed, the masters or the replicas, or set --follow-node always if the node can carry the load.{{ end }}

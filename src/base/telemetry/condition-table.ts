@@ -206,7 +206,7 @@ export const CONDITIONS = {
     message: "Kafka delays this member's requests, because they exceed a quota",
     resolved: 'Kafka has stopped throttling this member',
     remedy:
-      'raise the quota that the log names (consumer_byte_rate, producer_byte_rate or request_percentage), which all members share as the client ID drover',
+      'raise the quota that the log names (consumer_byte_rate, producer_byte_rate or request_percentage), which all members share under the Kafka client ID drover',
     ready: 'ready',
     level: 'warn',
   },
