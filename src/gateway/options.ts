@@ -80,7 +80,7 @@ export const gatewayOptions = {
     max: 100_000,
     group: 'Limits',
     help: 'Maximum number of concurrent requests. One caller may use 80% of them',
-    over: 'further requests wait',
+    over: 'further requests wait, but light reads and transactions may each use an eighth more',
   },
   ...gateOptions,
   ...memoryOptions,

@@ -10,14 +10,14 @@ function rig(inFlightMax: number, queuedMax: number) {
   const clock = createVirtualClock()
   const admission = new Admission({ inFlightMax, queuedMax }, clock)
   const running: AdmissionRequest[] = []
-  const enter = (callerKey: number, bodyBytes = 100) => {
+  const enter = (callerKey: number, bodyBytes = 100, method = 'eth_call') => {
     const request = {
       bodyBytes,
       untilMs: clock.nowMs() + 1_000,
       caller: { callerKey, signal: new AbortController().signal },
     }
     const queued = admission.queued()
-    const outcome = admission.acquire(request)
+    const outcome = admission.acquire(request, [method])
     if (outcome === 'admitted') running.push(request)
     if (typeof outcome === 'string') return 'runs'
     void outcome.then((late) => late === 'admitted' && running.push(request))
@@ -37,6 +37,21 @@ test('admission keeps a slot for a third caller while two callers flood', () => 
   const { enter, flood } = rig(1_024, 4_096)
   for (const callerKey of [1, 2]) flood(callerKey, 512)
   assert.equal(enter(3), 'runs')
+})
+
+test('admission lets in light reads and transactions while the calls of many callers fill it and its queue', () => {
+  const { admission, running, enter } = rig(16, 16)
+  for (let caller = 0; caller < 100; caller++) enter(caller)
+  assert.equal(enter(100), 'rejected')
+
+  for (const method of ['eth_blockNumber', 'eth_sendRawTransaction']) {
+    const outcomes = [101, 102, 103].map((caller) => enter(caller, 100, method))
+    assert.deepEqual(outcomes, ['runs', 'runs', 'rejected'], method)
+
+    admission.release(running.pop() as AdmissionRequest)
+    assert.equal(enter(104, 100, method), 'runs')
+  }
+  assert.deepEqual([admission.inFlight(), admission.queued()], [20, 16])
 })
 
 test('a flooding caller neither fills the admission queue nor delays the next caller', async () => {

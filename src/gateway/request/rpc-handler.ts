@@ -174,7 +174,7 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     const isHealthCheck = isSyncingCall(input)
     let admission: AdmissionOutcome = 'admitted'
     if (!isHealthCheck) {
-      const entry = waitedMs < timeMaxMs ? deps.admission.acquire(limits) : 'late'
+      const entry = waitedMs < timeMaxMs ? deps.admission.acquire(limits, input.methods) : 'late'
       admission = typeof entry === 'string' ? entry : await entry
     }
 

@@ -74,7 +74,7 @@ test('after the timeout every body goes to the handler, but large ones only a fe
   assert.deepEqual(await states(enter('a'), enter('a')), [0, 'waits'])
 })
 
-test("only light reads overtake their caller's backlog, and only on its spare slots", async () => {
+test("only light reads and transactions overtake their caller's backlog, and only on their spare slots", async () => {
   const { enter, states } = rig(8)
   const slow = Array.from({ length: 8 }, () => enter('a'))
   const send = (...methods: string[]) => {
@@ -91,7 +91,9 @@ test("only light reads overtake their caller's backlog, and only on its spare sl
   light.leave()
   const third = send('eth_getBalance')
   assert.deepEqual(await states(third, ...others.slice(0, 1)), [0, 'waits'])
-  for (const request of [...slow, ...others, second, third]) request.leave()
+  const transactions = [send('eth_sendRawTransaction'), send('eth_sendRawTransaction')]
+  assert.deepEqual(await states(...transactions), [0, 'waits'])
+  for (const request of [...slow, ...others, second, third, ...transactions]) request.leave()
   const next = await states(...Array.from({ length: 9 }, () => enter('a')))
   assert.equal(next.indexOf('waits'), 8)
 })

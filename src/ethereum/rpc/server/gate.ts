@@ -17,6 +17,7 @@ import { rpcLimits } from './limits.ts'
 import {
   LARGE_BODY_BYTES,
   RequestSlots,
+  type SpareKind,
   type Reservation,
   type SlotDeps,
   type SlotOptions,
@@ -65,7 +66,7 @@ export const gateOptions = {
     max: 100_000,
     group: 'Limits',
     help: 'Maximum number of concurrent requests per caller (an IPv4 address or an IPv6 /64). Behind a proxy, set --trusted-proxies',
-    over: 'further requests wait, but light reads may use an eighth more',
+    over: 'further requests wait, but light reads and transactions may each use an eighth more',
   },
   trustedProxies: {
     flag: 'trusted-proxies',
@@ -172,7 +173,7 @@ export function createGate(
    * The requests that took a slot at once, and got a reservation only when their chunked body became large.
    */
   const outgrown = new WeakSet<Head>()
-  /** For each request that was light enough for a spare slot, the function that frees it. */
+  /** For each request that has a spare slot, the function that frees it. */
   const onSpare = new WeakMap<Head, () => void>()
 
   return {
@@ -195,7 +196,7 @@ export function createGate(
     },
     arrived(head, body) {
       const reservation = reservations.get(head)
-      const leave = reservation?.isQueued ? slots.tryEnterLight(nameOf(head), body) : undefined
+      const leave = reservation?.isQueued ? slots.tryEnterSpare(nameOf(head), body) : undefined
       if (leave === undefined) return
       onSpare.set(head, leave)
       reservation?.end()
@@ -248,8 +249,8 @@ async function readLate(reservation: Reservation, bytes: number): Wait {
 
 function messageGate(name: string, slots: RequestSlots, subscriptions: SubscriptionQuota): MessageGate {
   const atOnce = { waitedMs: 0, leave: () => slots.leave(name) }
-  const enterLight = (message: Uint8Array): GateEntry | undefined => {
-    const leave = slots.tryEnterLight(name, message)
+  const enterSpare = (message: Uint8Array, only?: SpareKind): GateEntry | undefined => {
+    const leave = slots.tryEnterSpare(name, message, only)
     return leave && { waitedMs: 0, leave }
   }
 
@@ -258,8 +259,9 @@ function messageGate(name: string, slots: RequestSlots, subscriptions: Subscript
     enter: (message, signal) =>
       message.length <= LARGE_BODY_BYTES && slots.tryEnter(name)
         ? atOnce
-        : (enterLight(message) ?? waitToEnter(slots.reserve(name), message.length, signal)),
-    enterLight,
+        : (enterSpare(message) ?? waitToEnter(slots.reserve(name), message.length, signal)),
+    // A transaction overtakes no message of its socket, which may be one with a lower nonce.
+    enterLight: (message) => enterSpare(message, 'reads'),
     subscribe: (callBytes) => subscriptions.add(name, callBytes),
     ended: (callBytes) => subscriptions.remove(name, callBytes),
   }

@@ -1,8 +1,8 @@
 /**
  * Limits the requests that a server has in flight. Each request holds one of its caller's *slots*, and a
  * large body also holds its size in bytes. A request that exceeds a limit waits until its deadline. Each
- * caller has a few *spare* slots for *light reads*, which are cheap calls without side effects, so that these
- * need not wait behind its slow calls.
+ * caller has a few *spare* slots for *light reads*, which are cheap calls without side effects, and as many
+ * for transactions, so that neither waits behind its slow calls.
  *
  * Every request acquires in the same order, so waits cannot deadlock: first a slot, then bytes within its
  * caller's limit, then bytes within the limit for all callers. Last, it waits for any memory pressure to end.
@@ -13,13 +13,13 @@ import { type CallerKey, toCallerKey } from '#base/lib/fairness/caller-key.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
 import { readBody } from './envelope.ts'
 import { rpcLimits } from './limits.ts'
-import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
+import { isSubmission, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 
 /** Size above which a body counts towards the limits for large bodies. */
 export const LARGE_BODY_BYTES = 64 * 1024
-/** Spare slots, as a share of `callerRequestsMax`. */
-const SPARE_SHARE = 1 / 8
-/** The longest body that may use a spare slot. */
+/** The spare slots of each kind, as a share of the ordinary ones. */
+export const SPARE_SHARE = 1 / 8
+/** The longest body of light reads that may use a spare slot. */
 const LIGHT_BODY_BYTES = 4 * 1024
 /**
  * The total size of the large bodies that are read after their timeout, only to find the ids of their calls.
@@ -29,6 +29,9 @@ const LATE_BYTES_MAX = 16 * 1024 * 1024
 const LATE_WAIT_MS = 5_000
 
 export type WaitReason = 'memory' | 'caller_limit' | 'body_limit'
+
+/** The kinds of requests that have spare slots. */
+export type SpareKind = 'reads' | 'transactions'
 
 export interface SlotDeps {
   readonly clock: Clock
@@ -52,7 +55,7 @@ export interface SlotUse {
 interface Usage {
   readonly requests: Semaphore
   bodyBytes?: Semaphore
-  spare?: Semaphore
+  spare?: Partial<Record<SpareKind, Semaphore>>
   /** The number of the caller's requests, whether they hold a slot or not. */
   count: number
 }
@@ -96,17 +99,24 @@ export class RequestSlots {
     this.#forget(name, usage)
   }
 
-  /** Takes a spare slot if one is free and the body has only light reads. Returns the function that frees it. */
-  tryEnterLight(name: string, body: Uint8Array): (() => void) | undefined {
+  /**
+   * Takes a spare slot if one is free and the body is of its kind. Returns the function that frees it.
+   *
+   * @param only refuses the other kind
+   */
+  tryEnterSpare(name: string, body: Uint8Array, only?: SpareKind): (() => void) | undefined {
     const { callerRequestsMax, isLowOnMemory } = this.#shared
     const spareMax = Math.floor(callerRequestsMax * SPARE_SHARE)
     const usage = this.#callers.get(name)
     if (usage === undefined || spareMax === 0 || isLowOnMemory()) return undefined
 
-    const spare = (usage.spare ??= new Semaphore(spareMax))
-    if (!spare.isAvailable() || !isLight(body)) return undefined
+    const kind = spareKindOf(methodsIn(body), body.length)
+    if (kind === undefined || kind !== (only ?? kind)) return undefined
 
-    spare.forceAcquire()
+    usage.spare ??= {}
+    const spare = (usage.spare[kind] ??= new Semaphore(spareMax))
+    if (!spare.tryAcquire()) return undefined
+
     usage.count++
     return () => {
       spare.release()
@@ -156,16 +166,26 @@ export class RequestSlots {
   }
 }
 
-/** Returns true if a body is short, and all its calls are light and have no side effects. */
-function isLight(body: Uint8Array): boolean {
-  const read = body.length <= LIGHT_BODY_BYTES ? readBody(body) : undefined
-  return (
-    read?.kind === 'calls' &&
-    read.items.every((item) => {
-      const method = item.kind === 'call' ? methodOf(item.call.method) : undefined
-      return method?.costClass === 'light' && method.repeatable
-    })
-  )
+/**
+ * Returns the kind of spare slot that a body with these methods may use: if it is short and has only light reads, or if
+ * it is not large and only submits transactions.
+ */
+export function spareKindOf(methods: readonly string[], bodyBytes: number): SpareKind | undefined {
+  if (methods.length === 0 || bodyBytes > LARGE_BODY_BYTES) return undefined
+  if (methods.every(isSubmission)) return 'transactions'
+
+  const isLightRead = (name: string): boolean => {
+    const method = methodOf(name)
+    return method?.costClass === 'light' && method.repeatable
+  }
+  return bodyBytes <= LIGHT_BODY_BYTES && methods.every(isLightRead) ? 'reads' : undefined
+}
+
+/** Lists the methods of a body that is not large, with an empty name for each invalid call. */
+function methodsIn(body: Uint8Array): string[] {
+  const read = body.length <= LARGE_BODY_BYTES ? readBody(body) : undefined
+  if (read?.kind !== 'calls') return []
+  return read.items.map((item) => (item.kind === 'call' ? item.call.method : ''))
 }
 
 /** The permits of one request that may have to wait. Each method resolves to false if the wait ends without them. */
