@@ -9,7 +9,7 @@ import type { ChainSource } from './chain/chain-source.ts'
 import type { ExecutionClient } from './client/client.ts'
 import type { EngineClient } from './client/engine-client.ts'
 import type { ExecutorClient } from './execute/messages.ts'
-import type { PortableSettings } from './forwarding/portable/policy.ts'
+import type { PortableSettings } from './listing/policy.ts'
 import type { MasterMetrics } from './metrics.ts'
 import type { MasterOptions } from './options.ts'
 

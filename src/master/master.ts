@@ -102,7 +102,7 @@ import type { FollowerDeps, FollowerOptions } from './deps.ts'
 import { createFrameReader } from './feed/feed-frames.ts'
 import { OlderFrames } from './feed/older-frames.ts'
 import { createFollower } from './follower.ts'
-import { PortablePolicy } from './forwarding/portable/policy.ts'
+import { PortablePolicy } from './listing/policy.ts'
 import { type MasterLinkDeps, type MasterLinkOptions, startMasterLink } from './forwarding/master-link.ts'
 import {
   createStatusTracker,

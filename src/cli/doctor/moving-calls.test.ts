@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { Listing, type TrustAtHead } from '#master/forwarding/portable/listing.ts'
+import { Listing, type TrustAtHead } from '#master/listing/listing.ts'
 import { checkMovingCalls, type Traffic } from './moving-calls.ts'
 
 const FORK = { key: 'nextTime', at: 2_000_000_000 }

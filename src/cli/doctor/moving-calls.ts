@@ -6,7 +6,7 @@ import { describeFork } from '#ethereum/chain/fork/rules.ts'
 import type { ChainPoint } from '#ethereum/chain/fork/trust.ts'
 import type { GatewayReport } from '#cluster/status/gateway-report.ts'
 import { OPT_IN } from '#cluster/status/model/reads.ts'
-import type { Listing, TrustAtHead } from '#master/forwarding/portable/listing.ts'
+import type { Listing, TrustAtHead } from '#master/listing/listing.ts'
 import type { Finding } from '#master/profile/findings.ts'
 
 /** The gateways' merged report, as far as it shows who serves calls. */

@@ -6,7 +6,7 @@
 import { describeFork, isTimeFork } from '#ethereum/chain/fork/rules.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
 import type { FollowerDeps } from '#master/deps.ts'
-import type { PortablePolicy } from '#master/forwarding/portable/policy.ts'
+import type { PortablePolicy } from '#master/listing/policy.ts'
 import type { MasterConditions } from '#master/metrics.ts'
 import type { RulesTracker } from '#master/rules/chain-config.ts'
 import type { ReportedState } from './reported-state.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
 import type { Hex } from '#base/lib/bytes.ts'
-import type { PortableMode } from '#master/forwarding/portable/policy.ts'
+import type { PortableMode } from '#master/listing/policy.ts'
 import { addressOf } from '#test/bench/workload/world.ts'
 import { startChain, word } from './virtual-chain.ts'
 

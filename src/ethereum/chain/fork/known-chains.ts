@@ -1,8 +1,8 @@
 /**
  * The table of known chains: where `--portable-calls auto` lets replicas serve calls without trusted rules.
  *
- * An entry is earned by reading the client's source at each of its `forks`, and by running the adversarial calls
- * beside that client there (docs/internals/recipes.md#add-a-known-chain). Ethereum needs none, because every
+ * An entry is earned by reading the node's source at each of its `forks`, and by running the adversarial calls
+ * beside that node there (docs/internals/recipes.md#add-a-known-chain). Ethereum needs none, because every
  * fork of it that has been read has a rule set.
  */
 import type { Hex } from '#base/lib/bytes.ts'
@@ -13,7 +13,7 @@ export interface KnownChain {
   /** In decimal. */
   readonly chainId: string
   readonly genesisHash: string
-  /** The name with which `web3_clientVersion` begins, in lower case. Every version of that client is served. */
+  /** The name with which `web3_clientVersion` begins, in lower case. Every version of that software is served. */
   readonly client: string
   /** The forks at which calls are served. One of them must be active. */
   readonly forks: readonly string[]

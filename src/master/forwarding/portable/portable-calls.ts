@@ -59,7 +59,7 @@ import {
   refusesSender,
   responseTo,
 } from './node-checks.ts'
-import type { PortablePolicy } from './policy.ts'
+import type { PortablePolicy } from '#master/listing/policy.ts'
 import { refutedKeys } from './refutations.ts'
 
 /** What a probe costs in units of the budget, of which a cheap call costs one. */

@@ -121,7 +121,9 @@ async function attach(
   writeFileSync(chainFile, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test withholds them' }))
 
   const proxy = stack.adopt(await startSocketProxy(rig.socket), (one) => one.close())
-  const pool = await startPool(proxy.path, () => (hasRules ? [] : ['--chain', chainFile, '--portable-calls', 'on']))
+  const pool = await startPool(proxy.path, () =>
+    hasRules ? [] : ['--chain', chainFile, '--portable-calls', 'on'],
+  )
   stack.defer(pool.stop)
   return { pool, proxy }
 }

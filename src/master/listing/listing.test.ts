@@ -37,7 +37,7 @@ const reportOf = (current: number, ...upcoming: number[]): Report => ({
   upcoming: upcoming.map((at) => ({ at }) as ReportEntry),
 })
 
-test('Listing lists a node whose chain, client and active forks are in an entry', () => {
+test('Listing lists a node whose chain, software and active forks are in an entry', () => {
   assert.equal(listingOf({}).objection(AFTER), undefined)
   assert.equal(listingOf({ report: reportOf(CONFIG.secondTime) }).objection(AFTER), undefined)
 })
@@ -45,8 +45,8 @@ test('Listing lists a node whose chain, client and active forks are in an entry'
 for (const [what, node, objection] of [
   ['another chain ID', { chainId: 8n }, /does not know the chain/],
   ['another genesis', { genesis: { hash: '0x08', timestamp: 0 } }, /does not know the chain/],
-  ['another client', { version: 'reth/v2.5.1' }, /only with geth/],
-  ['a client whose name only begins alike', { version: 'Gethx/v1' }, /only with geth/],
+  ['another execution client', { version: 'reth/v2.5.1' }, /only with geth/],
+  ['a name that only begins alike', { version: 'Gethx/v1' }, /only with geth/],
   ['no version', { version: undefined }, /only with geth/],
   ['no account of its forks', { ownConfig: undefined, config: CONFIG }, /neither eth_config nor/],
   ['only earlier forks', { ownConfig: { firstBlock: 0 } }, /only from its fork secondTime on/],
@@ -89,7 +89,7 @@ test('under trusted rules, calls move only at a fork that ends the trust and is 
   assert.equal(listingOf(node).unservedFork(BEFORE, { isTrusted: true, untrustedAhead: [] }), undefined)
 })
 
-test("Listing keeps a chain's refused accounts with another client, and after an unlisted fork", () => {
+test("Listing keeps a chain's refused accounts with another execution client, and after an unlisted fork", () => {
   const node = { version: 'reth/v2.5.1', ownConfig: { ...CONFIG, thirdTime: 0 } }
   assert.deepEqual(listingOf(node).refusedAccounts, ENTRY.refusedAccounts)
   assert.deepEqual(listingOf({ chainId: 8n }).refusedAccounts, [])
@@ -122,7 +122,7 @@ test('the shipped table lists OP Mainnet at Jovian and not at Karst, and no pres
   assert.match(objection('mainnet', karstTime) ?? '', /does not know the chain/)
 })
 
-test('the shipped table has one entry for a chain and client, in lower case, and none for a devnet', () => {
+test('the shipped table has one entry for a chain and execution client, in lower case, and none for a devnet', () => {
   const keys = KNOWN_CHAINS.map(({ chainId, genesisHash, client }) => `${chainId} ${genesisHash} ${client}`)
   assert.equal(new Set(keys).size, keys.length)
 

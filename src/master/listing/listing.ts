@@ -1,6 +1,6 @@
 /**
  * Looks a node up in the table of known chains (`ethereum/chain/fork/known-chains.ts`). A block is *listed* if an
- * entry has the node's chain, its client, and every fork that is active at that block according to the node's
+ * entry has the node's chain, its execution client, and every fork that is active at that block according to the node's
  * config, its `eth_config` or the config in use.
  */
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
@@ -89,7 +89,7 @@ export class Listing {
   }
 }
 
-/** Returns the entry of the node's client, or why the node has none. */
+/** Returns the entry of the node's execution client, or why the node has none. */
 function entryOf(node: ReportedNode, entries: readonly KnownChain[]): KnownChain | string {
   const [first] = entries
   if (first === undefined) return 'this release does not know the chain'
