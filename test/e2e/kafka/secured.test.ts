@@ -118,7 +118,11 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
         tlsAuthorities: readFileSync(authority.file, 'utf8'),
         sasl: { mechanism: 'SCRAM-SHA-256', username: 'drover', password: PASSWORD },
       },
-      { roundTrip: { timeoutMs: () => SASL_SESSION_MS } as RoundTripView, resolver: async () => [] },
+      {
+        roundTrip: { timeoutMs: () => SASL_SESSION_MS } as RoundTripView,
+        resolver: async () => [],
+        onThrottle() {},
+      },
     )
     t.after(() => connection.close())
     for (const endMs = performance.now() + 2 * SASL_SESSION_MS; performance.now() < endMs;)
