@@ -15,6 +15,8 @@ delete process.env['DROVER_SKIP_SELF_CHECK']
 const WAIT_MS = 60_000
 const METHOD = 'debug_traceTransaction'
 const TRACERS = { changed: 'callTracer', other: '4byteTracer' }
+/** The changed tracer has one example with a configuration, and one without. */
+const FINDINGS = 2
 /** Everything else is skipped, so that a round takes seconds. */
 const SKIPPED = [...SHARED_METHODS, ...REPLICA_TRACERS, 'structLogs'].filter(
   (name) => name !== METHOD && !Object.values(TRACERS).includes(name),
@@ -57,14 +59,14 @@ test('a tracer that begins to differ is served by the node, also after a restart
   await waitUntilForwarded(false)
 
   isChanged = true
-  const found = async () => (await reportAt(admin)()).differences[0]
-  assert.match((await waitFor('the finding', WAIT_MS, found)).request, new RegExp(TRACERS.changed))
+  const timesFound = (): number => run.log.split('the self-check has found a difference').length - 1
+  await waitFor('the findings', WAIT_MS, () => timesFound() === FINDINGS || undefined)
   await new Promise((resolve) => setTimeout(resolve, scaled(2_500))) // for two exchanges with the master
+  assert.match((await reportAt(admin)()).differences[0]?.request ?? '', new RegExp(TRACERS.changed))
   await assertEqualsNode()
   assert.equal((await trace(TRACERS.other)).isForwarded, false)
 
   // The finding returns from the master's file, without being made again.
-  const timesFound = (): number => run.log.split('the self-check has found a difference').length - 1
   await run.stop()
   await run.start()
   const before = timesFound()
@@ -82,6 +84,6 @@ test('a tracer that begins to differ is served by the node, also after a restart
     'findings',
   )
   isChanged = false
-  assert.match(output, /findings ended: 1\b/)
+  assert.ok(output.includes(`findings ended: ${FINDINGS}.`), output)
   await waitUntilForwarded(false)
 })
