@@ -8,6 +8,7 @@
  *   --sequences N       sequences of sends, filters and lookups in each cell; default: one for 250 requests
  *   --fork FORK         osaka or a later one
  *   --only TEXT         only methods whose name contains it
+ *   --overrides         only calls on states that only overrides can build, instead of random requests
  *   --keep              leaves the nodes running until ctrl-C, to inspect differences
  *   --from-genesis      instead compares a replica that has executed the whole chain, directly and through a
  *                       gateway, and adds envelopes, single instructions and events. These flags imply it:
@@ -48,6 +49,7 @@ import { readFacts } from '#test/differential/facts.ts'
 import { runAttached, SUBJECTS } from '#test/differential/attached/command.ts'
 import { runMatrix } from '#test/differential/matrix/run.ts'
 import { type NodeName, NODES, type SetupName, SETUPS } from '#test/differential/matrix/setups.ts'
+import { overriddenRequest } from '#test/differential/overridden-states.ts'
 import { compareWithAnvil } from '#test/differential/parity/anvil.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges } from '#test/differential/stack-edges.ts'
@@ -75,6 +77,7 @@ const values = readFlags('differential', {
   gateway: { type: 'string' },
   'without-rules': { type: 'boolean', default: false },
   young: { type: 'boolean', default: false },
+  overrides: { type: 'boolean', default: false },
   keep: { type: 'boolean', default: false },
   'second-node': { type: 'boolean', default: false },
   attached: { type: 'boolean', default: false },
@@ -100,6 +103,7 @@ const isFullRun =
   values.suite === undefined &&
   values.url === undefined &&
   values.only === '' &&
+  !values.overrides &&
   from === 0
 const moves = integerFlag(values, 'moves', isFullRun ? Math.ceil(requests / 1_000) : 0, 0)
 
@@ -150,6 +154,7 @@ try {
       seed: values.seed,
       from,
       only: values.only,
+      ...(values.overrides && { draw: overriddenRequest }),
       urls: cluster.urls,
       facts: cluster.facts,
       attached: values['without-rules'] ? { archive: cluster.urls.geth } : undefined,
@@ -201,6 +206,7 @@ async function compareMatrix(): Promise<number> {
       requests,
       seed: values.seed,
       only: values.only,
+      ...(values.overrides && { draw: overriddenRequest, sequences: 0 }),
       fork: choiceFlag(values, 'fork', DEVNET_FORKS) ?? 'osaka',
       nodes: selected('node', Object.keys(NODES) as NodeName[]),
       setups: selected('setup', Object.keys(SETUPS) as SetupName[]),

@@ -48,9 +48,8 @@ const TOO_LONG = /^(execution (aborted \()?timeout|request timed out|no response
 const EXECUTES =
   /^(trace_|debug_(trace|intermediateRoots|executionWitness|storageRangeAt)|eth_(call|estimateGas|createAccessList|fillTransaction|simulateV1))/
 const REPLICA_TRACER = /^(call|flatCall|prestate|4byte|erc7562|keccak256Preimage|parity|noop|mux)Tracer$/
-/** The contracts of EIP-7002 and EIP-7251. */
-const REQUEST_CONTRACT =
-  /^0x(00000961ef480eb55e80d19ad83579a64c007002|0000bbddc7ce488642fb579f8b00f3a590007251)$/i
+/** The contracts of EIP-4788, EIP-2935, EIP-7002, EIP-7251 and EIP-8282. */
+const SYSTEM_CONTRACT = /^0x(000f3df6d7|0000f90827|00000961ef|0000bbddc7|0000bff469|000064d678)/i
 const DECODING_ERROR = /invalid argument \d|cannot unmarshal/
 
 export const DEVIATIONS = {
@@ -203,7 +202,7 @@ function needsNode(request: Request): boolean {
   const accounts = blocks.flatMap((block) => entriesOf(field(block, 'stateOverrides')))
   const calls = blocks.flatMap((block) => listOf(field(block, 'calls')))
   return (
-    accounts.some(([at, account]) => REQUEST_CONTRACT.test(at) && field(account, 'code') !== undefined) ||
+    accounts.some(([at, account]) => SYSTEM_CONTRACT.test(at) && field(account, 'code') !== undefined) ||
     calls.some((call) => listOf(field(call, 'blobVersionedHashes')).length > 0)
   )
 }

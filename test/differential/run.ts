@@ -24,6 +24,8 @@ export interface DifferentialOptions extends Pick<PairOptions, 'attached' | 'dev
   readonly from?: number
   /** Restricts the run to methods whose name contains this text. */
   readonly only?: string
+  /** Generates the requests. Default: `randomRequest`. */
+  readonly draw?: typeof randomRequest
   readonly urls: Urls
   readonly facts: Facts
 }
@@ -56,7 +58,17 @@ function gatewayShareOf(urls: Urls, attached: PairOptions['attached']): number {
 }
 
 export async function runDifferential(
-  { requests, seed, from = 0, only, urls, facts, attached, deviations }: DifferentialOptions,
+  {
+    requests,
+    seed,
+    from = 0,
+    only,
+    draw = randomRequest,
+    urls,
+    facts,
+    attached,
+    deviations,
+  }: DifferentialOptions,
   log: (line: string) => void,
 ): Promise<DifferentialReport> {
   const pair = createNodePair(urls, facts.sides, {
@@ -76,7 +88,7 @@ export async function runDifferential(
       const prng = createPrng(`${seed}/${number}`)
       const by: By = prng.chance(gatewayShare) ? 'gateway' : 'replica'
       const batched = prng.chance(BATCH_SHARE) ? prng.between(1, BATCH_MAX) : undefined
-      const drawn = Array.from({ length: batched ?? 1 }, () => randomRequest({ prng, facts }, only))
+      const drawn = Array.from({ length: batched ?? 1 }, () => draw({ prng, facts }, only))
       const request = drawn[0] as Request
       const outcome =
         batched === undefined ? await pair.compare(request, by) : await pair.compareBatch(drawn, by)

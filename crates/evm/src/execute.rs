@@ -14,6 +14,7 @@ use crate::{
     instance::{input, instance, output},
     instructions::{Ctx, aborted, disable_fast_path, disable_operand_checks, instructions, reset_execution},
     operands::{depends_on_operands, operands},
+    overrides,
     precompiles::Precompiles,
     rules::{Chain, FeeMode, Progress, Run, run_transaction, system_calls},
     touched::sorted,
@@ -28,8 +29,7 @@ use revm::{
         result::{EVMError, ExecutionResult},
     },
     context_interface::{ContextTr, JournalTr, journaled_state::account::JournaledAccountTr},
-    database::{AccountStatus, State, TransitionAccount, states::StorageSlot},
-    database_interface::DatabaseCommitExt,
+    database::{State, TransitionAccount, states::StorageSlot},
     handler::{EthFrame, SYSTEM_ADDRESS, instructions::EthInstructions},
     interpreter::{
         interpreter::EthInterpreter,
@@ -225,22 +225,10 @@ pub extern "C-unwind" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f6
 
     let Some(evm) = load(instance().block.get(), transaction, fee_mode) else { return };
     let suspended = run(evm, None, TraceOptions { kinds, steps_bytes_max }, |evm| {
-        keep_storage(evm);
+        overrides::before_commit(evm);
         evm.commit_inner();
     });
     assert!(suspended.is_none(), "the host never suspends a block session");
-}
-
-/// Keeps the storage of accounts without nonce and code readable after they change. revm assumes that such accounts have no
-/// storage, but a genesis or a state override can give them some.
-fn keep_storage(evm: &mut Evm<State<HostDb>>) {
-    let journal = &mut evm.ctx.journaled_state;
-    for (address, _) in journal.inner.state.iter().filter(|(_, account)| account.is_touched()) {
-        let Some(cached) = journal.database.cache.accounts.get_mut(address) else { continue };
-        if matches!(cached.status, AccountStatus::Loaded | AccountStatus::LoadedEmptyEIP161) {
-            cached.status = AccountStatus::Changed;
-        }
-    }
 }
 
 /// Loads a transaction into the EVM, and returns the EVM. If there is no EVM, writes a failure to the output buffer and returns
@@ -387,7 +375,7 @@ pub extern "C-unwind" fn block_system_call(length: usize) {
 pub extern "C-unwind" fn block_credit(length: usize) -> i32 {
     let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let Ok(sums) = read_credits(input(length)) else { return Status::Malformed as i32 };
-    match evm.ctx.journaled_state.db_mut().increment_balances(sums) {
+    match overrides::credit_wrapping(evm.ctx.journaled_state.db_mut(), sums) {
         Ok(_) => Status::Success as i32,
         Err(_) => Status::Host as i32,
     }

@@ -125,7 +125,7 @@ fn kind_of(address: &Address, account: &AccountInfo) -> Kind {
 fn classify<DB: Database>(context: &mut Ctx<DB>, address: Address) -> Kind {
     let journal = &mut context.journaled_state;
     match journal.inner.state.get_mut(&address) {
-        Some(account) if account.is_created() => Kind::Ordinary,
+        Some(account) if account.is_created_locally() => Kind::Ordinary,
         Some(account) => kind_of(&address, account.original_info_mut()),
         // Read the account from the database. revm has not loaded it, because the instruction ran out of gas first.
         None => match journal.database.basic(address) {

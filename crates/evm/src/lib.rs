@@ -21,6 +21,7 @@ pub mod json_call;
 pub mod native;
 mod opcode_usage;
 mod operands;
+mod overrides;
 mod precompiles;
 mod rules;
 mod short_keccak;

@@ -10,7 +10,7 @@ use crate::{
     tracer::{ACCOUNT, EventBuffer},
 };
 use revm::{
-    Database,
+    Database, JournalEntry,
     bytecode::opcode::*,
     context_interface::{Cfg, context::ContextError, transaction::AuthorizationTr},
     interpreter::{Interpreter, interpreter_types::InputsTr},
@@ -34,6 +34,8 @@ const DELETED: u8 = 32;
 const ABSENT_BEFORE: u8 = 64;
 /// The account is not in the state after the transaction. An empty account stays in the state if nothing touched it (EIP-161).
 const ABSENT_AFTER: u8 = 128;
+/// An SSTORE changed the slot, even if that was undone. Only slots have this flag, so it shares its bit with `CREATED`.
+const WRITTEN: u8 = 4;
 
 /// The flags of one account, and of each of its slots.
 #[derive(Default)]
@@ -132,6 +134,12 @@ impl Touched {
     /// Records the accesses of an instruction that did not fail.
     pub fn step_end<DB: Database>(&mut self, opcode: u8, contract: Address, context: &Ctx<DB>) {
         self.flag(REACHED);
+        if let (SSTORE, Some(JournalEntry::StorageChanged { address, key, .. })) =
+            (opcode, context.journaled_state.journal.last())
+        {
+            self.flag(if self.current == Some((*address, Some(*key))) { WRITTEN } else { 0 });
+        }
+
         match (opcode, self.current.take()) {
             (SELFDESTRUCT, _) => self.mark(contract, DESTRUCTED),
             (CALL | CALLCODE | DELEGATECALL | STATICCALL, Some((address, _))) => {
@@ -184,7 +192,7 @@ impl Touched {
             events.bytes.push(ACCOUNT);
             events.bytes.extend_from_slice(address.as_slice());
             let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-            let outcome = flag(account.is_created(), DEPLOYED)
+            let outcome = flag(account.is_created_locally(), DEPLOYED)
                 | flag(account.is_selfdestructed(), DELETED)
                 | flag(was_absent, ABSENT_BEFORE)
                 | flag(is_absent(&account, context.cfg.spec), ABSENT_AFTER);

@@ -137,16 +137,10 @@ function feesOf(
 }
 
 /**
- * Converts a message to an EVM transaction of a type that supports all of its fields.
- *
- * @param nonce the nonce to run with. It is 0, except that a contract creation from Amsterdam on needs the
- * sender's real one (`creatorNonce`).
+ * Converts a message to an EVM transaction of a type that supports all of its fields. Its nonce is 0, because
+ * the EVM runs a call with the sender's own.
  */
-export function transactionFrom(
-  message: Message,
-  { spec, chainId }: EvmEnvironment,
-  nonce: bigint,
-): EvmTransaction {
+export function transactionFrom(message: Message, { spec, chainId }: EvmEnvironment): EvmTransaction {
   const { accessList, blobHashes, authorizations, to } = message
   const type = transactionTypeOf(message, spec)
   return {
@@ -157,7 +151,7 @@ export function transactionFrom(
     gasPrice: type >= 2 ? message.feeCap : message.gasPrice,
     priorityFee: type >= 2 ? message.tipCap : undefined,
     value: message.value,
-    nonce,
+    nonce: 0n,
     chainId,
     data: message.data,
     accessList,

@@ -183,26 +183,6 @@ export function nonceOf(address: Uint8Array, view: Accounts): bigint | MissingOu
   return fieldOf(address, view, { from: 0, to: 8 })
 }
 
-/**
- * Returns the transaction nonce to pass to revm, which does not validate it for calls. It is 0, except for a
- * contract creation from Amsterdam on, which gets the sender's real nonce.
- *
- * A new contract's address always comes from the account's own nonce. From Amsterdam on, however, revm 43
- * uses the transaction's nonce to decide whether that address is new and costs state gas (EIP-8037).
- */
-export function creatorNonce(
-  { from, to }: Message,
-  { spec }: EvmEnvironment,
-  view: Accounts,
-): bigint | MissingOutcome {
-  if (to !== undefined || spec < SPEC.amsterdam) return 0n
-
-  const nonce = nonceOf(from, view)
-  // Replace the maximum nonce with 0, because revm would reject the transaction, whereas geth runs it and
-  // lets the creation fail.
-  return nonce === NONCE_MAX ? 0n : nonce
-}
-
 /** Reads the number in this byte range of an account's record. */
 function fieldOf(
   address: Uint8Array,

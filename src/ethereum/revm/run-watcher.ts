@@ -76,6 +76,8 @@ interface Touch {
 
 export interface TouchedSlot extends Touch {
   readonly key: Uint8Array
+  /** True if an SSTORE changed the slot, even if that was undone. */
+  readonly isWritten: boolean
   readonly before: Uint8Array
   readonly after: Uint8Array
 }
@@ -181,6 +183,7 @@ const EVENT = {
 } as const // biome-ignore format: one table
 const TOUCH = {
   named: 1, reached: 2, created: 4, destructed: 8, deployed: 16, deleted: 32, absentBefore: 64, absentAfter: 128,
+  written: 4, // only for a slot
 } as const // biome-ignore format: one table
 const ENDS = ['success', 'revert', 'halt'] as const
 
@@ -345,7 +348,14 @@ function readAccount(r: FlatReader): TouchedAccount {
     ...((flags & TOUCH.deleted) === 0 ? { after } : { after: NO_ACCOUNT, atDeletion: after }),
     slots: r.list(r.u32(), () => {
       const key = r.bytes(32)
-      return { key, ...touchOf(r.u8()), before: r.bytes(32), after: r.bytes(32) }
+      const ofSlot = r.u8()
+      return {
+        key,
+        ...touchOf(ofSlot),
+        isWritten: (ofSlot & TOUCH.written) !== 0,
+        before: r.bytes(32),
+        after: r.bytes(32),
+      }
     }),
   }
 }

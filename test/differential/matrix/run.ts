@@ -9,14 +9,14 @@ import { WITHOUT_REPLICAS } from '#test/differential/deviations.ts'
 import { readFacts } from '#test/differential/facts.ts'
 import { createNodePair } from '#test/differential/node-pair.ts'
 import { batchText, type Request } from '#test/differential/requests.ts'
-import { runDifferential } from '#test/differential/run.ts'
+import { type DifferentialOptions, runDifferential } from '#test/differential/run.ts'
 import type { DevnetFork } from '#test/e2e/geth/devnet.ts'
 import { attachCluster, type Bed, startBed } from './bed.ts'
 import { limitRequests } from './limits.ts'
 import { compareSequence } from './sequences.ts'
 import { type NodeName, NODES, type Setup, type SetupName, SETUPS } from './setups.ts'
 
-export interface MatrixOptions {
+export interface MatrixOptions extends Pick<DifferentialOptions, 'draw'> {
   /** The number of random requests, which are divided among the cells. */
   readonly requests: number
   readonly seed: number | string

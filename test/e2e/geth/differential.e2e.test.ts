@@ -17,12 +17,14 @@ import {
 import { compareEnvelopes } from '#test/differential/envelopes.ts'
 import { runMatrix } from '#test/differential/matrix/run.ts'
 import { type SetupName, SETUPS } from '#test/differential/matrix/setups.ts'
+import { overriddenRequest } from '#test/differential/overridden-states.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges, WITH_IMMEDIATES } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
 
 const REQUESTS = sized(600, 2_000)
 const MATRIX_REQUESTS = sized(300, 1_000)
+const OVERRIDDEN_REQUESTS = sized(400, 2_000)
 const BLOCKS = 45
 const SUITE_REQUESTS = sized(400, 1_000)
 
@@ -40,6 +42,12 @@ async function assertMatchesGeth(
     assert.equal(report.different, 0, lines.join('\n'))
     const allowed = [...report.allowed.values()].reduce((sum, count) => sum + count, 0)
     assert.ok(allowed < requests / 10, `${allowed} of ${requests} are known deviations`)
+
+    const overridden = await runDifferential(
+      { requests: OVERRIDDEN_REQUESTS, seed: 'test', draw: overriddenRequest, urls, facts },
+      (line) => lines.push(line),
+    )
+    assert.equal(overridden.different, 0, lines.join('\n'))
   } catch (error) {
     throw new Error(`${String(error)}\n${exitLogs(processes)}`, { cause: error })
   } finally {

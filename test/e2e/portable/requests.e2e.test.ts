@@ -1,7 +1,7 @@
 /** Requests through a gateway beside a pruning geth whose rules are hidden: traces of calls, fills, and old blocks. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { assemble } from '#ethereum/evm/portable/assemble.ts'
+import { assemble, hexOf } from '#ethereum/evm/portable/assemble.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import { Devnet, toHex } from '#test/e2e/geth/devnet.ts'
 import { callData, contract, fund, Wallet } from '#test/e2e/geth/wallet.ts'
@@ -134,6 +134,28 @@ test('requests that need a portable call work without rules', {
       })
       assert.deepEqual(local.result, await result(geth.http, method, [call]))
     }
+  })
+
+  await t.test('a contract that a call creates has its overridden storage', async () => {
+    // The factory deploys its input with CREATE2 and calls the result, which returns its slot 0.
+    const call = {
+      to: '0x7a3c91e05bd2468f1c09e7b3a5d4f6028c1be937',
+      data: '0x675f545f5260205ff35f5260086018f3',
+    }
+    const overrides = {
+      [call.to]: { code: '0x365f5f3760205f5f5f5f5f365f5ff55af160205ff3' },
+      '0xcaae5e618f6f66a93bd5cfc6a649ed8162f309af': { stateDiff: { [`0x${hexOf(0)}`]: `0x${hexOf(42)}` } },
+    }
+    const params = [call, block, overrides]
+    assert.equal(Number(await result(geth.http, 'eth_call', params)), 42)
+
+    const results = new Set<number>()
+    await waitFor('the call to stay local', WAIT_MS, async () => {
+      const response = await send('eth_call', params)
+      results.add(Number(response.result))
+      return response.isLocal || undefined
+    })
+    assert.deepEqual([...results], [42])
   })
 
   await t.test('the node supplies only the nonce of a transaction that has none', async () => {

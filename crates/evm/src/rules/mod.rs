@@ -15,6 +15,7 @@ use crate::{
     guard::{self, Opcodes, Usage},
     instructions::{Ctx, consume_fuel, enter_frame, is_suspending},
     operands::run_frame,
+    overrides,
     precompiles::PrecompileRule,
     tracer::{LATE_LOG, LOG},
 };
@@ -254,12 +255,8 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         }
         pre_execution::validate_against_state_and_deduct_caller::<_, HandlerError<DB>>(&mut evm.ctx)?;
 
-        // Wrap the sender's nonce around from its maximum to 0, as geth does, whereas revm leaves it unchanged. Only a call
-        // with a state override can start at that nonce.
-        if let Some(sender) = evm.ctx.journaled_state.inner.state.get_mut(&evm.ctx.tx.caller) {
-            if sender.info.nonce == u64::MAX && evm.ctx.tx.kind.is_call() && sender.original_info().nonce == u64::MAX {
-                sender.info.nonce = 0;
-            }
+        if overrides::is_call(&evm.ctx) {
+            overrides::after_charge(&mut evm.ctx);
         }
         Ok(())
     }
@@ -285,13 +282,20 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         run_frames::<false, DB>(evm, Some(first))?.ok_or_else(|| EVMError::Custom("cannot suspend a system call".into()))
     }
 
+    fn reimburse_caller(&self, evm: &mut Evm<DB>, result: &mut FrameResult) -> Result<(), HandlerError<DB>> {
+        let caller = evm.ctx.tx.caller;
+        let reimburse = |context: &mut Ctx<DB>| post_execution::reimburse_caller(context, result.gas(), U256::ZERO);
+        Ok(overrides::pay_wrapping(&mut evm.ctx, caller, reimburse)?)
+    }
+
     fn reward_beneficiary(&self, evm: &mut Evm<DB>, result: &mut FrameResult) -> Result<(), HandlerError<DB>> {
         let context = &mut evm.ctx;
         if matches!(context.chain.fee_mode, FeeMode::Deposit(_)) {
             return Ok(());
         }
 
-        post_execution::reward_beneficiary(context, result.gas())?;
+        let beneficiary = context.block.beneficiary;
+        overrides::pay_wrapping(context, beneficiary, |context| post_execution::reward_beneficiary(context, result.gas()))?;
         if context.chain.rules.set != RuleSet::Ethereum {
             pay_other_fees(context, result.gas().used())?;
         }
@@ -455,7 +459,7 @@ fn frame_loop<const TRACED: bool, DB: Database>(
 #[inline(always)]
 fn init_frame<const TRACED: bool, DB: Database>(
     evm: &mut Evm<DB>,
-    init: FrameInit,
+    mut init: FrameInit,
 ) -> Result<Option<FrameResult>, HandlerError<DB>> {
     if evm.ctx.chain.rules.confirmed.is_some() {
         guard::enter(evm, &init.frame_input).map_err(|reason| refuse(evm, reason))?;
@@ -463,11 +467,15 @@ fn init_frame<const TRACED: bool, DB: Database>(
 
     let transfer =
         if evm.ctx.chain.rules.set == RuleSet::Bor { bor::Transfer::from_frame(&init.frame_input, &evm.ctx) } else { None };
+    let adjustments = if overrides::is_call(&evm.ctx) { overrides::before_frame_init(&mut evm.ctx, &mut init)? } else { None };
     let initialised = if TRACED { evm.inspect_frame_init(init)? } else { evm.frame_init(init)? };
     let finished = match initialised {
         ItemOrResult::Item(_) => None,
         ItemOrResult::Result(result) => Some(result),
     };
+    if let Some(adjustments) = adjustments {
+        overrides::after_frame_init(&mut evm.ctx, adjustments, finished.is_none());
+    }
     if let Some(result) = &finished {
         guard_exit(evm, result)?;
     }

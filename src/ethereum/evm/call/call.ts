@@ -23,7 +23,7 @@ import {
   type CallRejection,
   transactionFrom,
 } from '#ethereum/evm/message.ts'
-import { creatorNonce, type MissingOutcome, preCheck } from '#ethereum/evm/pre-check.ts'
+import { type MissingOutcome, preCheck } from '#ethereum/evm/pre-check.ts'
 
 export type { CallInput } from '#ethereum/chain/call-input.ts'
 
@@ -114,11 +114,8 @@ export function* runMessage(
   context: Pick<CallContext, 'view' | 'pace' | 'watcher' | 'isSliceOver'>,
 ): Steps<CallOutcome> {
   const { view, watcher, isSliceOver } = context
-  const nonce = creatorNonce(message, environment, view)
-  if (typeof nonce !== 'bigint') return nonce
-
   evm.bind(view, environment, context.pace)
-  const transaction = transactionFrom(message, environment, nonce)
+  const transaction = transactionFrom(message, environment)
 
   // Never suspend a traced call, because the tracer would record the suspension as a step.
   const isTraced = (watcher?.steps ?? watcher?.operations ?? watcher?.frames) !== undefined

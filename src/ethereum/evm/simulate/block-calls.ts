@@ -10,13 +10,7 @@ import { type CallOutcome, toCallOutcome } from '#ethereum/evm/call/call.ts'
 import { TRANSACTION_GAS_MAX } from '#ethereum/evm/call/estimate-gas.ts'
 import type { CallInput } from '#ethereum/chain/call-input.ts'
 import { type Message, messageFrom, transactionFrom } from '#ethereum/evm/message.ts'
-import {
-  checkNonceLimit,
-  creatorNonce,
-  type MissingOutcome,
-  nonceOf,
-  preCheck,
-} from '#ethereum/evm/pre-check.ts'
+import { checkNonceLimit, type MissingOutcome, nonceOf, preCheck } from '#ethereum/evm/pre-check.ts'
 import { watchTransfers } from '#ethereum/evm/trace/transfers.ts'
 import { unsignedTransaction } from '#ethereum/evm/unsigned-transaction.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
@@ -137,14 +131,11 @@ export class BlockCalls {
     message: Message,
     isGasCapped: boolean,
   ): SimulationFailure | MissingOutcome | undefined {
-    const nonce = creatorNonce(message, this.#environment, this.#evm)
-    if (typeof nonce !== 'bigint') return nonce
-
     // From Amsterdam on, no watcher is needed, because the EVM itself emits a log for each transfer
     // (EIP-7708).
     const isTraced = this.#simulation.traceTransfers && this.#environment.spec < SPEC.amsterdam
     const watcher = isTraced ? watchTransfers() : undefined
-    const ran = this.#evm.transact(transactionFrom(message, this.#environment, nonce), watcher)
+    const ran = this.#evm.transact(transactionFrom(message, this.#environment), watcher)
     const outcome = toCallOutcome(ran, message, this.#environment)
     if (outcome.kind === 'missing') return outcome
     if (outcome.kind === 'rejected') return failureOf(outcome, message.gas)

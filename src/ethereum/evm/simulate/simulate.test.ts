@@ -4,7 +4,8 @@ import '#test/support/wasm.ts'
 import { stateRoot } from '#ethereum/chain/block/roots.ts'
 import { makeDelta } from '#ethereum/chain/delta/delta-builder.ts'
 import { NO_ROWS, stagedRows, updateStateTrie } from '#ethereum/chain/trie/state-trie.ts'
-import { code, returning } from '#ethereum/evm/testing/bytecode.ts'
+import { createdAddress } from '#ethereum/chain/transaction/sender.ts'
+import { code, deploying, returning } from '#ethereum/evm/testing/bytecode.ts'
 import { address, createWorld, type World } from '#ethereum/evm/testing/world.ts'
 import { bigintFrom, bigintTo, type Hex, toHex } from '#base/lib/bytes.ts'
 import { unpaced } from '#base/lib/pace.ts'
@@ -178,4 +179,21 @@ test('the logs of reverted frames and failed calls are dropped', () => {
       [[2, 2, 4], [], [4]],
     )
   }
+})
+
+test('a contract keeps the overridden storage of its address in later calls and blocks', () => {
+  const to = createdAddress(SENDER, 0n)
+  const state = new Map([[toHex(to), { stateDiff: new Map([[toHex(bigintTo(0n, 32)), bigintTo(41n, 32)]]) }]])
+  const [first, second] = simulated(createWorld({}), [
+    { state, calls: [{ from: SENDER, input: deploying(COUNTER) }, { to }] },
+    { calls: [{ to }] },
+  ])
+  assert.deepEqual([returned(first).at(-1), returned(second)], [42n, [43n]])
+})
+
+test('a contract that the system address calls can give its balance away', () => {
+  const system = new Uint8Array(20).fill(0xff).with(19, 0xfe)
+  const world = createWorld({ 2: { balance: 9n, code: code('0 SELFDESTRUCT') } })
+  const calls = [{ from: system, to: address(2) }, { input: returning(`${toHex(address(2))} BALANCE`) }]
+  assert.equal(returned(simulated(world, [{ calls }])[0]).at(-1), 0n)
 })

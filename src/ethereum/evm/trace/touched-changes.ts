@@ -23,7 +23,6 @@ export function changesOfTouched(accounts: readonly TouchedAccount[]): StateChan
   const changed = accounts.filter(
     (one) => !isSame(one.before, one.after) || (one.isAbsentAfter && !one.isAbsentBefore),
   )
-  const deleted = changed.filter(({ before, after }) => exists(before) && !exists(after))
   const kept = accounts.filter(({ after }) => exists(after))
 
   return {
@@ -33,11 +32,21 @@ export function changesOfTouched(accounts: readonly TouchedAccount[]): StateChan
         .filter(({ before, after }) => !equalBytes(before, after))
         .map(({ key, after }) => ({ address, key, value: after })),
     ),
-    cleared: deleted.map(({ address }) => address),
+    cleared: accounts.filter(losesStorage).map(({ address }) => address),
     codes: changed
       .filter(({ before, after }) => after.code.length > 0 && !equalBytes(before.codeHash, after.codeHash))
       .map(({ after }) => ({ hash: after.codeHash, code: after.code })),
   }
+}
+
+/**
+ * Returns true if the run has removed whatever storage the account had, which an override can give even to an
+ * empty one. A new contract that destructs but keeps its balance (EIP-8246) is left without a nonce.
+ */
+function losesStorage(account: TouchedAccount): boolean {
+  const { isAbsentBefore, isAbsentAfter, isDeployed, isDestructed, after } = account
+  if (isAbsentBefore) return false
+  return isAbsentAfter === true || (isDeployed && isDestructed && after.nonce === 0n)
 }
 
 function isSame(a: AccountValues, b: AccountValues): boolean {

@@ -53,15 +53,6 @@ const CODE_OF = {
   other: 'internal',
 } as const satisfies Record<FailureCause, keyof typeof CODE>
 
-/**
- * The system contracts that queue execution-layer requests (EIP-7685), such as withdrawals. A simulation that
- * overrides their code is left to the node, which has its own errors for a block in which one of them fails
- * or has no code.
- */
-const REQUEST_QUEUES = SYSTEM_CONTRACTS.filter(([, name]) => /REQUEST|BUILDER/.test(name)).map(
-  ([, , address]) => address as Hex,
-)
-
 export function createSimulate(): Handler {
   const blockCache = new EmptyBlockCache()
   return (params, context) => simulateV1(params, context, blockCache)
@@ -83,10 +74,13 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
     base,
     request.blocks.map(({ state }) => state),
   )
-  const overridesRequestQueue = request.blocks.some(({ state }) =>
-    REQUEST_QUEUES.some((address) => state.get(address)?.code !== undefined),
+
+  // Leave a simulation that replaces a system contract to the node, which has its own errors for a block in
+  // which one fails, and keeps what one pays to the system address.
+  const overridesSystemContract = request.blocks.some(({ state }) =>
+    SYSTEM_CONTRACTS.some(([, , address]) => state.get(address as Hex)?.code !== undefined),
   )
-  if (overridesRequestQueue) throw new UnsupportedInput(NO_CLIENT)
+  if (overridesSystemContract) throw new UnsupportedInput(NO_CLIENT)
 
   const pace = evmPace(context)
   const trie = context.storeView.trieRows(header.number, pace)

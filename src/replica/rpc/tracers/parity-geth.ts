@@ -35,7 +35,8 @@ export function gethHaltLabel({ opcode }: EnteredFrame, exited: ExitedFrame, spe
 
 /**
  * Returns an account's entry in `stateDiff`, or undefined if it has not changed. All fields of a new account
- * are marked `+`. Those of a deleted account are marked `-`, and its slots are omitted.
+ * are marked `+`. Those of a deleted account are marked `-`, and its slots are omitted. So are slots that only a
+ * SELFDESTRUCT has cleared (EIP-8246).
  */
 export function gethAccountDiff(account: TouchedAccount): Json | undefined {
   const { before, after, isAbsentBefore, isAbsentAfter, slots } = account
@@ -54,7 +55,7 @@ export function gethAccountDiff(account: TouchedAccount): Json | undefined {
     code: keepsCode ? '=' : change(toHex(before.code), toHex(after.code)),
   }
   const storage = slots
-    .filter((slot) => !isAbsentAfter && !equalBytes(slot.before, slot.after))
+    .filter((slot) => !isAbsentAfter && slot.isWritten && !equalBytes(slot.before, slot.after))
     .map((slot) => [toHex(slot.key), change(toHex(slot.before), toHex(slot.after))] as const)
 
   const isSame = storage.length === 0 && Object.values(fields).every((field) => field === '=')
