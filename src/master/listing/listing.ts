@@ -1,6 +1,6 @@
 /**
  * Looks a node up in the table of known chains (`ethereum/chain/fork/known-chains.ts`). A block is *listed* if an
- * entry has the node's chain, its execution client, and every fork that is active at that block according to the node's
+ * entry has the node's chain, its software, and every fork that is active at that block according to the node's
  * config, its `eth_config` or the config in use.
  */
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
