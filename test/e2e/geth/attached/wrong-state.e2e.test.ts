@@ -68,16 +68,6 @@ test('an accused replica', { ...needs('geth'), timeout: scaled(300_000) }, async
   await untilStateSynced(r1)
   await untilServed(gateway)
 
-  await step('stays in routing if its state is right', async () => {
-    recordAccusation(r1.dataPath, 'a false alarm')
-    const untilMs = performance.now() + WAIT_MS
-    while (!/the state matches its root.*accused/.test(r1.process.log)) {
-      assert.ok(performance.now() < untilMs, 'the check ends')
-      assert.deepEqual(await balanceAt(gateway), served)
-    }
-    assert.deepEqual(await balanceAt(gateway), served)
-  })
-
   await step('stops serving a wrong value that a new replica has noticed', async () => {
     await r1.process.stop()
     const copy = openLmdb({ path: syncedStatePath(r1), mode: 'writer', durable: true })
@@ -111,5 +101,16 @@ test('an accused replica', { ...needs('geth'), timeout: scaled(300_000) }, async
     await untilServed(gateway)
     await untilStateSynced(r2)
     await untilServed(r2)
+  })
+
+  // This step is the last, because a false accusation delays the next check by a minute.
+  await step('stays in routing if its state is right', async () => {
+    recordAccusation(r1.dataPath, 'a false alarm')
+    const untilMs = performance.now() + WAIT_MS
+    while (!/the state matches its root.*accused/.test(r1.process.log)) {
+      assert.ok(performance.now() < untilMs, 'the check ends')
+      assert.deepEqual(await balanceAt(gateway), served)
+    }
+    assert.deepEqual(await balanceAt(gateway), served)
   })
 })
