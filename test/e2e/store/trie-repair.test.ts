@@ -16,7 +16,7 @@ import { canRebaseOnto } from '#cluster/snapshot/restore/rebase.ts'
 import { removeParts, replaceParts } from '#store/parts.ts'
 import { decodeAccount, encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { withView } from '#store/store.ts'
-import { makeAddress } from '#store/testing/frame-builder.ts'
+import { makeAddress, withoutPreimages } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { codeOf, KEYS, type TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
 import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
@@ -159,9 +159,11 @@ test('a replica whose copies keep going wrong stops replacing them, even across 
 test('a replica discards its own rows if the wrong value came with a block', async () => {
   const { world, r1 } = await synced()
   const block = world.builder.next(world.builder.first)
-  const { slots } = block.frame?.delta ?? assert.fail()
-  slots.values.fill(0xab, 0, 32)
-  world.chain.push(block)
+  const frame = withoutPreimages(block.frame ?? assert.fail())
+  // Write a slot that no later block overwrites.
+  frame.delta.slots.values.fill(0xab, -32)
+  frame.delta.slots.hashes.fill(0xff, -32)
+  world.chain.push({ ...block, frame })
   r1.follow()
   world.replicas.delete(r1) // it has the wrong value
   r1.buildTrie()
