@@ -27,8 +27,8 @@ const TAGS: readonly unknown[] = ['safe', 'finalized']
 const ACCOUNT = `0x${'11'.repeat(20)}`
 /** Methods that only bor can answer. */
 const BOR_ONLY = /^bor_|^eth_(config|getRootHash|getBorBlockReceipt|getTransactionReceiptsByBlock)$|Witness/
-/** This bor lacks `eth_config`, so it gets the calls that reach 0x0a or 0x7777, which are patterned and have no code. */
-const MAY_BE_PRECOMPILE = /5f61000a61|0x0{36}7777/
+/** This bor lacks `eth_config`, so it gets the calls to 0x0a, 0x100 and 0x7777 where those are no precompiles. */
+const MAY_BE_PRECOMPILE = /5f61(000a|0100)61|0x0{36}7777/
 /** The recorded methods that need rules. */
 const NEED_RULES = [
   'debug_traceBlockByNumber',
