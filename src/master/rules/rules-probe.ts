@@ -6,16 +6,18 @@ import type { Program } from '#ethereum/chain/call-profile.ts'
 import type { Rules } from '#ethereum/chain/fork/rules.ts'
 import { headerFromJson } from '#ethereum/chain/header/header-json.ts'
 import { blockProbe } from '#ethereum/evm/portable/probe.ts'
+import { paramsOf } from '#ethereum/evm/portable/program.ts'
 import { canProbe, rulesDifferences } from '#ethereum/evm/portable/rules-differences.ts'
 import { classifyError, isAboutTheServer, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { paramsOf, shorten } from '#master/forwarding/portable/node-checks.ts'
 import type { RulesEvidence } from './rules-evidence.ts'
 
 /** The most differences that a reason names. */
 const NAMED_MAX = 6
+/** The most of a node's error message that the status shows. */
+const REFUSAL_CHARACTERS_MAX = 200
 
 export type ProbeOutcome =
   | { readonly kind: 'agrees' }
@@ -51,7 +53,7 @@ export async function probeRules(
       return isAboutTheServer(kind) || isMissingData(kind)
     })
     const error = passing ?? errors[0]
-    const refusal = error && shorten(String(error.message))
+    const refusal = error && String(error.message).slice(0, REFUSAL_CHARACTERS_MAX)
     const servesNothing = errors.length === calls.length + estimates.length
     if (refusal !== undefined && (passing || servesNothing)) return { kind: 'unanswered', problem: refusal }
 

@@ -2,6 +2,7 @@
  * Runs a *program* on Drover's EVM, and converts a caller's call into one. A program is an `eth_call` in JSON
  * that the node runs too, so that the two results can be compared for portable calls.
  */
+import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { AccountOverride, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
 import type { Program, ProgramAccount, ProgramCall } from '#ethereum/chain/call-profile.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
@@ -63,6 +64,11 @@ export function programOfCall(call: CallInput, state: StateOverrides): Program {
 
   const accounts = [...state].map(([address, account]) => [address, accountJson(account)] as const)
   return { call: json, overrides: Object.fromEntries(accounts) }
+}
+
+/** Returns the parameters that run a program at a block. */
+export function paramsOf({ call, overrides }: Program, { hash }: BlockRef): unknown[] {
+  return [call, { blockHash: hash }, ...(overrides ? [overrides] : [])]
 }
 
 /** Writes a number as a JSON-RPC quantity, and passes undefined through. */

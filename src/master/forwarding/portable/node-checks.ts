@@ -11,6 +11,7 @@ import type { CallProfile, Comparison, Program } from '#ethereum/chain/call-prof
 import { assemble } from '#ethereum/evm/portable/assemble.ts'
 import { blockProbe, programOf, rowsOf } from '#ethereum/evm/portable/probe.ts'
 import { type NodeIdentity, profileFrom } from '#ethereum/evm/portable/profile.ts'
+import { paramsOf } from '#ethereum/evm/portable/program.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -48,11 +49,6 @@ export type ClearResponse = Extract<NodeResponse, { text: string }>
 
 const UNCLEAR: NodeResponse = { kind: 'unclear' }
 const TRANSIENT: NodeResponse = { kind: 'transient' }
-
-/** Returns the parameters that run a program at a block. */
-export function paramsOf({ call, overrides }: Program, { hash }: BlockRef): unknown[] {
-  return [call, { blockHash: hash }, ...(overrides ? [overrides] : [])]
-}
 
 /**
  * Probes a block at a node. All calls are sent together, so that a profile takes one round trip.

@@ -36,6 +36,7 @@ import { unmarked } from '#ethereum/chain/listed-profile.ts'
 import { BORROWED_BLOCKS } from '#ethereum/evm/portable/guarded-block.ts'
 import { rowsOf } from '#ethereum/evm/portable/probe.ts'
 import { SUSPENDED } from '#ethereum/evm/portable/samples.ts'
+import { paramsOf } from '#ethereum/evm/portable/program.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Random } from '#base/io/random.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -54,7 +55,6 @@ import {
   firstDifferentRow,
   isEqual,
   type NodeCall,
-  paramsOf,
   probeBlock,
   refusesSender,
   responseTo,
