@@ -50,6 +50,7 @@ const UNRECORDED_FILES = {
   "their format is the node's or the operator's": [
     '`fetched-genesis.json`',
     'generated cluster files, secrets and certificates',
+    '`~/.local/state/drover/secret`',
   ],
   'it is one word, which a command passes to a running replica': ['drain request'],
 }
