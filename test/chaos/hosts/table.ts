@@ -1,6 +1,6 @@
 /**
  * The rig of several hosts: a cluster in three zones goes through partitions, packet loss, delay and the loss of hosts
- * (docs/internals/chaos.md#several-hosts).
+ * (test/chaos/README.md#several-hosts).
  */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'

@@ -1,5 +1,5 @@
 /**
- * The loopback rig: geth and a cluster on this machine, for faults that need no network (docs/internals/chaos.md#loopback).
+ * The loopback rig: geth and a cluster on this machine, for faults that need no network (test/chaos/README.md#loopback).
  *
  * Under every fault, callers read at the gateway under the history checker, no replica's head may move backwards, and no
  * process or thread may fail. Afterwards the replicas must equal the node and a new replica, and the feed must have each block once.

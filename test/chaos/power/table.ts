@@ -1,4 +1,4 @@
-/** The rig of power cuts: machines lose power, and with it every write that was not synced (docs/internals/chaos.md#power-cuts). */
+/** The rig of power cuts: machines lose power, and with it every write that was not synced (test/chaos/README.md#power-cuts). */
 import assert from 'node:assert/strict'
 import { type Context, type FaultTable, servicesOf, type Stack } from '#test/chaos/chaos.ts'
 import { missingForNetwork } from '#test/chaos/hosts/network.ts'

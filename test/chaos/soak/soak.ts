@@ -1,6 +1,6 @@
 /**
  * The cluster of the production guide runs under traffic, with blocks as fast as it serves
- * them (docs/internals/chaos.md#soak-test).
+ * them (test/chaos/README.md#soak-test).
  *
  * The run has three parts of equal length. Every process is restarted in the first and none afterwards, so that the other
  * two compare the same processes at different ages. Each of those two has an upgrade of one node.
