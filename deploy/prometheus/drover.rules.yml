@@ -66,6 +66,7 @@ groups:
         expr: |-
           drover_replica_condition{code="feed/damaged"} == 1 or drover_master_condition{code="feed/damaged"} == 1
           or drover_replica_condition{code="feed/masters-differ"} == 1 or drover_master_condition{code="feed/masters-differ"} == 1
+          or drover_gateway_condition{code="gateway/finality-reverted"} == 1
         for: 15s
         labels:
           severity: critical
@@ -73,9 +74,11 @@ groups:
           summary: |-
             {{- if eq $labels.code "feed/damaged" }}{{ $labels.instance }}: the next record on the feed is damaged (feed/damaged){{ end }}
             {{- if eq $labels.code "feed/masters-differ" }}{{ $labels.instance }}: two masters have derived different changes for a block: gateways send state reads and calls to the nodes (feed/masters-differ){{ end }}
+            {{- if eq $labels.code "gateway/finality-reverted" }}{{ $labels.instance }}: the chain no longer has a block that was served as finalized (gateway/finality-reverted){{ end }}
           description: |-
             {{- if eq $labels.code "feed/damaged" }}See the log for its place; repair the feed, or start a new generation.{{ end }}
             {{- if eq $labels.code "feed/masters-differ" }}drover status names both masters and a key: check that key on a node that you trust, stop the wrong master, and start a new generation (feed.generation in the cluster file).{{ end }}
+            {{- if eq $labels.code "gateway/finality-reverted" }}Check that the nodes follow the right chain, have callers discard what they have read of the old branch, and restart the gateway.{{ end }}
           runbook: docs/reference/runbooks.md#droverfeedcorrupt
       - alert: DroverMasterStopped
         expr: |-
@@ -329,7 +332,6 @@ groups:
       - alert: DroverResultsDiffer
         expr: |-
           label_replace(increase(drover_gateway_head_mismatches_total[10m]) > 0, "code", "gateway/head-mismatch", "", "")
-          or drover_gateway_condition{code="gateway/finality-reverted"} == 1
           or drover_master_condition{code="master/call-differs"} == 1
           or drover_gateway_condition{code="gateway/differs-from-node"} == 1
         for: 300s
@@ -338,12 +340,10 @@ groups:
         annotations:
           summary: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}{{ $labels.instance }}: a replica or master has reported another head than the majority, and gets no requests (gateway/head-mismatch){{ end }}
-            {{- if eq $labels.code "gateway/finality-reverted" }}{{ $labels.instance }}: the chain no longer has a block that was served as finalized (gateway/finality-reverted){{ end }}
             {{- if eq $labels.code "master/call-differs" }}{{ $labels.instance }}: a replica has served a portable call with another result than the node: if every node differs, such calls now go to the nodes (master/call-differs){{ end }}
             {{- if eq $labels.code "gateway/differs-from-node" }}{{ $labels.instance }}: replicas answer a request differently from a node: if every node differs, only the nodes now serve such requests (gateway/differs-from-node){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}Find its address in the gateway's log, and compare its release and cluster file with drover doctor.{{ end }}
-            {{- if eq $labels.code "gateway/finality-reverted" }}Check that the nodes follow the right chain, have callers discard what they have read of the old branch, and restart the gateway.{{ end }}
             {{- if eq $labels.code "master/call-differs" }}drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off.{{ end }}
             {{- if eq $labels.code "gateway/differs-from-node" }}drover status shows the request and the field; upgrade the older of drover and the node, or accept the difference with --skip-self-check.{{ end }}
           runbook: docs/reference/runbooks.md#droverresultsdiffer

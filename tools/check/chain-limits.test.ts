@@ -62,8 +62,7 @@ const OTHERS = {
     idle-release:GROWN_BYTES_MIN memory:AMPLE_BYTES disk-floor:LOW_FLOOR_BYTES
     writeback:HEADROOM_BYTES checkpointBytes unsyncedBytesMax`,
   steps: `segmented-log:GROUP_BYTES_MAX trace-output:CHECK_EVERY_BYTES large-responses:CHECK_EVERY_BYTES
-    dump-file:PIECE_BYTES_MAX prepare-range:RANGE_BYTES_MAX build:CLEAR_BYTES_MAX limits:SEGMENT_BYTES_MAX
-    take:LARGE_STATE_BYTES`,
+    dump-file:PIECE_BYTES_MAX prepare-range:RANGE_BYTES_MAX build:CLEAR_BYTES_MAX limits:SEGMENT_BYTES_MAX`,
   cluster: `membersMax controlPutsMax controlRequestBytesMax controlListMax controlListBytesMax
     controlMembersMax controlSizeBytesMax http-request:RESPONSE_LENGTH_MAX gateway:DOCUMENT_BYTES_MAX`,
 }

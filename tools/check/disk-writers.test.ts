@@ -27,6 +27,7 @@ const DIRECT = {
   ],
   'they replace a small file': [
     'service/cluster-file/create.ts',
+    'service/runtime/credentials/local-secret.ts',
     'base/io/node/disk/small-file.ts',
     'base/io/node/disk/directory-lock.ts',
     'store/lmdb/checkpoints.ts',

@@ -155,7 +155,7 @@ export const CONDITION_ALERTS = {
     details:
       'You can also lower `replica.computeThreads`, or [limit a key](api-keys.md) that sends many large traces or log queries.',
   },
-  'gateway/finality-reverted': { alert: 'DroverResultsDiffer' },
+  'gateway/finality-reverted': { alert: 'DroverFeedCorrupt' },
   'gateway/head-stalled': {
     alert: 'DroverReplicaFaulty',
     details: 'The faulty replica is one that is on another chain than the nodes.',
