@@ -4,6 +4,7 @@
  * A call that this replica cannot serve gets a `forward` item, which asks the gateway to send it elsewhere.
  * The item includes a *fallback*, which is the response if nothing else can serve the call.
  */
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 import { covers } from '#ethereum/chain/part.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { complete, type Steps } from '#base/lib/steps.ts'
@@ -292,7 +293,10 @@ function forwardUnknownBlock(call: Call, notFound: CallAttempt): CallAttempt {
 function isUnfetchable({ fallback }: ForwardRequired, context: RpcContext): boolean {
   const canFetchInBackground = context.missed !== undefined
   const canWaitForFetch = context.supplied !== undefined
-  return fallback.reason === 'missing_state' && !canFetchInBackground && !canWaitForFetch
+  if (fallback.reason !== 'missing_state' || canFetchInBackground || canWaitForFetch) return false
+
+  // State that awaits a check or a repair is not missing for good, so its error stays retryable.
+  return isTrusted(context.storeView.repairMarker())
 }
 
 /** Forwards a call that needs the rules of a block for which there are none, or none that are trusted. */
