@@ -47,6 +47,7 @@ const DIRECT = {
     'base/io/node/disk/read-uncached.ts',
     'base/io/node/disk/readable-file.ts',
     'service/replica/reth-files.ts',
+    'store/lmdb/add-checksums.ts',
     'store/lmdb/data-file.ts',
     'store/lmdb/key-value.ts',
     'store/lmdb/page-loader.ts',

@@ -38,6 +38,7 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
       isFromGenesis: true,
       replicas: 1,
       replicaOptions: ['--trie'],
+      gatewayOptions: ['--forward-methods', 'txpool_content'],
       horizon: HORIZON_BLOCKS,
     })
     const { url } = cluster.gateway
