@@ -323,8 +323,8 @@ class Tracker implements RulesTracker {
 
     // A difference may also concern blocks that are already marked as trusted. Announce it only if no other
     // master trusts its rules, so that one faulty node does not move all calls, and if no fork explains it.
-    const differences = this.#openDifferences()
     const head = this.#last?.head
+    const differences = head === undefined ? [] : this.#openDifferences(head)
     const isExplained = head && forks.some((fork) => fork.isTrusted === false && hasReached(head, fork))
     const isShared = this.#subject.records()?.others.every(({ isUntrusted }) => isUntrusted)
     if (differences.length > 0 && isShared && !isExplained) {
@@ -513,25 +513,26 @@ class Tracker implements RulesTracker {
       return { kind: 'none', reason: messageOf(error) }
     }
 
-    const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block) ?? this.#checkObjection()
+    const reason =
+      this.#mismatchAt(block) ?? this.#trust.objection(config, block) ?? this.#checkObjection(block)
     return reason === undefined
       ? { kind: 'trusted', chainConfig, nearest }
       : { kind: 'untrusted', chainConfig, nearest, reason }
   }
 
-  /** Returns why the check of the node leaves the rules untrusted, if it does. */
-  #checkObjection(): string | undefined {
-    const findings = this.#subject.check?.findings()
+  /** Returns why the check of the node leaves the rules of a block untrusted, if it does. */
+  #checkObjection(block: ChainPoint): string | undefined {
+    const findings = this.#subject.check?.findingsAt(block)
     if (findings === undefined) return undefined
 
-    const differences = this.#openDifferences().map(({ reason }) => reason)
+    const differences = this.#openDifferences(block).map(({ reason }) => reason)
     const problem = this.#trust.isDeclared() ? undefined : findings.problem
     return describeDifferences({ ...findings, differences, problem })
   }
 
-  /** Lists the node's current differences from the rules, except those that the operator has accepted. */
-  #openDifferences(): NodeDifference[] {
-    return this.#trust.openDifferences(this.#subject.check?.findings().differences ?? [])
+  /** Lists the node's differences from the rules of a block, except those that the operator has accepted. */
+  #openDifferences(block: ChainPoint): NodeDifference[] {
+    return this.#trust.openDifferences(this.#subject.check?.findingsAt(block).differences ?? [])
   }
 
   /** Returns why the config may not be the node's at a block, or undefined if it is confirmed there. */
@@ -586,7 +587,7 @@ class Tracker implements RulesTracker {
     const summary = configText({
       forks: this.announcedForks(),
       failed: failed && [failed.rules, failed.trustedAt],
-      objection: this.#checkObjection(),
+      objection: this.#last && this.#checkObjection(this.#last.head),
     })
     if (summary === this.#announced) return
 

@@ -4,7 +4,7 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
-import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
+import { nearestConfig, parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
 import { parseGenesis } from '#ethereum/chain/fork/genesis-file.ts'
 import { withForks } from '#ethereum/chain/fork/later-forks.ts'
 import { presetGenesisHash } from '#ethereum/chain/fork/presets.ts'
@@ -289,6 +289,60 @@ for (const [name, connectionId, ticks] of [
     assert.match(master.trust(), /differs from the rules in CLZ/)
     assert.deepEqual(master.announced(), [`${DIFFERENCE_KEY} 11`])
   })
+
+test('a probe after a fork leaves the rules of the blocks before it, which a slow master has yet to prove', async () => {
+  const node = Object.assign(createNode(), { extraConfig: { moonBlock: 4 }, extraPrecompiles: [] })
+  const master = await startMaster(node)
+  const blocks = [node.mine(), node.mine(), node.mine()]
+
+  node.change = PADS
+  await master.tick()
+  assert.deepEqual(
+    blocks.map((block) => master.tracker.rulesFor(block).kind),
+    ['trusted', 'trusted', 'untrusted'],
+  )
+  assert.deepEqual(master.announced(), ['moonBlock 4'])
+})
+
+test('a precompile that eth_config lists after a fork is no difference before it', async () => {
+  const node = Object.assign(createNode(), { extraPrecompiles: [] })
+  const config = nearestConfig(parseChainConfig({ ...PRAGUE, moonBlock: 2 }))
+  const check = new RulesCheck(node, chainOf(node, {}))
+  await check.update(await fetchRulesEvidence(node, 7n), config)
+  const blocks = [node.head, node.mine()]
+
+  Object.assign(node, { extraPrecompiles: [EXTRA] })
+  await check.update(await fetchRulesEvidence(node, 7n), config)
+  assert.deepEqual(
+    blocks.map((block) => check.findingsAt(block).differences),
+    [[], [`the rules lack the node's precompile ${EXTRA}`]],
+  )
+})
+
+test('a probe that agrees after a fork earns no trust for the blocks before it', async () => {
+  const node = Object.assign(createNode({ ...PRAGUE, osakaTime: 30 }), { change: PADS })
+  const master = await startMaster(node)
+  const blocks = [node.mine(), node.mine()]
+
+  node.change = UNCHANGED
+  await master.tick()
+  assert.deepEqual(
+    blocks.map((block) => master.tracker.rulesFor(block).kind),
+    ['untrusted', 'trusted'],
+  )
+})
+
+test('after a reorg to before a fork, new probes apply to the head again', async () => {
+  const node = Object.assign(createNode(), { extraConfig: { moonBlock: 2 } })
+  const master = await startMaster(node)
+  const { head } = node
+  node.mine()
+  await master.tick()
+
+  Object.assign(node, { head, change: PADS })
+  await master.tick()
+  assert.match(master.trust(), /differs from the rules in the estimate/)
+})
 
 test('a difference is not announced while another master trusts its rules', async () => {
   const node = Object.assign(createNode(), { change: PADS, extraPrecompiles: [] })

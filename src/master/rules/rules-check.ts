@@ -9,12 +9,14 @@
  * Presets and dev nodes are neither probed nor doubted, because a node's harmless quirk must not move all calls
  * of a public network to it.
  *
- * Invariant: a probe that the node does not answer leaves the last outcome in force.
+ * Invariants: a probe that the node does not answer leaves the last outcome in force, and once the head has
+ * passed a fork, the blocks before it keep the findings that they had.
  */
 import { forksIn } from '#ethereum/chain/fork/fork-keys.ts'
 import { unknownSections } from '#ethereum/chain/fork/fork-schedule.ts'
 import { presetOf } from '#ethereum/chain/fork/presets.ts'
-import { type ChainConfig, hasReached, type Rules } from '#ethereum/chain/fork/rules.ts'
+import { type ChainConfig, hasReached, type Rules, type ScheduledFork } from '#ethereum/chain/fork/rules.ts'
+import type { ChainPoint } from '#ethereum/chain/fork/trust.ts'
 import { evmVersionOf } from '#ethereum/evm/environment.ts'
 import { precompilesOf } from '#ethereum/evm/precompiles.ts'
 import { unlessFault } from '#base/lib/fault.ts'
@@ -68,6 +70,8 @@ export class RulesCheck {
   /** The outcome in force. */
   #outcome: Exclude<ProbeOutcome, { kind: 'unanswered' }> | undefined
   #agreedAt: number | undefined
+  /** The forks that the head has passed during this check, oldest first, each with the last findings before it. */
+  #passed: { readonly fork: ScheduledFork; readonly before: CheckFindings }[] = []
 
   #awaitedProbes = 0
   /** The probes in a row that have not agreed. */
@@ -80,6 +84,12 @@ export class RulesCheck {
     this.#isProbed = !isDev && presetOf(genesis.hash) === undefined
   }
 
+  /** Returns the findings that apply to a block, which may be far behind the node's head. */
+  findingsAt(block: ChainPoint): CheckFindings {
+    return this.#passed.find(({ fork }) => !hasReached(block, fork))?.before ?? this.findings()
+  }
+
+  /** Returns the findings at the node's head. */
   findings(): CheckFindings {
     const outcome = this.#outcome
     const differs = outcome?.kind === 'differs' ? outcome : undefined
@@ -102,6 +112,9 @@ export class RulesCheck {
     const rules = unlessFault(() => config.rulesAt(head.number, head.timestamp))
     if (this.#isDev || rules === undefined) return
 
+    const reached = forksIn(config.json).filter((fork) => hasReached(head, fork))
+    this.#notePassedForks(reached, head)
+
     // Prefer the node's own config, because a stock node ignores what else the operator's file has.
     const sections = unknownSections(ownConfig ?? config.json)
     const precompiles = comparePrecompiles(evidence, rules)
@@ -115,7 +128,6 @@ export class RulesCheck {
       : !precompiles?.extra.length
     if (!this.#isProbed) return
 
-    const reached = forksIn(config.json).filter((fork) => hasReached(head, fork))
     const target = { head, rules, key: `${this.#client.connection?.().id} ${rules.fork} ${reached.length}` }
     if (target.key !== this.#target?.key) this.#awaitedProbes = 0
     this.#target = target
@@ -140,6 +152,16 @@ export class RulesCheck {
     const isChanged = target.key !== this.#probe?.target.key
     if (isChanged) this.#failures = 0
     if (isChanged || --this.#ticksLeft <= 0) await this.#start(target)
+  }
+
+  /** Keeps the current findings for each fork since the last head, and forgets the forks that a reorg has undone. */
+  #notePassedForks(reached: readonly ScheduledFork[], head: ChainPoint): void {
+    const last = this.#target?.head ?? head
+    const before = this.findings()
+    this.#passed = [
+      ...this.#passed.filter(({ fork }) => hasReached(head, fork)),
+      ...reached.filter((fork) => !hasReached(last, fork)).map((fork) => ({ fork, before })),
+    ]
   }
 
   #start(target: Target): Promise<void> {
