@@ -83,8 +83,10 @@ type Subject = Pick<RulesSubject, 'chain' | 'feed'>
 type RulesFinding = Examination['findings'][number] & {
   /** False if a master would follow the chain without rules. Defaults to true. */
   readonly hasRules?: boolean
-  /** Set if an active or scheduled fork is unknown or untested. */
-  readonly hasUntrustedForks?: true
+  /** True if an active or scheduled fork is unknown or untested. */
+  readonly hasUntrustedForks?: boolean
+  /** True if the node differs from the rules, or has not answered the probe of them. */
+  readonly differs?: boolean
   /** Missing if the rules could not be determined. */
   readonly subject?: Subject
 }
@@ -135,10 +137,11 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const {
       hasRules = true,
       hasUntrustedForks,
+      differs = false,
       subject,
       ...rules
     } = await checkRules(client, profile, options)
-    const hasTrustedRules = hasRules && !hasUntrustedForks
+    const hasTrustedRules = hasRules && !hasUntrustedForks && !differs
 
     // Each condition implies the one before: a master would accept the node's chain, the node is also not a
     // development node, and it is also ready to be followed.
@@ -182,7 +185,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     findings.push(...profileFindings.map(withFaultCode), ...proof)
 
     if (isReady && options.isThorough && subject) {
-      const chain = { ...subject.chain, version: profile.version, config: subject.feed.config, hasRules }
+      const { config } = subject.feed
+      const chain = { ...subject.chain, version: profile.version, config, hasRules, differs }
       const { fetchTraffic } = options
       findings.push(
         ...(await checkPortableCalls(client, chain, file && fetchTraffic && { file, fetchTraffic })),
@@ -272,10 +276,16 @@ async function checkRules(
 
     const end = describeEndOfRules(chosen.config, chosen.head)
     if (end) return { topic, status: 'ok', text: `${text}; ${end}`, subject, hasRules: false }
-    if (forks) return { ...limited(forks.text, forks.remedy), hasUntrustedForks: true }
 
+    // An active fork explains a difference, and a scheduled one does not.
     const { objection, note } = await checkNodeRules(client, chain, chosen)
-    if (objection) return { ...limited(objection.text, objection.remedy), hasUntrustedForks: true }
+    const limit = forks?.isActive ? forks : (objection ?? forks)
+    if (limit)
+      return {
+        ...limited(limit.text, limit.remedy),
+        hasUntrustedForks: forks !== undefined,
+        differs: objection !== undefined,
+      }
 
     const [missing] = chosen.missingAtClient
     if (missing)

@@ -7,7 +7,6 @@ import { optionsIn } from '#service/cluster-file/topology.ts'
 import { readKnownChains } from '#service/master/known-chains.ts'
 import { environmentName } from '#service/options/parse.ts'
 import type { CallProfile } from '#ethereum/chain/call-profile.ts'
-import { type ChainConfig, hasReached } from '#ethereum/chain/fork/rules.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHead } from '#master/client/fetch.ts'
@@ -16,7 +15,7 @@ import { probeBlock } from '#master/forwarding/portable/node-checks.ts'
 import type { PortableMode } from '#master/listing/policy.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { fetchRulesEvidence } from '#master/rules/rules-evidence.ts'
-import { checkMovingCalls, type Traffic } from './moving-calls.ts'
+import { checkMovingCalls, type ChainRules, predictTrust, type Traffic } from './moving-calls.ts'
 
 /**
  * The requests whose cost at the node no replica can bound without the chain's rules. Gateways forward them
@@ -32,13 +31,10 @@ const REFUSED = [
 const REFUSED_TRACES = `It also serves the traces and simulations that it offers. Only the following need --forward-methods unboundedCalls (docs/reference/chains.md#traces-without-a-rule-set): ${REFUSED.join('; ')}`
 
 /** The chain that a node is on, with the config that a master would choose for it. */
-interface Chain {
+interface Chain extends ChainRules {
   readonly chainId: bigint
   readonly genesis: ReportedNode['genesis']
   readonly version: string | undefined
-  readonly config: ChainConfig
-  /** False if a master would follow the chain without rules, whatever its forks. */
-  readonly hasRules: boolean
 }
 
 /** The cluster that the node belongs to. */
@@ -61,9 +57,8 @@ export async function checkPortableCalls(
   if (block === undefined) return []
 
   const { head, ownConfig, report } = await fetchRulesEvidence(client, chain.chainId)
-  const open = [...chain.config.unknownForks, ...(chain.config.untestedForks ?? [])]
-  const untrustedAhead = open.filter((fork) => !hasReached(head, fork))
-  const trust = { isTrusted: chain.hasRules && untrustedAhead.length === open.length, untrustedAhead }
+  const traffic = await cluster?.fetchTraffic()
+  const trust = predictTrust(chain, head, traffic)
 
   const topic = 'calls'
   const when = trust.isTrusted ? 'After an unknown fork' : 'Without trusted rules'
@@ -92,7 +87,7 @@ export async function checkPortableCalls(
   const probed: Finding = { topic, status: isLimited ? 'limited' : 'ok', text }
   if (mode === 'on') return [probed]
 
-  const moving = await checkMovingCalls({ listing, head, trust }, async () => cluster?.fetchTraffic())
+  const moving = checkMovingCalls({ listing, head, trust }, traffic)
   return moving === undefined ? [probed] : [probed, moving]
 }
 

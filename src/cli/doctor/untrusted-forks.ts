@@ -16,7 +16,7 @@ import { LACKING_RULES_REMEDY } from '#master/rules/chain-config.ts'
 export function describeUntrustedForks(
   { unknownForks, untestedForks = [], json }: ChainConfig,
   head: ChainPoint,
-): { readonly text: string; readonly remedy: string } | undefined {
+): { readonly text: string; readonly remedy: string; readonly isActive: boolean } | undefined {
   const isActive = (fork: ScheduledFork): boolean => hasReached(head, fork)
   const unknown = unknownForks.filter(isActive)
   const untested = untestedForks.findLast(isActive)
@@ -33,12 +33,14 @@ export function describeUntrustedForks(
   if (reason === undefined) {
     if (upcoming.length === 0) return undefined
     return {
+      isActive: false,
       text: ahead,
       remedy: 'upgrade drover before that fork, or the node will serve traces, fees and some calls',
     }
   }
 
   return {
+    isActive: true,
     text: `${reason}, so the node may have to serve traces, fees and some calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
     remedy: unknown.some((fork) => lacksRules(fork, json))
       ? LACKING_RULES_REMEDY
