@@ -96,7 +96,9 @@ export class Deployment {
     const id = `m${this.masters.length + 1}`
     const proving =
       this.path === 'local' ? ['--state-from', this.#link('r1'), ...FULL_SPEED] : ['--local-proving', 'off']
-    if (this.path === 'walk') await listDevnet({ http: this.node.http, genesisFile: this.#net.genesisFile })
+    if (this.path === 'walk') {
+      await listDevnet({ http: this.node.http, genesisFile: join(this.#bed.dir, 'genesis.json') })
+    }
     const master = await this.#start(id, [
       'master',
       ...this.#memberFlags(id),
