@@ -249,7 +249,7 @@ export class FeedLink {
     if (found !== this.#identity)
       throw new Fault(
         'feed/replaced',
-        'a different feed is now at this address: check --feed, and if it is correct, restart with an empty data directory',
+        "a different feed is now at this address: check --feed, and the mounts of the feed's host. If the old feed is gone, start a new generation",
         {
           identity: this.#identity,
           found,

@@ -63,6 +63,7 @@ async function countsFor(behaviour: {
     executor: { request: async () => obstacle },
     conditions: { set: (_: string, isActive: boolean) => behaviour.onCondition?.(isActive) },
     metrics: createMasterMetrics(createMeterRegistry()),
+    identity: { feed: 'joined' },
     isDevNode: false,
     onSwitch() {},
   } as unknown as LocalStoreDeps
@@ -151,5 +152,17 @@ test('LocalStore replaces a store with a wrong state once, and never one whose t
   ] as const) {
     const counts = await countsFor({ isBehind: true, isProgressing: true, error })
     assert.deepEqual([counts.starts > 3, counts.removals], [true, removals], error.message)
+  }
+})
+
+test("LocalStore deletes a store that differs from the master's feed, but not one that has met another feed", async () => {
+  for (const [detail, isDeleted] of [
+    [{ feed: 'joined' }, true],
+    [{}, true],
+    [{ feed: 'empty' }, false],
+  ] as const) {
+    const error = new Fault('feed/replaced', 'a different feed', detail)
+    const { removals } = await countsFor({ isBehind: true, isProgressing: true, error })
+    assert.equal(removals > 0, isDeleted, JSON.stringify(detail))
   }
 })

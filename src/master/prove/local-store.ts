@@ -256,7 +256,7 @@ export class LocalStore {
         const { pauseMs } = restarts.failed(this.#clock.nowMs())
 
         if (hasDiverged(error, deps)) return this.#log.warn(DEV_STATE_CHANGED, { reason: messageOf(error) })
-        if (this.#needsReplacing(faultCode(error))) await this.#remove(messageOf(error))
+        if (this.#needsReplacing(error, deps.identity)) await this.#remove(messageOf(error))
         await this.#clock.sleep(pauseMs, signal)
       }
     } finally {
@@ -265,7 +265,9 @@ export class LocalStore {
   }
 
   /** Counts a failure, and returns whether deleting the whole store can help. */
-  #needsReplacing(code: FaultCode | undefined): boolean {
+  #needsReplacing(error: unknown, { feed }: StoreIdentity): boolean {
+    const code = faultCode(error)
+
     // Keep the store if only one file is damaged, because the next start replaces that file.
     if (this.#host.isMarkedDamaged?.()) return false
 
@@ -278,6 +280,10 @@ export class LocalStore {
     // Keep the store of a feed from genesis even if the feed has dropped records that it needs. Only a
     // snapshot can help, and restoring one replaces the store anyway.
     if (code === 'feed/too-old' && this.#isFromGenesis) return false
+
+    // Keep the store if it has found another feed than the master has joined, because the master's may return.
+    const found = error instanceof Fault ? error.detail['feed'] : undefined
+    if (code === 'feed/replaced' && (found ?? feed) !== feed) return false
 
     return UNUSABLE.has(code)
   }

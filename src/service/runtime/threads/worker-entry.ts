@@ -4,7 +4,7 @@
  */
 import { parentPort } from 'node:worker_threads'
 import { assert } from '#base/lib/assert.ts'
-import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
 import { collectAfterLoading } from '#base/io/node/memory/memory.ts'
 import { openScope, type Scope } from '#base/lib/scope.ts'
 import { ownRelease } from '#service/runtime/release.ts'
@@ -66,11 +66,11 @@ export async function runThread(
 
 /** Builds the message that reports a failure to the parent. An error that is not a Fault keeps its stack trace. */
 function describeFailure(error: unknown, task: string | undefined): ThreadMessage {
-  const code = faultCode(error)
-  const reason =
-    code === undefined && error instanceof Error ? (error.stack ?? error.message) : messageOf(error)
+  const isBug = error instanceof Error && !(error instanceof Fault)
+  const reason = isBug ? (error.stack ?? error.message) : messageOf(error)
   const message = task === undefined ? reason : `${task}: ${reason}`
-  return code === undefined ? { kind: 'failed', message } : { kind: 'failed', message, code }
+  if (!(error instanceof Fault)) return { kind: 'failed', message }
+  return { kind: 'failed', message, code: error.code, detail: error.detail }
 }
 
 /**

@@ -32,7 +32,13 @@ export interface Thread {
 
 /** A message from a thread to its parent. */
 export type ThreadMessage =
-  { readonly kind: 'started' } | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
+  | { readonly kind: 'started' }
+  | {
+      readonly kind: 'failed'
+      readonly code?: string
+      readonly message: string
+      readonly detail?: Fault['detail']
+    }
 
 /** A message from the parent to a thread. */
 export type ThreadCommand =
@@ -75,7 +81,7 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
   worker.on('message', (message: ThreadMessage) => {
     if (message.kind === 'started') return started.resolve()
     const code = message.code === undefined ? 'thread/failed' : toFaultCode(message.code)
-    fail(new Fault(code, message.message, { thread: name }))
+    fail(new Fault(code, message.message, { ...message.detail, thread: name }))
   })
   worker.on('error', (cause) => {
     fail(new Fault('thread/failed', `thread ${name} failed: ${String(cause)}`, { thread: name }, { cause }))
