@@ -7,6 +7,7 @@ import * as v from 'valibot'
 import type { ControlSettings } from '#service/control/open.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { type ApiKey, type ApiKeys, watchApiKeys, validateApiKey } from '#cluster/control/client/api-keys.ts'
+import type { Revocation } from '#cluster/control/client/served-keys.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { readKeys, keysOptionError } from '#service/options/key-file.ts'
 import { watchFiles } from '#service/watch-files.ts'
@@ -35,9 +36,14 @@ export async function followKeys(
   if (values.keys !== 'control') return followFile(values, onKeys, runtime)
   if (values.control === undefined) throw keysOptionError('--keys control requires --control')
 
-  const { CACHED_WAIT_MS, openControl } = await import('#service/control/open.ts')
+  const { CACHED_WAIT_MS, openControl, openControlCache } = await import('#service/control/open.ts')
   const settings = values as ControlSettings
   const cache = await openKeyCache(settings, runtime)
+  const revocations = openControlCache<readonly Revocation[]>(
+    { name: 'revoked-keys', shape: v.array(v.tuple([v.string(), v.number()])) },
+    settings,
+    runtime.log,
+  )
   const control = openControl(settings, runtime.log)
   runtime.scope.defer(() => control.close())
 
@@ -54,7 +60,7 @@ export async function followKeys(
   const timer = cached && runtime.clock.after(CACHED_WAIT_MS, firstUpdate.resolve)
 
   runtime.scope.spawn('watch the API keys', (signal) =>
-    watchApiKeys(onUpdate, { ...runtime, control }, signal),
+    watchApiKeys(onUpdate, { ...runtime, control, revocations }, signal),
   )
   await firstUpdate.promise
   timer?.cancel()

@@ -10,7 +10,7 @@ import { type Logger, createProblemLog } from '#base/io/logger.ts'
 import { boundedArray, findProblem, integer, matching } from '#base/lib/schema.ts'
 import { isOriginPattern, ORIGIN_FORMS } from '#base/lib/origins.ts'
 import { controlLimits } from './limits.ts'
-import { ServedKeys } from './served-keys.ts'
+import { type Revocation, ServedKeys } from './served-keys.ts'
 
 const KEYS = 'keys/'
 const RETRY_MS = 1_000
@@ -145,6 +145,17 @@ export async function listApiKeys(control: Control, onInvalid: (reason: string) 
   return parseKeys((await control.list(KEYS)).items, onInvalid)
 }
 
+interface WatchDeps {
+  readonly control: Control
+  readonly clock: Clock
+  readonly log: Logger
+  /** Keeps the revocations across restarts. */
+  readonly revocations?: {
+    read(): readonly Revocation[] | undefined
+    write(all: readonly Revocation[]): void
+  }
+}
+
 /**
  * Calls `onKeys` with all API keys, once at the start and again after each change, until the signal is
  * aborted. Keeps retrying while the control store is down. A store that is restored from a backup brings back no
@@ -152,7 +163,7 @@ export async function listApiKeys(control: Control, onInvalid: (reason: string) 
  */
 export async function watchApiKeys(
   onKeys: (keys: ApiKeys) => void,
-  { control, clock, log }: { readonly control: Control; readonly clock: Clock; readonly log: Logger },
+  { control, clock, log, revocations }: WatchDeps,
   signal: AbortSignal,
 ): Promise<void> {
   const failureLog = createProblemLog(log, {
@@ -161,16 +172,23 @@ export async function watchApiKeys(
     resolved: 'API keys are readable again',
   })
 
-  const served = new ServedKeys()
+  let saved = revocations?.read() ?? []
+  const served = new ServedKeys(saved, secretIdOf)
   const read = async (): Promise<number> => {
     const listing = await control.list(KEYS)
-    onKeys(parseKeys(served.update(listing), (error) => log.error('skipping invalid API key', { error })))
+    const rows = served.update(listing)
+    if (String(served.revocations()) !== String(saved)) {
+      saved = served.revocations()
+      revocations?.write(saved)
+    }
+
+    onKeys(parseKeys(rows, (error) => log.error('skipping invalid API key', { error })))
     failureLog.resolved()
 
     const differing = served.differing()
     if (differing.length > 0) {
       log.error(
-        "the control store has lost changes of API keys: repeat them, or restart this gateway to accept the store's keys",
+        "the control store has lost changes of API keys: repeat them, or accept the store's keys by restarting this gateway without its file control-*-revoked-keys",
         { keys: differing },
       )
       log.recordJob?.('api-keys', 'failed')
@@ -189,6 +207,12 @@ export async function watchApiKeys(
 
     await clock.sleep(RETRY_MS, signal)
   }
+}
+
+/** Returns the digest of a row's key, or the row's name if it has none, as the anonymous one does. */
+function secretIdOf({ key, value }: Item): string {
+  const digest = tryParseKey(value)?.digest
+  return typeof digest === 'string' ? digest : key
 }
 
 function parseKeys(items: readonly Item[], onInvalid: (reason: string) => void): ApiKeys {

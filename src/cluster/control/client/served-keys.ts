@@ -5,9 +5,16 @@
  * - A row that has come back stays withheld, because its key was revoked, and a row keeps its newer policy.
  * - A row that is gone is dropped, because it may have been revoked since. But an empty store drops no row.
  *
- * Every later write of a row applies as usual.
+ * Every later write of a row applies as usual. The revocations outlast a restart, and withhold their rows from the
+ * first listing too.
  */
 import type { Item, Listing } from '#cluster/control/control.ts'
+
+/** The newest revocations that are remembered. */
+const REVOCATIONS_MAX = 10_000
+
+/** A revoked key: what identifies its secret, and the revision of its row's last write. */
+export type Revocation = readonly [id: string, revision: number]
 
 type Rows = Map<string, Item>
 
@@ -17,16 +24,39 @@ export class ServedKeys {
   /** The rows of the last listing, and its revision. */
   #stored: Rows = new Map()
   #revision = 0
+  readonly #revoked: Map<string, number>
+  readonly #idOf: (row: Item) => string
+
+  /** @param idOf identifies the secret of a row, whatever its policy is */
+  constructor(revocations: readonly Revocation[], idOf: (row: Item) => string) {
+    this.#revoked = new Map(revocations)
+    this.#idOf = idOf
+  }
 
   /** Takes the next listing, and returns the rows to serve. */
   update({ items, revision }: Listing): readonly Item[] {
     const listed: Rows = new Map(items.map((item) => [item.key, item]))
-    const isWiped = revision < this.#revision && listed.size === 0
+    const wentBack = revision < this.#revision
+    const isWiped = wentBack && listed.size === 0
+    const isFirst = this.#revision === 0
 
-    for (const key of this.#stored.keys()) if (!listed.has(key) && !isWiped) this.#served.delete(key)
+    for (const key of this.#stored.keys()) {
+      if (listed.has(key) || isWiped) continue
+      if (!wentBack) this.#revoke(key)
+      this.#served.delete(key)
+    }
 
     // A new write has a later revision than the last listing. A changed row without one is from a backup.
-    for (const item of items) if (item.revision > this.#revision) this.#served.set(item.key, item)
+    for (const item of items) {
+      if (item.revision <= this.#revision) continue
+      const id = this.#idOf(item)
+      if (isFirst && item.revision <= (this.#revoked.get(id) ?? 0)) continue
+
+      // Revoke the previous secret of this row, unless it is the same.
+      this.#revoke(item.key)
+      this.#revoked.delete(id)
+      this.#served.set(item.key, item)
+    }
 
     this.#stored = listed
     this.#revision = revision
@@ -37,5 +67,15 @@ export class ServedKeys {
   differing(): string[] {
     const keys = new Set([...this.#served.keys(), ...this.#stored.keys()])
     return [...keys].filter((key) => this.#served.get(key)?.value !== this.#stored.get(key)?.value)
+  }
+
+  /** Returns the revocations, for the next start. */
+  revocations(): Revocation[] {
+    return [...this.#revoked].slice(-REVOCATIONS_MAX)
+  }
+
+  #revoke(key: string): void {
+    const row = this.#served.get(key)
+    if (row !== undefined) this.#revoked.set(this.#idOf(row), row.revision)
   }
 }
