@@ -148,7 +148,7 @@ export const SECTIONS = {
     },
     every: { ...scheduleOptions.everyMs, default: '24h', help: 'Interval between snapshots' },
     keep: { ...keepOption, default: '3', help: 'Number of snapshots to keep' },
-    trim: { flag: 'trim', type: 'switch', default: 'true', help: 'Trim the feed behind the snapshots' },
+    trim: scheduleOptions.trim,
     retentionTime: scheduleOptions.retainAgeMs,
     s3Endpoint: repositoryOptions.s3Endpoint,
     dutyCycle: scheduleOptions.loadPercent,

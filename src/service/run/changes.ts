@@ -34,8 +34,8 @@ const UNUSED = {
   feed: /^(id|embedded|feed|chain|etcd-.*|max-response-size)$/,
   control:
     /^(id|standalone|feed|chain|kafka-.*|accept-history-loss|datadir|min-free-disk|max-response-size)$/,
-  snapshot: /^(control|chain|etcd-.*|max-response-size|trim|retention-time)$/,
-  retain: /^(control|chain|etcd-.*|max-response-size|trim|duty-cycle|trie)$/,
+  snapshot: /^(control|chain|etcd-.*|max-response-size|retention-time)$/,
+  retain: /^(control|chain|etcd-.*|max-response-size|duty-cycle|trie)$/,
 } satisfies Record<Process['role'], RegExp>
 /**
  * The flags whose change interrupts a job's current run. They determine where it works, how fast, and what it

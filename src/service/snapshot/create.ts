@@ -45,7 +45,8 @@ import {
   feedAndScheduleOptions,
   type SnapshotTask,
 } from './task.ts'
-import type { Origins } from './remembered.ts'
+import { type Origins, rememberedTrim } from './remembered.ts'
+import { isGiven } from '#service/options/parse.ts'
 import { lastCommon } from '#cluster/feed/codec/truncation.ts'
 
 /**
@@ -59,6 +60,7 @@ export const createOptions = {
   dataPath: datadirOption('Data directory of a replica with the full state'),
   ...feedAndScheduleOptions,
   keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
+  trim: scheduleOptions.trim,
   loadPercent: scheduleOptions.loadPercent,
   waitMs: {
     flag: 'wait',
@@ -92,7 +94,7 @@ type Values = OptionValues<typeof createOptions>
 
 /** Performs one run of `drover snapshot create`. */
 export async function createAndPrune(
-  values: Values & Origins<'keep'> & { readonly replicaArgs: readonly string[] },
+  values: Values & Origins<'keep' | 'trim'> & { readonly replicaArgs: readonly string[] },
   task: SnapshotTask,
 ): Promise<void> {
   if (values.sync) await syncReplica(values, values.replicaArgs, task)
@@ -121,7 +123,7 @@ export async function lastAtMs(repository: SnapshotTask['repository']): Promise<
 }
 
 /** Takes one snapshot of the store in `--datadir`, and prints a summary. */
-async function create(values: Values, task: SnapshotTask): Promise<void> {
+async function create(values: Values & Origins<'trim'>, task: SnapshotTask): Promise<void> {
   const { repository, scope, clock } = task
   const startedMs = clock.nowMs()
 
@@ -148,6 +150,9 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
 
   await using lock = await lockForWriting(repository, task)
+  if (isGiven(values.origins.trim))
+    await task.retry(() => rememberedTrim(values, { storage: repository.first, log: task.log }))
+
   if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
   const existedBefore = await repository.inventory()
   const snapshot = await takeSnapshot(values, {

@@ -13,7 +13,13 @@ const OBJECTS = {
   snapshots: { name: 'trials/keep', option: '--keep' },
   snapshotsWithRecords: { name: 'trials/keep-records', option: '--keep' },
   recordAgeMs: { name: 'trials/retention-time', option: '--retention-time' },
+  wholeFeed: { name: 'trials/keep-feed', option: '--trim' },
 } as const
+
+interface Deps {
+  readonly storage: ObjectStore
+  readonly log: Logger
+}
 
 /** Where the options of a job came from. */
 export interface Origins<Name extends string> {
@@ -29,7 +35,7 @@ export interface Origins<Name extends string> {
 export async function remembered(
   what: keyof typeof OBJECTS,
   { value, origin }: { readonly value: number; readonly origin: Origin },
-  { storage, log }: { readonly storage: ObjectStore; readonly log: Logger },
+  { storage, log }: Deps,
 ): Promise<number> {
   const { name, option } = OBJECTS[what]
   const bytes = await storage.get(name)
@@ -47,4 +53,16 @@ export async function remembered(
     log.warn('keeping less than before: what lies outside is deleted', { option, from: recorded, to: value })
   if (value !== recorded) await storage.put(name, utf8(`${value}\n`))
   return value
+}
+
+/**
+ * Like `remembered`, for `--trim`. A cluster that turns it off runs no `retain`, so `snapshot create` records it too.
+ *
+ * @returns whether the feed may be trimmed
+ */
+export async function rememberedTrim(
+  { trim, origins }: { readonly trim: boolean } & Origins<'trim'>,
+  deps: Deps,
+): Promise<boolean> {
+  return (await remembered('wholeFeed', { value: trim ? 0 : 1, origin: origins.trim }, deps)) === 0
 }

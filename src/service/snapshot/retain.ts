@@ -41,7 +41,7 @@ import { blobsOf, isChecked, type Manifest } from '#store/chunks/manifest.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
-import { type Origins, remembered } from './remembered.ts'
+import { type Origins, remembered, rememberedTrim } from './remembered.ts'
 import { restoreFully } from './restore.ts'
 import { lastTestRestore, type TestRestore, TEST_RESTORE_KEY } from './test-restore.ts'
 import {
@@ -63,6 +63,7 @@ export const retainOptions = {
   ...feedAndScheduleOptions,
   feed: { ...feedAndScheduleOptions.feed, required: true },
   dataPath: datadirOption('Scratch directory for the test restore, with space for one replica'),
+  trim: scheduleOptions.trim,
   retainAgeMs: scheduleOptions.retainAgeMs,
   keep: {
     ...keepOption,
@@ -84,7 +85,7 @@ export async function lastAtMs(repository: SnapshotTask['repository']): Promise<
 
 /** Performs one run of `drover snapshot retain`. */
 export async function retain(
-  values: Values & Origins<'keep' | 'retainAgeMs'>,
+  values: Values & Origins<'keep' | 'retainAgeMs' | 'trim'>,
   task: SnapshotTask,
 ): Promise<void> {
   const { repository, scope, retry } = task
@@ -93,6 +94,17 @@ export async function retain(
   const { chainId } = await chooseSnapshot(repository)
   await using lock = await lockForWriting(repository, task)
   const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
+
+  // Record what to keep before the tests, so that it is remembered even if they fail.
+  const { origins } = values
+  const deps = { storage: repository.first, log: task.log }
+  const keep = await retry(() =>
+    remembered('snapshotsWithRecords', { value: values.keep, origin: origins.keep }, deps),
+  )
+  const ageMs = await retry(() =>
+    remembered('recordAgeMs', { value: values.retainAgeMs, origin: origins.retainAgeMs }, deps),
+  )
+  const mayTrim = await retry(() => rememberedTrim(values, deps))
 
   // Rely on the newest snapshot that has had a full check. Later snapshots may yet fail their check, and the
   // cluster would then have to recover from this one. If none has had it, take the newest, which is verified
@@ -134,18 +146,12 @@ export async function retain(
       )
   }
 
+  if (!mayTrim) return printLine('feed not trimmed because that was turned off: set snapshots.trim or --trim')
+
   // Check again that the snapshot can join the feed, because the tests may have taken hours.
   await usableSnapshots([checked], feed)
 
   // Trim up to the oldest position that a kept snapshot or `--retention-time` needs.
-  const { origins } = values
-  const deps = { storage: repository.first, log: task.log }
-  const keep = await retry(() =>
-    remembered('snapshotsWithRecords', { value: values.keep, origin: origins.keep }, deps),
-  )
-  const ageMs = await retry(() =>
-    remembered('recordAgeMs', { value: values.retainAgeMs, origin: origins.retainAgeMs }, deps),
-  )
   const needs = [...usable.slice(0, keep), checked].map((one) => ({
     reason: `snapshot ${shortId(one)}`,
     position: one.position,

@@ -103,7 +103,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   const r3 = await replica('r3', '--snapshots', `peer:${pool.linkOf('r2')}`)
   for (let i = 0; i < 16; i++) await rig.network.block()
   await untilStateSynced(r1)
-  await create('r1')
+  await create('r1', '--no-trim')
   await r1.process.stop()
 
   await t.test("the master's heartbeats report the feed's start block", async () => {
@@ -138,7 +138,11 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     const belowFloor = [...retain, '--min-free-disk', '900000GiB']
     assert.match((await DroverProcess.run(...belowFloor)).output, /no room[^]*^drover: .*snapshot\/damaged/m)
     corruptLastByte(baseChunk('snapshots'))
-    assert.match(await drover(...retain), /^trimmed ([1-9]\d*) records: the feed now starts at \1,/m)
+    assert.match(await drover(...retain), /^feed not trimmed because that was turned off/m)
+    assert.match(
+      await drover(...retain, '--trim'),
+      /^trimmed ([1-9]\d*) records: the feed now starts at \1,/m,
+    )
     assert.match(await drover(...belowFloor), /^trimmed \d+ records/m)
   })
   await t.test('a new master and a new replica start on the trimmed feed', async () => {

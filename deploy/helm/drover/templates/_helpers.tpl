@@ -96,7 +96,7 @@ gateway: { internal: 8610, metrics: 8611 }
 {{- $genesis := pick ($all.master | default dict) "genesis" }}
 {{- $snapshots := $all.snapshots | default dict }}
 {{- $storage := pick $snapshots "url" "s3Endpoint" }}
-{{- $creating := omit $snapshots "trim" "retentionTime" }}
+{{- $creating := omit $snapshots "retentionTime" }}
 {{- $sections := dict
   "check" $all
   "gateway" (pick $all "gateway" "control")

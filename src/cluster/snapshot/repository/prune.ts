@@ -114,7 +114,7 @@ async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   for (const folder of ['manifests', 'trials'])
     for (const { file } of await first.list(folder))
       if (
-        /^probe-|^([0-9a-f]{64}|last|unfinished|failed|keep|keep-records|retention-time)\.[0-9a-f-]{36}$/.test(
+        /^probe-|^([0-9a-f]{64}|last|unfinished|failed|keep|keep-feed|keep-records|retention-time)\.[0-9a-f-]{36}$/.test(
           file,
         )
       )

@@ -29,6 +29,12 @@ export const scheduleOptions = {
     type: 'switch',
     help: 'Include the state trie, so that members that keep one need not build it. It is about four times as large as the state',
   },
+  trim: {
+    flag: 'trim',
+    type: 'switch',
+    default: 'true',
+    help: 'Let the feed be trimmed behind the snapshots. The repository remembers it',
+  },
   retainAgeMs: {
     flag: 'retention-time',
     type: 'duration',
