@@ -46,7 +46,7 @@ import {
   type SnapshotTask,
 } from './task.ts'
 import { type Origins, rememberedTrim } from './remembered.ts'
-import { isGiven } from '#service/options/parse.ts'
+import { type Environment, isGiven } from '#service/options/parse.ts'
 import { lastCommon } from '#cluster/feed/codec/truncation.ts'
 
 /**
@@ -265,9 +265,7 @@ async function syncReplica(values: Values, extraArgs: readonly string[], task: S
     `127.0.0.1:${link}`,
   ]
   const variables = {
-    // Keep as little state history as possible, because this replica serves no callers. Pass that as a
-    // variable, so that a flag in `extraArgs` can override it.
-    DROVER_STATE_HISTORY: process.env['DROVER_STATE_HISTORY'] ?? String(SHORTEST_WINDOW.blocks),
+    ...historyVariables(values.dataPath, process.env),
     ...toEnvironment({ ...commonOptions, ...floorOptions, feed: feedAndScheduleOptions.feed }, values),
   }
 
@@ -278,4 +276,14 @@ async function syncReplica(values: Values, extraArgs: readonly string[], task: S
   })
   await child.ready
   await waitUntilSynced(`http://127.0.0.1:${port}`, (what, share) => task.step(what, share).then(child.check))
+}
+
+/**
+ * Returns the variable that gives a temporary replica's new store the least state history, because it serves no
+ * callers. Unlike a flag, it lets the operator's flag override it. An existing store keeps what it was told to keep.
+ */
+export function historyVariables(dataPath: string, environment: Environment): Record<string, string> {
+  const isNew = !existsSync(join(dataPath, 'store'))
+  const history = environment['DROVER_STATE_HISTORY'] ?? (isNew ? String(SHORTEST_WINDOW.blocks) : undefined)
+  return history === undefined ? {} : { DROVER_STATE_HISTORY: history }
 }
