@@ -13,6 +13,7 @@ import { reading } from '#base/io/storage/key-value.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
+import { COPIES_KEEP_FAILING } from './repair/repair-state.ts'
 import { type StateSyncerDeps, runStateSyncer } from './syncer.ts'
 import type { RethFiles } from './reth/find-database.ts'
 import { RethSource } from './reth/reth-source.ts'
@@ -105,8 +106,7 @@ export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scop
     const onWrongState: StateSyncerDeps['onWrongState'] = (peers, reason) => {
       wrongCopies++
       onMismatch(reason)
-      if (wrongCopies === WRONG_COPIES_MAX)
-        deps.accuseSelf(`${wrongCopies} copies have been wrong, the last because ${reason}`)
+      if (wrongCopies >= WRONG_COPIES_MAX) deps.accuseSelf(COPIES_KEEP_FAILING)
       for (const address of peers)
         scope.spawn('accuse a replica', (until) => accuse({ ...options, address, reason }, deps, until))
     }

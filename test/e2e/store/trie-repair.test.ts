@@ -294,18 +294,36 @@ for (const name of ['a wrong slot', 'a missing contract', 'a slot without an acc
         () => true,
       ),
     )
-    await world.blocks(3)
+    await world.blocks(5)
+
+    // The store has given up its state at block 4, and block 5 is finalized.
     const usable = world.chain.map(({ header }) =>
       withView(r1.store, (view) =>
         canRebaseOnto({ block: refOf(header), feed: '', hasPlainKeys: false }, view),
       ),
     )
-    assert.deepEqual(usable, [false, false, true, true, false, false])
-    const newer = world.chain[3] as TestBlock
+    assert.deepEqual(usable, [false, false, false, false, true, true, false, false])
+    const newer = world.chain[5] as TestBlock
     rebase(world, r1, newer, entriesAt(newer))
     await world.blocks(2)
     assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [true, []])
   })
+
+test('a replica on a wrong snapshot copies the state from a node if no later snapshot comes', async () => {
+  const world = new World(0, { finality: 2, kept: 100 })
+  Object.assign(world.node, { pageSize: () => 200, delayMs: () => 50 })
+  const r1 = new Replica(world)
+  const { first } = world.builder
+  rebase(world, r1, first, wrongSlot(entriesAt(first)))
+  for (let i = 0; i < 2; i++) world.reorg(0)
+  r1.start().buildTrie()
+  await world.clock.advance(20_000)
+  assert.deepEqual(r1.conditions, ['trie/mismatch'])
+
+  await world.blocks(20)
+  assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [true, []])
+  r1.compare()
+})
 
 test('a rebase does not return a replica with wrong rows to service', () => {
   const world = new World(0)

@@ -15,6 +15,9 @@ import { settledNumber } from '#replica/state-sync/source.ts'
 import { type Store, type StoreWriter, withView } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
 
+/** The reason with which state sync accuses its own replica, whose own rows keep each copy from being verified. */
+export const COPIES_KEEP_FAILING = 'several copies of the state have not matched the state root'
+
 /** The attempts that replace state within the store. If the root still differs after them, its sources are wrong. */
 const ATTEMPTS_MAX = 2
 /**
@@ -35,10 +38,9 @@ export interface RepairDeps {
 /** Takes the next step of the repair, unless it must wait. Call it again for as long as the mismatch lasts. */
 export function repairState(reason: string, deps: RepairDeps): void {
   const { store, commit, log } = deps
-  const { verdict, attempts, copy, snapshot } = withView(store, (view) => ({
+  const { verdict, attempts, copy } = withView(store, (view) => ({
     ...view.repairMarker(),
     copy: view.stateSyncMarker(),
-    snapshot: view.baseMarker(),
   }))
   if (verdict === 'wrongRows') return deps.onWrongRows?.()
 
@@ -48,8 +50,8 @@ export function repairState(reason: string, deps: RepairDeps): void {
     return
   }
 
-  // A snapshot cannot be downloaded anew. Wait for a newer one if this one has never been verified.
-  if (verdict === 'wrongBase' && snapshot !== undefined && !snapshot.isVerified) return
+  // A store that is based on a snapshot has no copy to download again, and so gets here at its next call. It must
+  // not wait for a newer snapshot, which no replica can take if all are based on the wrong one.
   if (attempts > 0) return discardOwnRows(reason, deps)
 
   // Discard the copy by requiring a higher copy number than its own. State sync numbers the copies that it

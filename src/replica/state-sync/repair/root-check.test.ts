@@ -19,6 +19,7 @@ import { blockRows } from '#store/rows/block-rows.ts'
 import { withView } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createStateHasher } from './hash-state.ts'
+import { COPIES_KEEP_FAILING } from './repair-state.ts'
 import { runRootChecks, WEEK_MS } from './root-check.ts'
 
 const STEP_MS = 500
@@ -303,17 +304,18 @@ test('a wrong copy beside a verified trie is found too, and the trie verifies th
   checked.replica.compare()
 })
 
-test('a replica whose copies keep failing their check discards its own rows only once it is accused', async () => {
+test('a replica whose copies keep failing their check discards its own rows only once it accuses itself', async () => {
   const checked = await Checked.create()
   await checked.blocks(4)
   const first = () => withView(checked.store, (view) => view.first().number)
   checked.replica.stop()
   emptyTables(checked.replica.copy)
   checked.conditions = ['state-sync/wrong-root']
+  checked.accusation = "g1: its result of eth_getBalance differs from the nodes'"
   await checked.blocks(2)
-  assert.equal(first(), 0)
+  assert.deepEqual([first(), checked.isTrusted()], [0, true])
 
-  checked.accusation = '3 copies have been wrong'
+  checked.accusation = COPIES_KEEP_FAILING
   await checked.blocks(2)
   assert.ok(first() > 0)
 })

@@ -26,7 +26,13 @@ import { pauseAfter } from '#store/progress/throttle.ts'
 import { withView } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { lostReason, type PassStep } from './hash-state.ts'
-import { discardOwnRows, type RepairDeps, repairState, restartTrie } from './repair-state.ts'
+import {
+  COPIES_KEEP_FAILING,
+  discardOwnRows,
+  type RepairDeps,
+  repairState,
+  restartTrie,
+} from './repair-state.ts'
 
 export const WEEK_MS = 7 * 86_400_000
 const POLL_INTERVAL_MS = 1_000
@@ -160,9 +166,10 @@ class RootChecker {
     if (isBusy) return 'idle'
 
     // A copy from a peer or from reth is verified together with the own rows, so wrong ones keep it from finishing.
-    // State sync accuses its own replica if that happens repeatedly.
+    // State sync accuses its own replica if that happens repeatedly. Any other accusation is no evidence for that,
+    // because the source of a wrong copy may also have supplied the wrong keys that were served on demand.
     const isCopyFailing = baseId === undefined && sharedStatus.conditions().includes('state-sync/wrong-root')
-    if (isCopyFailing && (!isTrusted(repair) || this.#deps.accusation.read() !== undefined))
+    if (isCopyFailing && (!isTrusted(repair) || this.#deps.accusation.read() === COPIES_KEEP_FAILING))
       discardOwnRows('no copy of the state matches the state root', this.#deps)
 
     // There is nothing to check without the full state, or while the trie's build is about to compare the root.
@@ -286,8 +293,9 @@ class RootChecker {
     this.#count('failed')
     log.error('the state is wrong: this replica stops serving it, and repairs it', { reason })
 
-    this.#save(store.trieStatus().kind === 'none' ? { failure: { baseId, reason } } : {})
+    // Restart the trie before the pass is forgotten, so that a crash in between cannot lose the finding.
     restartTrie(store)
+    this.#save(store.trieStatus().kind === 'none' ? { failure: { baseId, reason } } : {})
     repairState(reason, this.#deps)
   }
 
