@@ -388,7 +388,7 @@ groups:
           summary: |-
             {{- if eq $labels.code "state-sync/stalled" }}{{ $labels.instance }}: state sync is stalled: other replicas or the node serve the missing state (state-sync/stalled){{ end }}
             {{- if eq $labels.code "state-sync/wrong-root" }}{{ $labels.instance }}: the state from another replica or from reth's database was wrong, and was discarded without being served (state-sync/wrong-root){{ end }}
-            {{- if eq $labels.code "replica/unchecked-state" }}{{ $labels.instance }}: a gap was filled without state roots: the node serves newer state until this replica has checked its root (replica/unchecked-state){{ end }}
+            {{- if eq $labels.code "replica/unchecked-state" }}{{ $labels.instance }}: state from a filled gap or an unchecked snapshot is not served until this replica has checked its root (replica/unchecked-state){{ end }}
             {{- if eq $labels.code "trie/stalled" }}{{ $labels.instance }}: the build of the state trie is stalled (trie/stalled){{ end }}
             {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: other replicas or the node serve the older blocks (backfill/stalled){{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}{{ $labels.instance }}: the snapshot storage is unreachable, or its snapshots are damaged: retrying (snapshot/unreadable){{ end }}

@@ -143,8 +143,8 @@ export const CONDITIONS = {
   },
   'replica/unchecked-state': {
     message:
-      'a gap was filled without state roots: the node serves newer state until this replica has checked its root',
-    resolved: 'the state after the gap no longer awaits a check',
+      'state from a filled gap or an unchecked snapshot is not served until this replica has checked its root',
+    resolved: 'the state no longer awaits a root check',
     remedy: 'wait; the check needs the full state, and takes hours on a large chain',
     ready: 'ready',
     level: 'warn',

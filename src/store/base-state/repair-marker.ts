@@ -25,7 +25,10 @@ export interface RepairMarker {
    * discarded.
    */
   readonly copyNumberMin: number
-  /** The first and the last block that the store has applied without any check of their state roots. */
+  /**
+   * The first and the last block whose state nothing has compared with a root: those of a filled gap, or all up
+   * to a restored snapshot that has not had the full check.
+   */
   readonly unchecked?: { readonly from: number; readonly to: number } | undefined
 }
 

@@ -9,6 +9,7 @@ import type { Compressor } from '#base/io/compress.ts'
 import type { KeyValue, Row, WriteTx } from '#base/io/storage/key-value.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import type { JoinPoint } from '#store/base-state/join-point.ts'
+import { markUnchecked } from '#store/base-state/repair-marker.ts'
 import {
   initialiseAtStartBlock,
   emptyStore,
@@ -33,15 +34,18 @@ import { u32 } from '#store/codec/bytes.ts'
 /**
  * Makes the snapshot with this id the base state of a store that has no state rows of its own yet. An
  * existing store is emptied first, except that it keeps its blocks if it has merely fallen behind on the same
- * feed.
+ * feed. The state of a snapshot that is not verified is served only after a root check.
  */
 export function initialiseOnSnapshot(
   kv: KeyValue,
   { compress, ...snapshot }: Omit<BaseSnapshot, 'block'> & { readonly compress: Compressor },
   point: JoinPoint,
 ): void {
-  const finish = (tx: WriteTx): void =>
+  const awaitsRootCheck = snapshot.isVerified === false && point.identity.holds !== 'index'
+  const finish = (tx: WriteTx): void => {
     setBaseSnapshot(tx, { ...snapshot, block: refOf(point.header) }, new Uint8Array(0))
+    if (awaitsRootCheck) markUnchecked(tx, { from: 0, to: point.header.number })
+  }
   if (rejoinAt(kv, point, { compress, finish })) return
 
   emptyStore(kv)

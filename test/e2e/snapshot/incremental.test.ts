@@ -2,15 +2,21 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { silent } from '#base/io/logger.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { KEYS } from '#replica/state-sync/testing/changing-chain.ts'
 import type { Row, WriteTx } from '#base/io/storage/key-value.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { prune } from '#cluster/snapshot/repository/prune.ts'
+import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { readUnfinished } from '#cluster/snapshot/repository/unfinished.ts'
 import { verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
 import { restoreIfNeeded, restoreStore } from '#cluster/snapshot/restore/restore.ts'
+import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { createStateHasher } from '#replica/state-sync/repair/hash-state.ts'
+import { runRootChecks } from '#replica/state-sync/repair/root-check.ts'
+import { isTrusted } from '#store/base-state/repair-marker.ts'
 import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
 import { type Entry, FIRST_KEY, fractionBelow, nextHash } from '#store/base-state/entries.ts'
 import { readRange } from '#store/base-state/synced-state.ts'
@@ -154,6 +160,7 @@ test('a replica on an unchecked snapshot is verified only by a later one, and no
   const cluster = await attachedCluster(1)
   const verified = await cluster.addReplica()
   const unverified = await cluster.addReplica('snapshot', await asUnchecked(cluster.first, cluster))
+  unverified.store.commit((writer) => writer.repair({ unchecked: undefined })) // as 0.4.0 has restored it
   cluster.grow()
   assert.deepEqual([isVerified(verified), isVerified(unverified)], [true, false])
 
@@ -165,6 +172,82 @@ test('a replica on an unchecked snapshot is verified only by a later one, and no
 
   await unverified.rebase(await verified.take())
   assert.ok(isVerified(unverified))
+})
+
+/** Returns the snapshot that a process with an empty data directory restores. */
+async function chosenFrom(repository: Repository, { feed }: Cluster): Promise<Manifest | undefined> {
+  let chosen: Manifest | undefined
+  await restoreIfNeeded(
+    { cursor: undefined, needs: 'state', restore: async (one) => void (chosen = one) },
+    { feed: feed.log, repository, log: silent },
+  )
+  return chosen
+}
+
+test('a new replica restores a checked snapshot instead of a newer one that has had no check', async () => {
+  const { cluster, replica } = await oneReplica()
+  const unchecked = await asUnchecked(await replica.take(), cluster)
+  assert.deepEqual(await chosenFrom(cluster.repository, cluster), cluster.first)
+
+  await cluster.objects.remove(manifestName(cluster.first.id))
+  assert.deepEqual(await chosenFrom(cluster.repository, cluster), unchecked)
+})
+
+const servesState = ({ store }: Replica): boolean => withView(store, (view) => isTrusted(view.repairMarker()))
+
+/** Runs a replica's root checks while the chain grows by some blocks. */
+async function checkRoot({ store }: Replica, cluster: Cluster): Promise<void> {
+  const clock = createVirtualClock()
+  const stopped = new AbortController()
+  const hash = createStateHasher(store)
+  const running = runRootChecks(
+    { weekOffsetMs: clock.wallMs() },
+    {
+      store,
+      commit: (change) => store.commit(change) > 0,
+      canWrite: () => true,
+      hold() {},
+      accusation: { read: () => undefined, clear() {} },
+      openHasher: () => ({ step: async (pass) => hash(pass), close: async () => {} }),
+      sharedStatus: { conditions: () => [], baseProgress: () => undefined },
+      clock,
+      meter: createMeterRegistry(),
+      log: silent,
+    },
+    stopped.signal,
+  )
+
+  for (let blocks = 0; blocks < 10; blocks++) {
+    cluster.grow()
+    await clock.advance(1_000)
+  }
+  stopped.abort()
+  await assert.rejects(running, { name: 'AbortError' })
+}
+
+test('the state of an unchecked snapshot is served only after a root check, that of a checked one at once', async () => {
+  const cluster = await attachedCluster(1)
+  const onChecked = await cluster.addReplica()
+  const onUnchecked = await cluster.addReplica('snapshot', await asUnchecked(cluster.first, cluster))
+  assert.deepEqual([servesState(onChecked), servesState(onUnchecked)], [true, false])
+
+  await checkRoot(onUnchecked, cluster)
+  assert.deepEqual([servesState(onUnchecked), isVerified(onUnchecked)], [true, true])
+})
+
+test('a replica on a wrong snapshot serves none of it, and gives it up without waiting for a newer one', async () => {
+  const cluster = await attachedCluster(1)
+  const good = await cluster.addReplica()
+  const bad = await cluster.addReplica('snapshot', await asUnchecked(cluster.first, cluster, [WRONG_SLOT]))
+
+  // Without a base snapshot, state sync copies the state from any source.
+  await checkRoot(bad, cluster)
+  assert.deepEqual([servesState(bad), withView(bad.store, (view) => view.baseMarker())], [false, undefined])
+
+  // A newer snapshot repairs it too.
+  await bad.rebase(await good.take())
+  await checkRoot(bad, cluster)
+  assert.deepEqual([servesState(bad), isVerified(bad)], [true, true])
 })
 
 test('prune keeps the newest checked snapshot and all later ones', async () => {
@@ -190,16 +273,8 @@ test('a failed check withdraws the unchecked snapshots only if they are wrong, a
 
     const message = isLayerWrong ? /1 since the last full check were withdrawn/ : /store .* is wrong/
     await assert.rejects(bad.take(), { code: 'snapshot/unproven', message })
-    const restored: Manifest[] = []
-    await restoreIfNeeded(
-      { cursor: undefined, needs: 'state', restore: async (one) => void restored.push(one) },
-      {
-        feed: cluster.feed.log,
-        repository: bad.local.repository.withFallback(cluster.repository),
-        log: silent,
-      },
-    )
-    assert.deepEqual(restored, [isLayerWrong ? cluster.first : unchecked])
+    const { found } = await bad.local.repository.withFallback(cluster.repository).list()
+    assert.deepEqual(found, isLayerWrong ? [cluster.first] : [unchecked, cluster.first])
     await verify(await good.take(), cluster)
     if (!isLayerWrong) continue
 

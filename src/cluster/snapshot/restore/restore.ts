@@ -176,7 +176,7 @@ export async function restoreIfNeeded(
     (one) => (needs === 'state' || one.checkpoint) && whyNotJoinable(one) === undefined,
   )
 
-  for (const snapshot of await byPreference(usable, repository, local)) {
+  for (const snapshot of await byPreference(usable, { needs, local }, repository)) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
     // Look for a gap only in an attached cluster. A snapshot with plain keys is from a feed that started at
     // genesis, which has none.
@@ -217,11 +217,14 @@ export async function restoreIfNeeded(
  * Orders snapshots, given newest first, for a restore. First come those whose bottom layer is in `local`, and
  * then all others that have all their chunks. Snapshots that lack a chunk come last, because a store that has
  * started on one never goes back to an older one.
+ *
+ * For its state, a complete snapshot that has had the full check precedes all others, whose state a replica
+ * could not serve before it has downloaded and hashed all of it.
  */
 async function byPreference(
   snapshots: readonly Manifest[],
+  { needs, local }: Pick<RestoreTarget, 'needs' | 'local'>,
   repository: Repository,
-  local: Repository | undefined,
 ): Promise<Iterable<Manifest>> {
   if (snapshots.length <= 1) return snapshots
 
@@ -230,5 +233,7 @@ async function byPreference(
     (one) => isLocal && one.layers[0]?.every(isLocal) && localBlobsOf(one).every(isStored),
   )
   const complete = snapshots.filter((one) => blobsOf(one).every(isStored))
-  return new Set([...withLocalBase, ...complete, ...snapshots])
+  const preferred = [...withLocalBase, ...complete]
+  const checked = needs === 'state' ? preferred.filter(isChecked) : []
+  return new Set([...checked, ...preferred, ...snapshots])
 }
