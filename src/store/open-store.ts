@@ -423,6 +423,10 @@ function bindView(
     isVerified: () =>
       readRestart(tx) === undefined &&
       isVerified(tx, { hasPartialState, baseMarker, stateSyncMarker: () => baseLayers().syncMarker }),
+    keyDrops: () =>
+      hasPartialState && readRestart(tx) === undefined
+        ? pageCache.run(undefined, () => baseLayers().drops)
+        : undefined,
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows: (number, wanted) => readLocalRows(tx, positionOf(number), wanted),

@@ -102,6 +102,8 @@ export interface StoreView {
   /** Reports whether the store has the full state, and that state has matched a root (base-state/verified.ts). */
   isVerified(): boolean
   rootCheckMarker(): RootCheckMarker
+  /** Counts how often the keys that were fetched on demand have been dropped. Undefined if the store needs none. */
+  keyDrops(): number | undefined
   /**
    * Reads a range of the full state after block `number`, which must be within prunedTo..head and not below the
    * block of the base state. Returns undefined if that part of the base state is unavailable.

@@ -35,6 +35,8 @@ import { startComputeWorker } from '#replica/rpc/compute/compute-worker.ts'
 import { createOffload } from '#replica/rpc/compute/offload.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createStateSupplierFactory } from '#replica/rpc/trace-state/state-supplier.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import type { BaseMarker } from '#store/chunks/base-marker.ts'
@@ -546,6 +548,21 @@ for (const event of ['distrust', 'repair'] as const)
     await timers.advance(POLL_INTERVAL_MS)
     assert.deepEqual([await send(BALANCE), peers.isAvailable], [right, true])
   })
+
+test('a drop of the keys clears the cached results, which include replayed transactions', () => {
+  const base = openBaseStore(memoryKeyValue())
+  const store = partialStore(frames, base)
+  const revisionOf = createRevisionReader({ forksRevision: () => 0 })
+  const cacheAt = withInvalidation(createResultCache(10_000, createMeterRegistry()), revisionOf)
+  const cachedAfterCommit = (value: number) => {
+    store.commit(() => {})
+    return withView(store, (view) => cacheAt(view).get('step', () => Uint8Array.of(value))?.[0])
+  }
+  assert.deepEqual([cachedAfterCommit(1), cachedAfterCommit(2)], [1, 1])
+
+  base.drop()
+  assert.deepEqual([cachedAfterCommit(3), cachedAfterCommit(4)], [3, 3])
+})
 
 test('keys from a peer do not survive a restart, because that peer may have found a mismatch meanwhile', async () => {
   const kv = memoryKeyValue()

@@ -181,6 +181,7 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
     rootCheckMarker: () => underlying.current.rootCheckMarker(),
     stateRange: (number, wanted) =>
       underlying.current.stateRange(requireRetained(underlying, number), wanted),
+    keyDrops: () => underlying.current.keyDrops(),
     isVerified: () => underlying.current.isVerified(),
     stateSyncMarker: () => underlying.current.stateSyncMarker(),
     localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),

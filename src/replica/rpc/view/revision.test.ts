@@ -13,7 +13,9 @@ test('the result cache is cleared when the fork schedule changes', () => {
   )
   const repairMarker = () => ({ verdict: 'trusted', attempts: 0, copyNumberMin: 0 }) as const
   const fee = (now: number) =>
-    cacheAt({ sequence: 1, repairMarker }).get('fee', () => Uint8Array.of(now))?.[0]
+    cacheAt({ sequence: 1, repairMarker, keyDrops: () => undefined }).get('fee', () =>
+      Uint8Array.of(now),
+    )?.[0]
   assert.deepEqual([fee(1), fee(2)], [1, 1])
   sharedStatus.incrementForksRevision()
   assert.deepEqual([fee(2), fee(3)], [2, 2])

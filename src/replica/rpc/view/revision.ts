@@ -8,15 +8,16 @@ import type { ResultCache } from './result-cache.ts'
  * both have.
  */
 export type RevisionOf = (storeView: Revised) => string
-type Revised = Pick<StoreView, 'sequence' | 'repairMarker'>
+type Revised = Pick<StoreView, 'sequence' | 'repairMarker' | 'keyDrops'>
 
 /**
  * Returns a function that reads a view's revision, once per commit.
  *
- * A block's hash does not determine everything that is served for it, so two events change the revision. The
- * first is a repair: the store finds that its state does not match the state root, and stops serving or
- * replaces that state. The second is the announcement of a hard fork, which may come after the fork's first
- * block, and changes the rules of calls and the blob fees.
+ * A block's hash does not determine everything that is served for it, so these events change the revision:
+ * - A repair: the store finds that its state does not match the state root, and stops serving or replaces it.
+ * - A drop of the keys that were fetched on demand, from which cached replays may have been computed.
+ * - The announcement of a hard fork, which may come after the fork's first block, and changes the rules of
+ *   calls and the blob fees.
  */
 export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevision'>): RevisionOf {
   let last = { sequence: -1, forks: 0, revision: '' }
@@ -26,7 +27,7 @@ export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevi
       // Both fields change with a repair. `verdict` says whether the state is trusted, and `copyNumberMin`
       // rises when a downloaded copy of the state is discarded.
       const { verdict, copyNumberMin } = storeView.repairMarker()
-      const revision = [forks, verdict, copyNumberMin].join()
+      const revision = [forks, verdict, copyNumberMin, storeView.keyDrops()].join()
       last = { sequence: storeView.sequence, forks, revision }
     }
     return last.revision
