@@ -164,7 +164,7 @@ test('replicas that need a fact at once share one check', async (t) => {
 })
 
 for (const [name, address] of Object.entries(SYSTEM))
-  test(`native code behind a system account that is ${name} is never served, and is checked once`, async (t) => {
+  test(`native code behind a system account that is ${name} is never served, and is checked once at each node`, async (t) => {
     const { send, sendToOther, chain, confirmations, clock } = await start(t)
     chain.native = { [address]: NATIVE }
 
@@ -177,7 +177,32 @@ for (const [name, address] of Object.entries(SYSTEM))
         assert.equal(await on(balanceOf(i, address), { method: 'trace' }), 'call_unconfirmable')
         assert.equal(await on(balanceOf(i, address), { overrides }), 'call_unconfirmable')
       }
-    assert.equal(confirmations(), 1)
+    assert.equal(confirmations(), 2)
+  })
+
+for (const faulty of [0, 1])
+  test(`a confirmation that fails only at node ${faulty} fails no fact`, async (t) => {
+    const { send, sendToOther, chain, clock, mine } = await start(t)
+    chain.change = ({ master, isProbe }, outcome) =>
+      master === faulty && !isProbe ? { result: word(0) } : outcome
+
+    for (let i = 0; i < 3; i++, await mine(), await clock.advance(2_000))
+      for (const on of [send, sendToOther]) assert.equal(await on(balanceOf(1, PREDEPLOY)), word(1))
+  })
+
+for (const faulty of [0, 1])
+  test(`a fact that fails at node ${faulty} is confirmed soon after the other responds again`, async (t) => {
+    const { send, chain, clock } = await start(t)
+    let ofOther = (_: RpcOutcome) => refusal('header for hash not found')
+    chain.change = ({ master, isProbe }, outcome) => {
+      if (isProbe) return outcome
+      return master === faulty ? { result: word(0) } : ofOther(outcome)
+    }
+    assert.doesNotMatch(await send(balanceOf(1, PREDEPLOY)), /^0x/)
+
+    ofOther = (outcome) => outcome
+    await clock.advance(61_000)
+    assert.equal(await send(balanceOf(1, PREDEPLOY)), word(1))
   })
 
 test("a node that ignores the override of a system account's code serves such calls itself", async (t) => {
@@ -215,7 +240,8 @@ for (const [i, [name, { call, overrides }]] of Object.entries(DEMANDING).entries
       }
       if (isNative) assert.equal(served.at(-1), 'call_unconfirmable')
       else assert.deepEqual(served, Array(12).fill(word(5)))
-      assert.ok(confirmations() <= 3, `${confirmations()} checks`)
+      // The check that fails is repeated at the second node.
+      assert.ok(confirmations() <= (isNative ? 4 : 3), `${confirmations()} checks`)
     }
   })
 
@@ -661,33 +687,6 @@ test('a difference under overrides refutes nothing for calls without them', asyn
   )
 })
 
-test('differences under overrides never suspend portable calls', async (t) => {
-  const bed = await start(t)
-  for (let i = 0; i < 8; i++) {
-    bed.chain.native = { [token(i)]: { code: assemble(TOKEN.source) } }
-    await sample(bed, balanceOf(1, token(i)), { overrides: { [token(i)]: NATIVE }, callerKey: i })
-  }
-  assert.equal(await bed.send(balanceOf(1)), word(1))
-})
-
-test('one cause in many contracts does not suspend portable calls, even if the search for it runs out of gas', async (t) => {
-  const wrappers = Array.from({ length: 8 }, (_, i) => addressOf(`wrapper ${i}`))
-  const wasteful = addressOf('wasteful')
-  const source = `600 :loop 0 0 0 0 0 ${wasteful} GAS CALL POP 1 SWAP1 SUB DUP1 @loop JUMPI
-    ${FROZEN} 4 MSTORE 32 0 36 0 0 ${token(0)} GAS CALL 32 0 RETURN`
-  const bed = await startChain(t, {
-    ...ACCOUNTS,
-    ...Object.fromEntries(wrappers.map((address) => [address, { source }])),
-    // It uses up its gas unless a wrapper calls it.
-    [wasteful]: { source: `CALLER BALANCE @ok JUMPI INVALID :ok` },
-  })
-  bed.chain.native = { [token(0)]: FREEZING }
-
-  for (const [callerKey, to] of wrappers.entries()) await sample(bed, { to }, { callerKey })
-  assert.equal(await bed.send({ to: wrappers[0] }), 'call_refuted')
-  assert.equal(await bed.send(balanceOf(1, token(1))), word(1))
-})
-
 test('native code refutes its function for every input, and no other function', async (t) => {
   const bed = await start(t)
   bed.chain.native = { [token(0)]: NATIVE }
@@ -700,21 +699,37 @@ test('native code refutes its function for every input, and no other function', 
   }
 })
 
-test("one caller's differences move only that caller's calls, and those of three callers the function", async (t) => {
+for (const [name, callerKeyOf] of [
+  ['many addresses', (i: number) => 100 + i],
+  ["everybody's address, as behind a proxy", () => 1],
+] as const)
+  test(`a caller with ${name} moves only the inputs that have differed`, async (t) => {
+    const bed = await start(t)
+    const { send, chain } = bed
+    chain.native = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [token(i), FREEZING]))
+    const calls = Array.from({ length: 8 }, (_, i): Call[] => [
+      { to: token(0), data: `${balanceOf(FROZEN)['data']}${hexOf(i)}` },
+      balanceOf(FROZEN, token(i)),
+    ]).flat()
+
+    for (const [i, call] of calls.entries()) await sample(bed, call, { callerKey: callerKeyOf(i) })
+    for (const call of calls) assert.equal(await send(call), 'call_refuted')
+    assert.deepEqual([await send(balanceOf(1)), await send(balanceOf(1, token(1)))], [word(1), word(1)])
+  })
+
+test('a difference that a caller provokes with its gas or its overrides refutes no call with others', async (t) => {
   const bed = await start(t)
   const { send, chain } = bed
-  chain.native = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [token(i), FREEZING]))
-  const variant = (i: number): Call => ({ to: token(0), data: `${balanceOf(FROZEN)['data']}${hexOf(i)}` })
+  const limited = { ...balanceOf(1), gas: '0x77777' }
+  chain.change = ({ call }, outcome) => (call['gas'] === limited.gas ? { result: word(0) } : outcome)
+  await sample(bed, limited)
+  assert.deepEqual([await send(limited), await send(balanceOf(1))], ['call_refuted', word(1)])
 
-  for (let i = 0; i < 3; i++) await sample(bed, variant(i), { callerKey: 666 })
-  for (let i = 1; i < 8; i++) await sample(bed, balanceOf(FROZEN, token(i)), { callerKey: 666 })
-  assert.deepEqual(
-    [await send(balanceOf(1), { callerKey: 666 }), await send(balanceOf(1))],
-    ['call_refuted', word(1)],
-  )
-
-  for (const callerKey of [3, 4]) await sample(bed, variant(callerKey), { callerKey })
-  assert.deepEqual([await send(balanceOf(1)), await send(balanceOf(1, token(1)))], ['call_refuted', word(1)])
+  chain.native = { [token(1)]: { code: assemble(TOKEN.source) } }
+  const ignored = { overrides: { [token(1)]: NATIVE } }
+  await sample(bed, balanceOf(1, token(1)), ignored)
+  assert.equal(await send(balanceOf(1, token(1)), ignored), 'call_refuted')
+  assert.equal(await send(balanceOf(1, token(1)), { overrides: { [OWNER]: { balance: '0x1' } } }), word(1))
 })
 
 test('one faulty node of two refutes nothing, even while the other is down, until that differs too', async (t) => {
@@ -767,51 +782,43 @@ test('an estimate is sampled as an estimate, with its fees, and refutes only est
   assert.match(await send(balanceOf(1, token(1)), estimate), /^0x/)
 })
 
-/** The ways in which all portable calls are suspended. */
-const SUSPENSIONS: Record<string, (bed: Bed) => Promise<void>> = {
-  async 'five unrelated differences of five callers'(bed) {
-    bed.chain.native = Object.fromEntries(Array.from({ length: 8 }, (_, i) => [token(i), FREEZING]))
-    for (let i = 0; i < 5; i++) await sample(bed, balanceOf(FROZEN, token(i)), { callerKey: i })
-  },
-  async 'a difference that a call to a precompile shows too'(bed) {
-    bed.chain.change = ({ isProbe }, outcome) => (isProbe ? outcome : { result: word(0) })
-    await sample(bed, balanceOf(1))
-  },
+/** Suspends portable calls, with a node that differs even for a call to a precompile. */
+async function suspend(bed: Bed): Promise<void> {
+  bed.chain.change = ({ isProbe }, outcome) => (isProbe ? outcome : { result: word(0) })
+  await sample(bed, balanceOf(1))
 }
 
-for (const [name, suspend] of Object.entries(SUSPENSIONS)) {
-  test(`a suspension after ${name} outlasts restarts and a new version, until rechecks agree`, async (t) => {
-    const bed = await start(t)
-    const { chain, clock, node, mine, masters, replicas } = bed
-    const state = () => [replicas[1].serve(balanceOf(1, token(8))), masters[0].summary().state]
-    await suspend(bed)
+test('a suspension outlasts restarts and a new version, until rechecks agree', async (t) => {
+  const bed = await start(t)
+  const { chain, clock, node, mine, masters, replicas } = bed
+  const state = () => [replicas[1].serve(balanceOf(1, token(8))), masters[0].summary().state]
+  await suspend(bed)
 
-    node.version = 'node/2'
-    for (const index of [0, 1] as const) bed.restartMaster(index)
-    bed.restartReplica(1)
-    await clock.advance(2_000)
-    await mine()
+  node.version = 'node/2'
+  for (const index of [0, 1] as const) bed.restartMaster(index)
+  bed.restartReplica(1)
+  await clock.advance(2_000)
+  await mine()
 
-    const rechecks = { times: ((AGREEMENTS_MIN + 2) * RECHECK_MS) / 1_000, everyMs: 1_000 }
-    await serveOthers(bed, rechecks)
-    assert.deepEqual(state(), ['call_refuted', 'suspended'])
+  const rechecks = { times: ((AGREEMENTS_MIN + 2) * RECHECK_MS) / 1_000, everyMs: 1_000 }
+  await serveOthers(bed, rechecks)
+  assert.deepEqual(state(), ['call_refuted', 'suspended'])
 
-    Object.assign(chain, { native: {}, change: (_: Received, outcome: RpcOutcome) => outcome })
-    await serveOthers(bed, rechecks)
-    assert.deepEqual(state(), [word(1), 'on'])
-  })
+  Object.assign(chain, { native: {}, change: (_: Received, outcome: RpcOutcome) => outcome })
+  await serveOthers(bed, rechecks)
+  assert.deepEqual(state(), [word(1), 'on'])
+})
 
-  test(`a suspension after ${name} ends with the command at one master`, async (t) => {
-    const bed = await start(t)
-    await suspend(bed)
-    assert.equal(await bed.sendToOther(balanceOf(1, token(8))), 'call_refuted')
+test('a suspension ends with the command at one master', async (t) => {
+  const bed = await start(t)
+  await suspend(bed)
+  assert.equal(await bed.sendToOther(balanceOf(1, token(8))), 'call_refuted')
 
-    clearFindings(bed.stored[1])
-    await bed.clock.advance(3_000)
-    assert.deepEqual([bed.stored[0].portable.list(), bed.conditions.size], [[], 0])
-    assert.equal(await bed.sendToOther(balanceOf(1, token(8))), word(1))
-  })
-}
+  clearFindings(bed.stored[1])
+  await bed.clock.advance(3_000)
+  assert.deepEqual([bed.stored[0].portable.list(), bed.conditions.size], [[], 0])
+  assert.equal(await bed.sendToOther(balanceOf(1, token(8))), word(1))
+})
 
 const lengthOf = (outcome: RpcOutcome): number => ('result' in outcome ? String(outcome.result).length : 0)
 /** What a node may do to the large call, and to no small one, without a difference in execution. */

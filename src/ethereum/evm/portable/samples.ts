@@ -3,11 +3,11 @@
  * a difference *refutes* calls (docs/internals/portable-calls.md#sampling).
  *
  * A *function key* names one function of a contract, either as a callee or as a call's recipient. It has a suffix if
- * the difference needs state overrides, or shows only in estimates. Narrower keys add an input or a caller to it.
+ * the difference needs state overrides, or shows only in estimates. A narrower key adds an *input*: all that the
+ * caller has chosen, so that a difference which it provokes with one field refutes no call without that field.
  */
-import type { Comparison, Culprit, Sample } from '#ethereum/chain/call-profile.ts'
+import type { Comparison, Culprit, Program, Sample } from '#ethereum/chain/call-profile.ts'
 import { type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
-import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { Callee } from '#ethereum/revm/usage.ts'
@@ -76,15 +76,16 @@ export function* sampleOf(run: GuardedRun | EstimatedRun, context: GuardContext)
 
 /** Returns the keys that refute the culprit of a sample, unless that is its sender. */
 export function keysOf({ sample, callees }: SampledCall, culprit: Culprit): CulpritKeys {
-  const { from, to, value, data = '0x' } = sample.call
+  const { to, data = '0x' } = sample.call
   const callee = culprit.kind === 'callee' ? callees[culprit.index] : undefined
   const target = callee ?? { to, data }
 
   const name = `${callee ? '' : 'to '}${functionOf(target)}`
   const estimated = culprit.kind === 'estimate' ? ESTIMATED : ''
   const ofFunction = `${name}${sample.overrides ? OVERRIDDEN : ''}${estimated}`
-  const input = callee?.data ?? `${from} ${value} ${data}`
-  return { target, ofFunction, ofInput: inputKey(ofFunction, input), ofAnyInput: name + estimated }
+  const input = callee?.data ?? wholeInputOf(sample.call, sample.estimate?.call)
+  const ofInput = inputKey(ofFunction, input, sample.overrides)
+  return { target, ofFunction, ofInput, ofAnyInput: name + estimated }
 }
 
 /** Returns the key which says that some inputs to a function are refuted, so that only its inputs need hashing. */
@@ -92,35 +93,32 @@ export function someInputsKey(ofFunction: string): string {
   return `${ofFunction} inputs`
 }
 
-/** Returns the key that refutes a function for one caller. */
-export function callerKeyOf(ofFunction: string, caller: CallerKey): string {
-  return `${ofFunction} caller ${caller}`
-}
-
 /** Returns true if a run depends on anything that is refuted. */
-export function isRefuted(run: GuardedRun, refuted: ReadonlySet<string>, caller: CallerKey): boolean {
+export function isRefuted(run: GuardedRun, refuted: ReadonlySet<string>): boolean {
   if (refuted.has(SUSPENDED) || refuted.has(senderKey(run) ?? '')) return true
 
   const scopes = run.prepared.request.state.size > 0 ? ['', OVERRIDDEN] : ['']
-  const matches = (ofFunction: string, input: () => string): boolean =>
-    refuted.has(ofFunction) ||
-    (refuted.has(someInputsKey(ofFunction)) &&
-      (refuted.has(callerKeyOf(ofFunction, caller)) || refuted.has(inputKey(ofFunction, input()))))
+  const matches = (name: string, scope: string, input: () => string): boolean => {
+    const ofFunction = name + scope
+    if (refuted.has(ofFunction)) return true
+    if (!refuted.has(someInputsKey(ofFunction))) return false
+
+    const overrides = scope.startsWith(OVERRIDDEN) ? programOfRun(run).overrides : undefined
+    return refuted.has(inputKey(ofFunction, input(), overrides))
+  }
 
   const recipient = `to ${functionOf(recipientOf(run))}`
-  const wholeInput = (): string => {
-    const { from, value, data = '0x' } = programOfRun(run).call
-    return `${from} ${value} ${data}`
-  }
+  const wholeInput = (): string =>
+    wholeInputOf(programOfRun(run).call, 'estimate' in run ? run.prepared.request.json : undefined)
   const recipientScopes =
     'estimate' in run ? [...scopes, ...scopes.map((scope) => scope + ESTIMATED)] : scopes
-  if (recipientScopes.some((scope) => matches(recipient + scope, wholeInput))) return true
+  if (recipientScopes.some((scope) => matches(recipient, scope, wholeInput))) return true
 
   // A master of release 0.4.0 refutes a callee by its address alone.
   return calleesOf(run).some((callee) => {
     const to = addressOf(callee)
     const name = functionOf({ to, data: selectorOf(callee.input) })
-    return scopes.some((scope) => refuted.has(to + scope) || matches(name + scope, () => toHex(callee.input)))
+    return scopes.some((scope) => refuted.has(to + scope) || matches(name, scope, () => toHex(callee.input)))
   })
 }
 
@@ -147,6 +145,15 @@ function functionOf({ to, data }: Target): string {
   return to === undefined ? 'none' : `${to} ${data.slice(0, SELECTOR_LENGTH)}`
 }
 
-function inputKey(ofFunction: string, input: string): string {
-  return `${ofFunction} ${toHex(keccak256(utf8(input)), 0, 16)}`
+/**
+ * Returns all fields of a call as text.
+ *
+ * @param estimate the request, if the call has decided an estimate. That call's own gas depends on the state.
+ */
+function wholeInputOf({ gas, ...fields }: Program['call'], estimate: { gas?: unknown } | undefined): string {
+  return JSON.stringify([fields, estimate === undefined ? gas : estimate.gas])
+}
+
+function inputKey(ofFunction: string, input: string, overrides: Program['overrides']): string {
+  return `${ofFunction} ${toHex(keccak256(utf8(input + JSON.stringify(overrides ?? {}))), 0, 16)}`
 }

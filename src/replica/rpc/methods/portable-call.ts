@@ -247,7 +247,7 @@ function* requireFacts(
   const { profile, header } = block
 
   const { refuted } = evidence
-  if (refuted.size > 0 && runs.some((run) => isRefuted(run, refuted, context.callerKey)))
+  if (refuted.size > 0 && runs.some((run) => isRefuted(run, refuted)))
     throw withReason('call_refuted', header)
 
   const wanted = runs.flatMap(factsOf).filter((key) => evidence.stateOf(profile, key) !== 'confirmed')

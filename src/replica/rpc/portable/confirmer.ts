@@ -5,7 +5,7 @@
  *
  * The RPC and compute threads request two kinds of *checks*, which this class passes to the masters. A
  * *confirmation* asks the node to confirm facts. A *sample* repeats a served call at the node. One that
- * differs goes on to refuter.ts.
+ * differs goes on to refuter.ts. A fact fails only if no node confirms it.
  *
  * Each master keeps its evidence, and returns what is new as a *report*. This class reads every master's
  * report each second, so that a fact confirmed for any replica is known here too.
@@ -19,6 +19,7 @@ import {
   type CallCheck,
   type CallProfile,
   type CheckRequest,
+  type Confirmation,
   FACT_MS,
   type Fact,
   PORTABLE_METHODS,
@@ -62,6 +63,8 @@ const REPORTS_MAX = 8
 const IN_FLIGHT_MAX = { confirmations: 16, samples: 4 }
 /** How long a call that is to be run again waits for a thread, which runs it along with a caller's. */
 const RERUN_MS = 10_000
+/** How long a fact fails if one node has contradicted it, and another has given no clear response. */
+const UNDECIDED_MS = 10_000
 
 /** The connection to one master, and the state from its latest report. */
 interface Master {
@@ -257,9 +260,10 @@ export class Confirmer {
     const isEnded = responding.some((one) => one.isOff)
     const fingerprints = isEnded ? undefined : responding.flatMap((one) => one.fingerprint ?? [])
     const profiles = report.profiles.map((profile) => ({ ...profile, master: address }))
-    const facts = isStale
-      ? []
-      : (report.facts ?? []).map((fact) => ({ ...fact, fingerprint: String(fingerprint) }))
+
+    // Leave out the failed facts, because a report speaks for one node only.
+    const confirmed = isStale ? [] : (report.facts ?? []).filter(({ isConfirmed }) => isConfirmed)
+    const facts = confirmed.map((fact) => ({ ...fact, fingerprint: String(fingerprint) }))
 
     // Do not wake the threads if the report has nothing new, which is the usual case.
     const isSame =
@@ -322,8 +326,7 @@ export class Confirmer {
     if (!this.#confirmations.tryAcquire(caller)) return
 
     for (const check of list.checks) {
-      const outcome = await this.#check(check, list)
-      const known: readonly Fact[] = Array.isArray(outcome) ? outcome : []
+      const known = await this.#confirmAtAny(check, list)
       const facts = known.map((fact) => ({ ...fact, fingerprint: profile.fingerprint }))
       if (facts.length > 0) this.#send({ fingerprints: this.#knowledge.fingerprints, facts })
 
@@ -338,6 +341,33 @@ export class Confirmer {
       if (!check.facts.every((key) => confirmed.has(key))) break
     }
     this.#confirmations.release(caller)
+  }
+
+  /** Runs a confirmation at the master that made the profile, and at the others for as long as a fact fails. */
+  async #confirmAtAny(check: Confirmation, { profile, caller }: CheckList): Promise<Fact[]> {
+    const confirmAt = async (site: CheckList['profile']): Promise<Map<string, Fact>> => {
+      const outcome = await this.#check(check, { profile: site, caller })
+      const facts: readonly Fact[] = Array.isArray(outcome) ? outcome : []
+      return new Map(facts.map((fact) => [fact.key, fact]))
+    }
+
+    const known = await confirmAt(profile)
+    for (const [master, { fingerprint }] of this.#responding()) {
+      const failed = check.facts.flatMap((key) => known.get(key) ?? []).filter((fact) => !fact.isConfirmed)
+      if (failed.length === 0) break
+      if (master === profile.master || fingerprint === undefined) continue
+
+      const theirs = await confirmAt({ block: profile.block, fingerprint, master })
+      for (const fact of failed) {
+        const { isConfirmed = false, ttlMs = UNDECIDED_MS } = theirs.get(fact.key) ?? {}
+        known.set(fact.key, {
+          ...fact,
+          isConfirmed,
+          ttlMs: isConfirmed ? ttlMs : Math.min(ttlMs, fact.ttlMs),
+        })
+      }
+    }
+    return [...known.values()]
   }
 
   /** Sends a check to the master that made the profile. Returns its result, or undefined if the request fails. */

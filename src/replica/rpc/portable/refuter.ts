@@ -76,11 +76,11 @@ export class Refuter {
   examine(sampled: SampleAt, caller: CallerKey): void {
     if (!this.#examining.tryAcquire(caller)) return
     this.#deps.scope.spawn('examine a difference', (signal) =>
-      this.#examine(sampled, caller, signal).finally(() => this.#examining.release(caller)),
+      this.#examine(sampled, signal).finally(() => this.#examining.release(caller)),
     )
   }
 
-  async #examine(sampled: SampleAt, caller: CallerKey, signal: AbortSignal): Promise<void> {
+  async #examine(sampled: SampleAt, signal: AbortSignal): Promise<void> {
     const { sample } = sampled
     const { difference } = await this.#compare(sampled, signal)
     if (difference === undefined) return
@@ -90,22 +90,21 @@ export class Refuter {
     if (culprit.kind === 'sender') {
       const { from } = sample.call
       const rerun = whole ?? { call: { from, to: from }, isEstimate: false }
-      this.#add('sender', String(sample.sender), { rerun, caller })
+      this.#add('sender', String(sample.sender), { rerun })
       return
     }
 
     const { target, ofFunction, ofInput, ofAnyInput } = keysOf(sampled, culprit)
     const rerun = whole ?? ifShort({ call: target, overrides: sample.overrides, isEstimate: false })
-    const accounts = accountsOf(sampled, difference)
-    if (!this.#add('input', ofInput, { rerun, caller, ofFunction, accounts })) return
+    if (!this.#add('input', ofInput, { rerun, ofFunction })) return
 
     const control = controlOf(target, culprit, `${sampled.block.hash} ${ofInput}`)
     if (control && (await this.#differs(control, signal)))
-      this.#add('function', ofAnyInput, { rerun: control, caller })
+      this.#add('function', ofAnyInput, { rerun: control })
 
     // An error may be the node's policy for the precompile.
     const echo = await this.#differs(ECHO, signal)
-    if (echo?.isError === false) this.#add('suspension', SUSPENDED, { rerun: ECHO, caller: undefined })
+    if (echo?.isError === false) this.#add('suspension', SUSPENDED, { rerun: ECHO })
   }
 
   /** Adds a finding, and returns false if it exists. */
@@ -160,16 +159,6 @@ export class Refuter {
 
 function rerunOf({ call, overrides, estimate }: Sample): Rerun {
   return { call: estimate?.call ?? call, overrides, isEstimate: estimate !== undefined }
-}
-
-/**
- * Lists the accounts of a difference, unless a caller could provoke it with any number of them: an error, which may
- * be the node's policy for one address, and a difference under the caller's overrides. Without `parts`, the accounts
- * are unknown, and a caller can make that program halt.
- */
-function accountsOf({ sample, callees }: SampledCall, { isError }: Difference): string[] | undefined {
-  if (isError || sample.overrides !== undefined || sample.parts === undefined) return undefined
-  return ifShort([...new Set([sample.call, ...callees].map(({ to }) => to ?? 'none'))])
 }
 
 /** Builds a call to the same function with arguments that follow from `seed`. Returns undefined for a creation. */
