@@ -17,7 +17,6 @@ import { rpcLimits } from './limits.ts'
 import {
   LARGE_BODY_BYTES,
   RequestSlots,
-  type SpareKind,
   type Reservation,
   type SlotDeps,
   type SlotOptions,
@@ -113,8 +112,8 @@ export interface MessageGate {
   readonly callerKey: CallerKey
   /** Admits a message. A wait resolves to undefined if it times out or is aborted. */
   enter(message: Uint8Array, signal: AbortSignal): GateEntry | Promise<GateEntry | undefined>
-  /** Admits a message that has only light reads ahead of the waiting messages, if a spare slot is free. */
-  enterLight(message: Uint8Array): GateEntry | undefined
+  /** Admits a message of light reads or of transactions ahead of the waiting messages, if a spare slot is free. */
+  enterSpare(message: Uint8Array, methods: readonly string[]): GateEntry | undefined
   /**
    * Counts a subscription, whose call is `callBytes` long, until `ended` is called. Returns an error if that
    * exceeds a limit, and undefined if the subscription is admitted.
@@ -249,8 +248,8 @@ async function readLate(reservation: Reservation, bytes: number): Wait {
 
 function messageGate(name: string, slots: RequestSlots, subscriptions: SubscriptionQuota): MessageGate {
   const atOnce = { waitedMs: 0, leave: () => slots.leave(name) }
-  const enterSpare = (message: Uint8Array, only?: SpareKind): GateEntry | undefined => {
-    const leave = slots.tryEnterSpare(name, message, only)
+  const enterSpare = (message: Uint8Array, methods?: readonly string[]): GateEntry | undefined => {
+    const leave = slots.tryEnterSpare(name, message, methods)
     return leave && { waitedMs: 0, leave }
   }
 
@@ -260,8 +259,7 @@ function messageGate(name: string, slots: RequestSlots, subscriptions: Subscript
       message.length <= LARGE_BODY_BYTES && slots.tryEnter(name)
         ? atOnce
         : (enterSpare(message) ?? waitToEnter(slots.reserve(name), message.length, signal)),
-    // A transaction overtakes no message of its socket, which may be one with a lower nonce.
-    enterLight: (message) => enterSpare(message, 'reads'),
+    enterSpare,
     subscribe: (callBytes) => subscriptions.add(name, callBytes),
     ended: (callBytes) => subscriptions.remove(name, callBytes),
   }

@@ -102,16 +102,16 @@ export class RequestSlots {
   /**
    * Takes a spare slot if one is free and the body is of its kind. Returns the function that frees it.
    *
-   * @param only refuses the other kind
+   * @param methods the result of {@link methodsIn}, if it is known
    */
-  tryEnterSpare(name: string, body: Uint8Array, only?: SpareKind): (() => void) | undefined {
+  tryEnterSpare(name: string, body: Uint8Array, methods?: readonly string[]): (() => void) | undefined {
     const { callerRequestsMax, isLowOnMemory } = this.#shared
     const spareMax = Math.floor(callerRequestsMax * SPARE_SHARE)
     const usage = this.#callers.get(name)
     if (usage === undefined || spareMax === 0 || isLowOnMemory()) return undefined
 
-    const kind = spareKindOf(methodsIn(body), body.length)
-    if (kind === undefined || kind !== (only ?? kind)) return undefined
+    const kind = spareKindOf(methods ?? methodsIn(body), body.length)
+    if (kind === undefined) return undefined
 
     usage.spare ??= {}
     const spare = (usage.spare[kind] ??= new Semaphore(spareMax))
@@ -182,7 +182,7 @@ export function spareKindOf(methods: readonly string[], bodyBytes: number): Spar
 }
 
 /** Lists the methods of a body that is not large, with an empty name for each invalid call. */
-function methodsIn(body: Uint8Array): string[] {
+export function methodsIn(body: Uint8Array): string[] {
   const read = body.length <= LARGE_BODY_BYTES ? readBody(body) : undefined
   if (read?.kind !== 'calls') return []
   return read.items.map((item) => (item.kind === 'call' ? item.call.method : ''))

@@ -1,9 +1,12 @@
 /**
- * Starts the messages of one WebSocket in order, within two limits. The *gate* is the server's admission
+ * Starts the messages of one WebSocket within two limits. The *gate* is the server's admission
  * control, which limits each caller's requests in flight. The *window* limits the messages that this
  * connection has in flight. Further messages wait here, and the server stops reading when they pile up. A
- * message's timeout starts when it is next in line. A message with only *light reads*, which are cheap calls
- * without side effects, may overtake waiting ones, because the gate keeps spare capacity for it.
+ * message's timeout starts when it is next in line.
+ *
+ * Reads start in order, and so do the messages with side effects, such as transactions with consecutive nonces. The
+ * latter go first, so that they do not wait behind calls to an overloaded node. Transactions and *light reads*, which
+ * are cheap, also use the gate's spare slots, and then need no place in the window.
  *
  * The window works like TCP's congestion window. It grows with each response, and shrinks if responses are
  * large or slow, so that a burst neither fills the memory with responses nor times out in the queues behind
@@ -11,7 +14,9 @@
  */
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { ServedWebSocket } from '#base/io/net/web-socket.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { GateEntry, MessageGate } from '#ethereum/rpc/server/gate.ts'
+import { methodsIn } from '#ethereum/rpc/server/request-slots.ts'
 
 export const WINDOW_INITIAL = 64
 const WINDOW_MIN = 16
@@ -41,7 +46,7 @@ const MESSAGE_BYTES = 128
 
 export interface InboxDeps {
   readonly socket: Pick<ServedWebSocket, 'setBacklog' | 'unreadBytes'>
-  readonly gate: Pick<MessageGate, 'enter' | 'enterLight'>
+  readonly gate: Pick<MessageGate, 'enter' | 'enterSpare'>
   readonly clock: Clock
   /** Aborted when the connection is lost. */
   readonly signal: AbortSignal
@@ -57,15 +62,16 @@ export interface InboxDeps {
 
 export class Inbox {
   readonly #deps: InboxDeps
-  /** The waiting messages are those of `#front`, which is reversed, and then those of `#back`. */
-  #front: Uint8Array[] = []
-  #back: Uint8Array[] = []
+  readonly #reads = new Queue<Uint8Array>()
+  readonly #sideEffects = new Queue<{ readonly message: Uint8Array; readonly methods: readonly string[] }>()
   #waitingBytes = 0
 
   #inFlight = 0
   #window = WINDOW_INITIAL
   /** True while the next message waits at the gate or for a new time slice. */
   #isPaused = false
+  /** True while a message with side effects waits at the gate, so that no later one may start. */
+  #hasSideEffectAtGate = false
   #isClosed = false
   #respondedMs = 0
   #sliceEndsMs = 0
@@ -89,8 +95,13 @@ export class Inbox {
       this.#sliceEndsMs = nowMs + SLICE_MS
     }
 
-    if (this.#overtake(message)) return
-    this.#back.push(message)
+    const methods = methodsIn(message)
+    const isRead = areReads(methods)
+    const mayOvertake = isRead || (this.#sideEffects.isEmpty && !this.#hasSideEffectAtGate)
+    if (mayOvertake && this.#overtake(message, methods)) return
+
+    if (isRead) this.#reads.push(message)
+    else this.#sideEffects.push({ message, methods })
     this.#count(message, 1)
     this.#watchForStall()
   }
@@ -98,26 +109,35 @@ export class Inbox {
   /** Discards the waiting messages. */
   close(): void {
     this.#isClosed = true
-    this.#front = []
-    this.#back = []
+    this.#reads.clear()
+    this.#sideEffects.clear()
     this.#stallTimer?.cancel()
     this.#waitingBytes = 0
     this.#deps.socket.setBacklog?.(0)
   }
 
-  /**
-   * Starts a message of light reads ahead of the waiting messages. Returns false if it has to wait like any
-   * other.
-   */
-  #overtake(message: Uint8Array): boolean {
-    const entry = this.#deps.gate.enterLight(message)
+  /** Starts a message on a spare slot. Returns false if it has to wait like any other. */
+  #overtake(message: Uint8Array, methods: readonly string[]): boolean {
+    const entry = this.#deps.gate.enterSpare(message, methods)
     if (entry !== undefined) this.#start(message, entry, this.#deps.clock.nowMs())
     return entry !== undefined
+  }
+
+  /** Starts the waiting transactions for as long as there are spare slots. */
+  #pumpTransactions(): void {
+    while (!this.#hasSideEffectAtGate) {
+      const next = this.#sideEffects.peek()
+      if (next === undefined || !this.#overtake(next.message, next.methods)) return
+      this.#sideEffects.shift()
+      this.#count(next.message, -1)
+    }
   }
 
   /** Starts waiting messages until the window is full, the gate delays one, or the time slice ends. */
   #pump(): void {
     const { clock } = this.#deps
+    this.#pumpTransactions()
+
     while (this.#waitingBytes > 0 && !this.#isPaused && this.#inFlight < this.#window) {
       const nowMs = clock.nowMs()
       if (nowMs > this.#sliceEndsMs) {
@@ -126,8 +146,7 @@ export class Inbox {
         return
       }
 
-      if (this.#front.length === 0) [this.#front, this.#back] = [this.#back.reverse(), this.#front]
-      const message = this.#front.pop() as Uint8Array
+      const message = this.#sideEffects.shift()?.message ?? (this.#reads.shift() as Uint8Array)
       this.#count(message, -1)
       this.#admit(message, nowMs)
     }
@@ -146,9 +165,11 @@ export class Inbox {
     if (!(entry instanceof Promise)) return this.#start(message, entry, nowMs)
 
     this.#isPaused = true
+    this.#hasSideEffectAtGate = !areReads(methodsIn(message))
     this.#count(message, 1)
     void entry.then((late) => {
       if (this.#isClosed) return late?.leave()
+      this.#hasSideEffectAtGate = false
       this.#count(message, -1)
       this.#start(message, late, this.#deps.clock.nowMs())
       this.#resume()
@@ -192,5 +213,39 @@ export class Inbox {
   #count({ length }: Uint8Array, sign: 1 | -1): void {
     this.#waitingBytes += sign * (MESSAGE_BYTES + length)
     this.#deps.socket.setBacklog?.(this.#waitingBytes)
+  }
+}
+
+/** Returns true if a message is known to have no side effect. A large one has no `methods`, and may be a blob transaction. */
+function areReads(methods: readonly string[]): boolean {
+  return methods.length > 0 && methods.every((name) => methodOf(name)?.repeatable === true)
+}
+
+/** A FIFO queue whose operations take constant amortized time, however long a burst is. */
+class Queue<Item> {
+  /** The items are those of `#front`, which is reversed, and then those of `#back`. */
+  #front: Item[] = []
+  #back: Item[] = []
+
+  get isEmpty(): boolean {
+    return this.#front.length + this.#back.length === 0
+  }
+
+  push(item: Item): void {
+    this.#back.push(item)
+  }
+
+  peek(): Item | undefined {
+    return this.#front.at(-1) ?? this.#back[0]
+  }
+
+  shift(): Item | undefined {
+    if (this.#front.length === 0) [this.#front, this.#back] = [this.#back.reverse(), this.#front]
+    return this.#front.pop()
+  }
+
+  clear(): void {
+    this.#front = []
+    this.#back = []
   }
 }

@@ -436,6 +436,42 @@ test('SocketSession lets a light read overtake calls that wait for the window or
   }
 })
 
+for (const [name, callerRequestsMax] of [
+  ['the gate', 8],
+  ['the window', 512],
+] as const)
+  test(`SocketSession starts transactions in order, ahead of the calls that wait for ${name}`, async () => {
+    const started: number[] = []
+    const { open, clock, scope } = rig({
+      callerRequestsMax,
+      async response(body, caller) {
+        const { id, method } = JSON.parse(fromUtf8(body))
+        if (method !== 'eth_call') started.push(id)
+        await clock.sleep(method === 'eth_call' ? 500 : 1)
+        return echo(body, caller)
+      },
+    })
+    const socket = open()
+    const send = (id: number, raw = '0x01') =>
+      socket.emitMessage({ jsonrpc: '2.0', id, method: 'eth_sendRawTransaction', params: [raw] })
+    for (let id = 1_000; id < 2_000; id++) socket.emitMessage(call(id, 'eth_call'))
+
+    // They are more than the spare slots, and start before any call has ended.
+    const ids = Array.from({ length: 100 }, (_, id) => id)
+    for (const id of ids) send(id)
+    await clock.advance(200)
+    assert.deepEqual(started.splice(0), ids)
+
+    // A large transaction gets no spare slot, but one of the next ordinary ones, and is not overtaken.
+    send(100, `0x${'01'.repeat(40_000)}`)
+    send(101)
+    await clock.advance(100)
+    assert.deepEqual(started, [])
+    await clock.advance(300)
+    assert.deepEqual(started, [100, 101])
+    await scope.close()
+  })
+
 test('SocketSession frees the place of a waiting message when its connection is lost', async () => {
   const { open, clock, scope } = rig({
     response: (body, caller) => clock.sleep(100).then(() => echo(body, caller)),
