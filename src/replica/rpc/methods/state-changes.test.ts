@@ -76,7 +76,7 @@ interface Notification {
 }
 
 /** A replica whose every account starts with a balance and one slot, and a WebSocket server that reads from it. */
-function rig({ isPartial = false, blockReadMs = 0 } = {}) {
+function rig({ isPartial = false, blockReadMs = 0, generation = 1 } = {}) {
   const builder = createChainBuilder({
     accounts: ADDRESSES.map((address) => ({ address, after: account(1) })),
     slots: ADDRESSES.map((address) => ({ address, key: word(1), value: word(1) })),
@@ -84,7 +84,7 @@ function rig({ isPartial = false, blockReadMs = 0 } = {}) {
   const { genesis } = builder
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(
-    builder.identity,
+    { ...builder.identity, generation },
     isPartial ? { header: genesis.header, hashesBelow: new Uint8Array() } : genesis,
   )
   const clock = createVirtualClock()
@@ -336,6 +336,32 @@ test("a reorg has the ancestor's values at a replica that lacks them and never a
   other.store.commit((writer) => writer.putSide(fromHex(headerOf(bare).hash), encodeFrame(bare, stored)))
   const unknown = await other.call({}, cursorText(cursorAt({ position: 0, head: refOf(headerOf(bare)) })))
   assert.match(unknown.error.message, /lacks state/, 'an unknown value is never sent as zero')
+})
+
+test('a new generation refuses the cursors of the old one, and opens those that name none', async () => {
+  await using old = rig()
+  await using replica = rig({ generation: 2 })
+  const unnamed = old.add(writes(1, 2))
+  replica.add(writes(1, 2))
+  await old.serve()
+
+  const subscription = await old.connect().subscribe({ cursor: true })
+  for (const one of [old, replica]) {
+    one.add(writes(1, 3))
+    await one.serve()
+  }
+  const cursors = [(await old.page({}, unnamed)).cursor, subscription.all().at(-1)?.cursor ?? assert.fail()]
+
+  for (const cursor of cursors) {
+    assert.deepEqual((await old.page({}, cursor)).changes, [])
+    assert.match((await replica.call({}, cursor)).error.message, /another generation.*without a cursor/)
+    assert.match((await replica.connect().subscribe({ cursor })).error?.message ?? '', /another generation/)
+
+    // Release 0.4.0 needs seven fields, with positions of at most 16 digits that are exact as numbers.
+    const [from, to, ...others] = cursor.split('-')
+    assert.deepEqual([from, others.length, Number.isSafeInteger(Number(to))], [to, 5, true])
+  }
+  assert.equal((await replica.page({}, unnamed)).changes.length, 1)
 })
 
 for (const isPartial of [false, true])

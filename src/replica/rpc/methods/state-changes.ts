@@ -26,6 +26,7 @@ import {
   type Cursor,
   cursorAt,
   cursorText,
+  generationDigit,
   isFinalizedPast,
   stateCursorParam,
 } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
@@ -80,6 +81,11 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   requireTrustedState(storeView)
   if (first < oldestStored(context)) throw unavailable(first, context)
 
+  // Refuse a cursor of another generation, which may have been replaced because its state changes were wrong.
+  const generation = generationDigit(storeView.identity().generation)
+  if ((cursor?.generation ?? generation) !== generation)
+    throw restart('old_state', 'the cursor is from another generation', nextExact(0, context))
+
   // Move a page of more than a few blocks to a compute thread, where this handler starts again.
   if (head.head.number - first >= INLINE_BLOCKS_MAX) context.offloadNow?.()
 
@@ -122,7 +128,7 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
   const block = { number: reached, hash: hashAt(context, reached) as BlockHash }
   return {
     changes,
-    cursor: cursorText(cursorAt({ position: head.position, head: block })),
+    cursor: cursorText(cursorAt({ position: head.position, head: block }, generation)),
     more: reached < end,
   }
 }

@@ -16,11 +16,28 @@ export interface Cursor extends BlockChange {
   readonly to: ServedPosition
   /** 0 for an event that concerns a whole block. */
   readonly logIndex: number
+  /**
+   * In a cursor of state changes, the result of {@link generationDigit} for the store that has supplied them. It is
+   * absent if there were none yet, and in the cursors of release 0.4.0.
+   */
+  readonly generation?: number | undefined
+}
+
+/**
+ * The text has no field for a generation, because every release must parse it. So a generation is the sixteenth
+ * digit of each position, which no feed reaches.
+ */
+const GENERATION_UNIT = 1e15
+
+/** Maps a generation to a digit from 1 to 8, with which a position remains a safe integer. */
+export function generationDigit(generation: number): number {
+  return 1 + (generation % 8)
 }
 
 /** Returns the cursor that follows all events up to and including this head. */
-export function cursorAt(served: ServedPosition): Cursor {
-  return { from: served, to: served, block: served.head, isRemoved: false, logIndex: AFTER_ALL_LOGS }
+export function cursorAt(served: ServedPosition, generation?: number): Cursor {
+  const cursor = { from: served, to: served, block: served.head, isRemoved: false, logIndex: AFTER_ALL_LOGS }
+  return generation === undefined ? cursor : { ...cursor, generation }
 }
 
 /** A log index that is greater than that of any real log. */
@@ -54,9 +71,10 @@ export function isFinalizedPast({ from, to }: Cursor, finalized: BlockRef): bool
 export const NO_EVENT = new Uint8Array(0)
 
 /** Encodes a cursor as the string that callers receive. {@link parseCursor} is the inverse. */
-export function cursorText({ from, to, block, isRemoved, logIndex }: Cursor): string {
+export function cursorText({ from, to, block, isRemoved, logIndex, generation = 0 }: Cursor): string {
+  const positions = [from, to].map(({ position }) => generation * GENERATION_UNIT + position)
   const blocks = [from.head, to.head, block].map(({ number, hash }) => `${number}${hash}`)
-  return [from.position, to.position, isRemoved ? 0 : 1, logIndex, ...blocks].join('-')
+  return [...positions, isRemoved ? 0 : 1, logIndex, ...blocks].join('-')
 }
 
 const BLOCK = '(\\d{1,15})(0x[0-9a-f]{64})'
@@ -71,12 +89,14 @@ export function parseCursor(text: string): Cursor | undefined {
     number: Number(blocks[2 * at]),
     hash: blocks[2 * at + 1] as BlockHash,
   })
+  const generation = Math.floor(Number(to) / GENERATION_UNIT)
   return {
-    from: { position: Number(from), head: block(0) },
-    to: { position: Number(to), head: block(1) },
+    from: { position: Number(from) % GENERATION_UNIT, head: block(0) },
+    to: { position: Number(to) % GENERATION_UNIT, head: block(1) },
     block: block(2),
     isRemoved: added === '0',
     logIndex: Number(logIndex),
+    ...(generation > 0 && { generation }),
   }
 }
 
@@ -108,7 +128,7 @@ export function cursorParam(text: string, index: number): Cursor {
  */
 export function stateCursorParam(text: string, index: number): Cursor {
   const cursor = cursorParam(text, index)
-  if (cursorText(cursorAt(cursor.to)) !== text)
+  if (cursorText(cursorAt(cursor.to, cursor.generation)) !== text)
     throw invalidArgument(
       index,
       'not a cursor of state changes: pass one from their subscription or their pages',

@@ -358,13 +358,14 @@ export class StateStream {
     if ('code' in page) return this.#onFailure(batch, { groups, body }, page)
 
     for (const subscriber of subscribers) subscriber.onResumed?.()
-    const { to } = parseCursor(page.cursor) as Cursor
+    const end = parseCursor(page.cursor) as Cursor
 
     // A cursor also has a feed position, by which a server checks whether it has reached the cursor's block.
     // That is needless here, because this process has served the block. Reset the position to 0, so that all
-    // subscribers at this block share a batch.
-    const next = { cursor: cursorAt({ position: 0, head: to.head }), isLive: !page.more }
-    for await (const served of this.#deliver(page.changes, { groups, from: cursor, position: to.position }))
+    // subscribers at this block share a batch. Drop the generation too, so that they continue across a feed switch,
+    // because suspect state would have ended their subscriptions.
+    const next = { cursor: cursorAt({ position: 0, head: end.block }), isLive: !page.more }
+    for await (const served of this.#deliver(page.changes, { groups, from: cursor, end }))
       this.#join(
         this.#readyAmong(served, next.cursor),
         next,
@@ -399,11 +400,12 @@ export class StateStream {
    */
   async *#deliver(
     changes: readonly StateChange[],
-    { groups, from, position }: { groups: Subscriber[][]; from: Cursor | undefined; position: number },
+    { groups, from, end }: { groups: Subscriber[][]; from: Cursor | undefined; end: Cursor },
   ): AsyncGenerator<Subscriber[]> {
     const { clock, metrics } = this.#deps
 
-    const cursors = changes.map((change) => cursorAt({ position, head: refOf(change) }))
+    const { position } = end.to
+    const cursors = changes.map((change) => cursorAt({ position, head: refOf(change) }, end.generation))
     let sliceEndsMs = clock.nowMs() + SLICE_MS
     let holdEndsMs = clock.nowMs() + HOLD_MS
     const served: Subscriber[][] = []
