@@ -155,6 +155,28 @@ test('a replica that differs alone is named until it agrees again', async () => 
   assert.deepEqual(stage.conditions(), [])
 })
 
+/** Each is a difference, and whether it makes the gateway accuse each of the two replicas. */
+const ACCUSATIONS = {
+  'a balance at one replica': [{ r2: changing('eth_getBalance') }, [false, true]],
+  'a call at one replica': [{ r2: changing('eth_call') }, [false, true]],
+  'a balance at all replicas': [{ replicas: changing('eth_getBalance') }, [true, true]],
+  'a call at all replicas': [{ replicas: changing('eth_call') }, [false, false]],
+  'a receipt at one replica': [{ r2: changing('eth_getTransactionReceipt') }, [false, false]],
+  'a balance at one node': [{ secondNode: changing('eth_getBalance') }, [false, false]],
+} as const
+for (const [name, [changes, expected]] of Object.entries(ACCUSATIONS))
+  test(`a difference in ${name} accuses only the replicas whose state may be wrong`, async () => {
+    await using stage = await openStage({ nodes: 2 })
+    Object.assign(stage.changes, changes)
+    await stage.clock.advance(60_000)
+
+    assert.notDeepEqual(stage.report().differences, [])
+    assert.deepEqual(
+      stage.replicas.map(({ accusations }) => accusations.length > 0),
+      expected,
+    )
+  })
+
 test('a fee is compared again if the node has moved on, and one equal fee does not end the condition', async () => {
   await using stage = await openStage()
   let heads = 0
@@ -420,6 +442,31 @@ test('a difference in the transactions of most senders covers the method, and es
   assert.equal(await stage.served(callTo(OTHER.address, 'eth_estimateGas')), 'node')
   assert.equal(await stage.served(fill), 'node')
   assert.equal(await stage.served(callTo(OTHER.address)), 'replica')
+})
+
+test('a sender who has filled a few blocks moves only its own contract once other transactions agree', async () => {
+  await using stage = await openStage()
+  stage.lists.skipSelfCheck = SHARED_METHODS.filter((method) => method !== 'eth_call')
+  const differIn =
+    (text: string): Change =>
+    ({ method, params }) =>
+      method === 'eth_call' && JSON.stringify(params).includes(text) && withField('node')
+  const isMoved = async (to: string): Promise<boolean> => {
+    const { node } = stage.changes
+    stage.changes.node = differIn('"to"')
+    const served = await stage.served(callTo(to))
+    Object.assign(stage.changes, { node })
+    return served === 'node'
+  }
+
+  stage.changes.all = withOwnTransactions
+  stage.changes.node = differIn('"to"')
+  await stage.clock.advance(FIRST_ROUND_MS)
+  assert.equal(await isMoved(OTHER.address), true)
+
+  stage.changes.node = differIn(`"to":"${ADDRESS}`)
+  await stage.clock.advance(FIRST_ROUND_MS)
+  assert.deepEqual([await isMoved(ADDRESS), await isMoved(OTHER.address)], [true, false])
 })
 
 test('a portable estimate may differ by 1.6 %, and no more', async () => {

@@ -7,7 +7,7 @@
  *
  * A mismatch becomes a *finding* (findings.ts) once it has recurred after a pause, and lasts until its rechecks
  * agree (cluster/link/findings/recurrence.ts). Anyone can mine a transaction that a sample then runs. So the finding
- * of such a sample covers only its *subject*, unless *controls*, samples of other transactions, differ too.
+ * of such a sample covers only its *subject*, except while *controls*, samples of other transactions, differ too.
  */
 import { allowsUnbounded, forwardingError } from '#gateway/calls/policy.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
@@ -238,7 +238,7 @@ class SelfCheck {
     if (outcome === undefined || outcome === 'same') return
 
     if (outcome !== 'retry' && seen !== undefined && isSameBlame(outcome, seen))
-      return this.#add(outcome, comparison)
+      return this.#widenAndAdd(outcome, comparison)
     if (tries < TRIES_MAX)
       this.#repetition = { example, seen: outcome === 'retry' ? seen : outcome, tries: tries + 1 }
   }
@@ -253,12 +253,28 @@ class SelfCheck {
     return sample && comparison.compare(example, sample, suspects)
   }
 
-  async #add(seen: Observation, comparison: Comparison): Promise<void> {
-    const { example, isDisputed, replicas } = seen
-    const subjects = isDisputed || replicas.length > 0 ? undefined : await this.#narrow(seen, comparison)
+  /** Makes a finding of a difference that has recurred. */
+  async #widenAndAdd(seen: Observation, comparison: Comparison): Promise<void> {
+    const { example } = seen
+    const subjects = subjectsOfCluster(seen)
+    if (subjects === undefined) return this.#add(seen, undefined)
+
+    // Without a control, cover a trace's method or tracer. Calls have an example that no sender chooses.
+    const controls = await this.#compareControls(example, subjects, comparison)
+    const different = controls.filter((outcome) => typeof outcome === 'object' && !outcome.isDisputed)
+    const isWide =
+      controls.length === 0
+        ? methodOf(example.method)?.workload === 'replay'
+        : 2 * different.length > controls.length
+    this.#add(seen, isWide ? undefined : subjects)
+  }
+
+  /** Adds a finding, which covers only `subjects` if they are given. */
+  #add(seen: Observation, subjects: readonly string[] | undefined): void {
+    const { example, isDisputed } = seen
     const evidence = describeDifference(seen, subjects)
 
-    // A narrow finding takes the place of one that has only named replicas or a node.
+    // A narrow finding takes the place of the example's own.
     const { set } = this.findings
     if (subjects !== undefined) set.end([idOf(example)])
     const key = [idOf(example), ...(subjects ?? [])].join(' ')
@@ -268,23 +284,30 @@ class SelfCheck {
     if (!isDisputed) this.#accuse(seen)
   }
 
-  /** Returns the subjects of a sample if the difference is limited to them, because most controls agree. */
-  async #narrow({ example, sample }: Observation, comparison: Comparison): Promise<string[] | undefined> {
-    const subjects = subjectsOf(example, sample)
-    if (subjects === undefined) return undefined
-
+  /** Compares a few samples of an example that have none of these subjects. */
+  async #compareControls(
+    example: Example,
+    subjects: readonly string[],
+    comparison: Comparison,
+  ): Promise<Outcome[]> {
     const head = this.#deps.head.served()?.head.number ?? 0
-    let compared = 0
-    let different = 0
-    for await (const control of this.#sampler.controls(example, { subjects, head }, comparison.read)) {
-      const outcome = await comparison.compare(example, control)
-      if (typeof outcome === 'object' && !outcome.isDisputed) different++
-      if (++compared === CONTROLS_MAX) break
-    }
+    const outcomes: Outcome[] = []
+    for await (const control of this.#sampler.controls(example, { subjects, head }, comparison.read))
+      if (outcomes.push(await comparison.compare(example, control)) === CONTROLS_MAX) break
+    return outcomes
+  }
 
-    // Without a control, cover a trace's method or tracer. Calls have an example that no sender chooses.
-    if (compared === 0) return methodOf(example.method)?.workload === 'replay' ? undefined : subjects
-    return 2 * different > compared ? undefined : subjects
+  /**
+   * Limits a wide finding to the subjects of its sample if all controls agree. Otherwise a sender who has filled a few
+   * blocks would keep a method at the nodes for as long as its own call differs.
+   */
+  async #narrow(seen: Observation, comparison: Comparison): Promise<void> {
+    const subjects = subjectsOfCluster(seen)
+    if (subjects === undefined) return
+
+    const controls = await this.#compareControls(seen.example, subjects, comparison)
+    if (controls.length === CONTROLS_MAX && controls.every((outcome) => outcome === 'same'))
+      this.#add(seen, subjects)
   }
 
   /** Has the replicas check their state root, if a wrong value in it may explain the difference. */
@@ -318,9 +341,12 @@ class SelfCheck {
     if (agrees) this.#recurrence.noteRecheck(key, isExact ? 'exact' : 'newer')
     else if (seen !== undefined) this.#recurrence.noteRecheck(key, 'none')
 
+    if (seen === undefined || agrees) return
+
     // Treat it as a new mismatch if other replicas or nodes now differ.
-    if (seen !== undefined && !agrees && !isSameBlame(seen, { isDisputed, replicas: report.replicas }))
+    if (!isSameBlame(seen, { isDisputed, replicas: report.replicas }))
       this.#repetition = { example, seen, tries: 0 }
+    else if (difference.subjects === undefined) await this.#narrow(seen, comparison)
   }
 
   /** Compares a finding's call at the head if it reads state, and otherwise a new sample that it covers. */
@@ -344,6 +370,11 @@ class SelfCheck {
     else this.#departedMs.delete(key)
     return hasDeparted
   }
+}
+
+/** Returns the subjects of a sample, unless it has none, or its difference is the fault of single members. */
+function subjectsOfCluster({ example, sample, isDisputed, replicas }: Observation): string[] | undefined {
+  return isDisputed || replicas.length > 0 ? undefined : subjectsOf(example, sample)
 }
 
 /** Returns true if two differences are the fault of the same members. */

@@ -13,6 +13,7 @@ import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import type { ReplicaStatus } from '#cluster/link/codec/link.ts'
+import { createStateResponder } from '#cluster/link/codec/state-sync.ts'
 import { type LinkServer, startLinkServer } from '#cluster/link/server.ts'
 import type { LinkServerDeps } from '#cluster/link/server-deps.ts'
 
@@ -35,6 +36,8 @@ export interface StubReplica {
   readonly port: LinkServer
   /** The requests that it has received, in order, each with its head. */
   readonly received: { readonly body: string; readonly head: HeadContext }[]
+  /** The reasons of the accusations that it has received. */
+  readonly accusations: string[]
   /** Applies the feed up to and including this head. */
   apply(head: HeadContext): void
   /** Blocks its thread, which sends no status meanwhile. */
@@ -105,6 +108,7 @@ export async function startStubReplica(
 
   const replica: Omit<StubReplica, 'port'> = {
     received: [],
+    accusations: [],
     moves: [],
     phase: 'ready',
     hasPartialState: options.isOnDemand === true,
@@ -169,6 +173,12 @@ export async function startStubReplica(
       moves: () => replica.moves,
       ...(options.forward && { forward: options.forward }),
       pending: options.pending,
+      state: createStateResponder({
+        accuse({ reason }) {
+          replica.accusations.push(reason)
+          return {}
+        },
+      }),
       feedEnd: async () => options.feedEnd ?? now.position + 1,
     },
   )
