@@ -9,6 +9,8 @@ import {
   listApiKeys,
   removeApiKey,
 } from '#cluster/control/client/api-keys.ts'
+import type { Revocation } from '#cluster/control/client/served-keys.ts'
+import type { Control } from '#cluster/control/control.ts'
 import { openEtcdControl } from '#cluster/control/etcd/client.ts'
 import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'
 import { EtcdModel } from './etcd-model.ts'
@@ -110,6 +112,34 @@ test('watchApiKeys does not take an empty, recreated etcd for a store without ke
   assert.equal(await served(), 'ac')
   await removeApiKey(store, 'a')
   assert.equal(await served(), 'c')
+})
+
+test('watchApiKeys revives no revoked key when it restarts on a restored etcd', async (t) => {
+  const { incarnation, open } = onEtcd(t)
+  const original = open()
+  const restored = open()
+  for (const control of [original, restored]) {
+    await addApiKey(control, 'kept', KEY)
+    await addApiKey(control, 'leaked', { digest: `0x${'11'.repeat(32)}` })
+  }
+
+  let saved: readonly Revocation[] | undefined
+  let names = ''
+  const revocations = { read: () => saved, write: (all: readonly Revocation[]) => void (saved = all) }
+  const onKeys = (keys: ApiKeys) => (names = [...keys.keys()].join())
+  const start = (control: Control): Promise<void> => {
+    watchApiKeys(onKeys, { ...incarnation, control, revocations }, t.signal).catch(() => {}) // ends with the test
+    return incarnation.clock.sleep(500)
+  }
+
+  await start(original)
+  assert.equal(names, 'kept,leaked')
+  await removeApiKey(original, 'leaked')
+  await incarnation.clock.sleep(500)
+
+  names = ''
+  await start(restored)
+  assert.equal(names, 'kept')
 })
 
 test('addApiKey and changeApiKey reject a key that would make the table too large to read', async (t) => {
