@@ -203,8 +203,13 @@ function needsNode(request: Request): boolean {
   const calls = blocks.flatMap((block) => listOf(field(block, 'calls')))
   return (
     accounts.some(([at, account]) => SYSTEM_CONTRACT.test(at) && field(account, 'code') !== undefined) ||
+    accounts.some(([at, account]) => /^0x0{39}3$/.test(at) && isEmptyOverride(account)) ||
     calls.some((call) => listOf(field(call, 'blobVersionedHashes')).length > 0)
   )
+}
+
+function isEmptyOverride(account: unknown): boolean {
+  return ['nonce', 'balance', 'code'].every((name) => /^0x0?$/.test(String(field(account, name) ?? '0x')))
 }
 
 /** Returns the error of a simulation that has only this account's override. */

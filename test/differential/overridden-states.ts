@@ -18,8 +18,7 @@ const LIBRARY = '0x3d8f52a1c6e9047b5f28d1a4c7e0936b2f5a8d41'
 const DELEGATOR = '0x92c4e71b08d5a36f4c1e87b2d9503a6f1c8e4b75'
 const BYSTANDER = '0x61f8b3d20a7c945e1b86d3f07c2a9e54b8d16f03'
 const SYSTEM = '0xfffffffffffffffffffffffffffffffffffffffe'
-/** Not RIPEMD-160, on whose empty account Drover differs (docs/reference/differences-from-geth.md#in-unusual-calls). */
-const PRECOMPILES = [2, 4].map((number) => `0x${String(number).padStart(40, '0')}`)
+const PRECOMPILES = [2, 3, 4].map((number) => `0x${String(number).padStart(40, '0')}`)
 
 const NONCE_MAX = 2n ** 64n - 1n
 const WORD_MAX = 2n ** 256n - 1n

@@ -2,6 +2,8 @@
  * eth_simulateV1. Simulated blocks have real roots, which requires the state trie of the base block. A
  * replica without a trie forwards the call, because libraries reject a block that lacks a state root or hash.
  */
+import type { StateOverrides } from '#ethereum/chain/call-input.ts'
+import { SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
 import type { FailureCause } from '#ethereum/evm/simulate/failure.ts'
 import { simulate } from '#ethereum/evm/simulate/simulate.ts'
 import { EmptyBlockCache } from '#ethereum/evm/simulate/empty-block-cache.ts'
@@ -18,6 +20,7 @@ import {
 import { checkSimulationSize, simulationRequest } from '#ethereum/rpc/decode/simulation.ts'
 import { type CODE, failed, UnsupportedInput } from '#ethereum/rpc/server/errors.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
+import type { Hex } from '#base/lib/bytes.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import {
   type RpcContext,
@@ -29,8 +32,8 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
 import { evmPace } from './call-context.ts'
-import { SYSTEM_CONTRACTS } from '#ethereum/chain/ethereum/reported-names.ts'
-import type { Hex } from '#base/lib/bytes.ts'
+
+const RIPEMD = '0x0000000000000000000000000000000000000003'
 
 /** The JSON-RPC error code for each cause of a failed simulation. */
 const CODE_OF = {
@@ -75,12 +78,8 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
     request.blocks.map(({ state }) => state),
   )
 
-  // Leave a simulation that replaces a system contract to the node, which has its own errors for a block in
-  // which one fails, and keeps what one pays to the system address.
-  const overridesSystemContract = request.blocks.some(({ state }) =>
-    SYSTEM_CONTRACTS.some(([, , address]) => state.get(address as Hex)?.code !== undefined),
-  )
-  if (overridesSystemContract) throw new UnsupportedInput(NO_CLIENT)
+  if (request.blocks.some(({ state }) => replacesSystemContract(state) || mayEmptyRipemd(state)))
+    throw new UnsupportedInput(NO_CLIENT)
 
   const pace = evmPace(context)
   const trie = context.storeView.trieRows(header.number, pace)
@@ -116,4 +115,22 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
     if (i > 0) pace()
     return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes', context.settings.dialect)
   })
+}
+
+/**
+ * Returns whether overrides replace a system contract. The node has its own errors for a block in which one fails,
+ * and keeps what one pays to the system address.
+ */
+function replacesSystemContract(overrides: StateOverrides): boolean {
+  return SYSTEM_CONTRACTS.some(([, , address]) => overrides.get(address as Hex)?.code !== undefined)
+}
+
+/**
+ * Returns whether overrides may leave the account of RIPEMD-160 empty. A reverted transfer to it then deletes it in
+ * revm, but in geth only if it has no value. Both keep such a touch, as mainnet did in block 2,675,119.
+ */
+function mayEmptyRipemd(overrides: StateOverrides): boolean {
+  const { nonce, balance, code, state, stateDiff } = overrides.get(RIPEMD) ?? {}
+  const isOverridden = [nonce, balance, code, state, stateDiff].some((field) => field !== undefined)
+  return isOverridden && !nonce && !balance && !code?.length
 }
