@@ -71,6 +71,11 @@ export function createPrestateTracer(
     return listsLoaded ? !(config.diffMode === true && isDeployed) : config.includeEmpty === true
   }
 
+  // Whether a slot has changed. geth reads it after deleting the accounts that were left empty (EIP-161), to
+  // which an override may have given storage.
+  const hasChanged = ({ before, after }: TouchedSlot, { isAbsentAfter }: TouchedAccount): boolean =>
+    !equalBytes(before, after) || (isAbsentAfter === true && !listsLoaded)
+
   return {
     watcher: {
       touched: {
@@ -86,7 +91,7 @@ export function createPrestateTracer(
 
           // In diff mode, `pre` keeps only the slots that have changed from a non-zero value. A deleted
           // account appears only in `pre`, and an unchanged one not at all.
-          const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
+          const kept = slots.filter((slot) => !isZero(slot.before) && hasChanged(slot, account))
           if (isPruned(account)) {
             if (isShown(account)) pre.push(priorValuesOf(account, listsLoaded ? kept : slots, fields))
             return
