@@ -344,7 +344,7 @@ groups:
             {{- if eq $labels.code "gateway/differs-from-node" }}{{ $labels.instance }}: replicas answer a request differently from a node: if every node differs, only the nodes now serve such requests (gateway/differs-from-node){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/head-mismatch" }}Find its address in the gateway's log, and compare its release and cluster file with drover doctor.{{ end }}
-            {{- if eq $labels.code "master/call-differs" }}drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off.{{ end }}
+            {{- if eq $labels.code "master/call-differs" }}Report the call, which drover status and the log name. Such calls return when rechecks agree, or with drover maintain --release findings. To send all calls to the node, set --portable-calls off.{{ end }}
             {{- if eq $labels.code "gateway/differs-from-node" }}drover status shows the request and the field; upgrade the older of drover and the node, or accept the difference with --skip-self-check.{{ end }}
           runbook: docs/reference/runbooks.md#droverresultsdiffer
       - alert: DroverDiskLow

@@ -434,7 +434,7 @@ export const CONDITIONS = {
       'a replica has served a portable call with another result than the node: if every node differs, such calls now go to the nodes',
     resolved: 'no portable call has differed from the node for an hour, or the findings have ended',
     remedy:
-      'drover status and the log name the call; please report it. To send all calls to the node, set --portable-calls off',
+      'report the call, which drover status and the log name. Such calls return when rechecks agree, or with drover maintain --release findings. To send all calls to the node, set --portable-calls off',
     ready: 'ready',
     level: 'warn',
   },
