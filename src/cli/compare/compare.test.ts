@@ -10,6 +10,7 @@ import { NO_RESPONSE, pinCall, type Reply, whyNotSent } from '#ethereum/rpc/comp
 import { parseRequest } from './captured-requests.ts'
 import { Comparison } from './comparison.ts'
 import { Endpoint } from './endpoint.ts'
+import { requireGateway } from './run.ts'
 import { firstDifference, judge, judgeOutcomes } from '#ethereum/rpc/compare/judge.ts'
 
 const error = (code: number, message: string): Reply => ({ error: { code, message } })
@@ -32,6 +33,18 @@ async function startEndpoint(t: TestContext, given: Record<string, Reply>): Prom
   })
   return endpoint
 }
+
+test("a gateway that passes on the node's version is not taken for the node", async (t) => {
+  const web3_clientVersion = { result: 'Geth/v1.17.12' }
+  const client = await startEndpoint(t, {
+    web3_clientVersion,
+    drover_status: error(-32601, 'no such method'),
+  })
+  const gateway = await startEndpoint(t, { web3_clientVersion, drover_status: error(-32000, 'no replica') })
+
+  await requireGateway({ client, gateway })
+  await assert.rejects(requireGateway({ client, gateway: client }), { code: 'options/wrong-port' })
+})
 
 test('whyNotSent lets only reads through, and signed transactions only on request', () => {
   const isSent = (method: string, sendsTransactions: boolean, params: unknown = []) =>

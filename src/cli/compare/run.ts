@@ -284,21 +284,20 @@ async function* withProbes(requests: Requests | undefined): AsyncGenerator<Reque
  *
  * @throws Fault options/wrong-port
  */
-async function requireGateway({ client, gateway }: Pair): Promise<void> {
-  const [{ result: nodeVersion }, { result: gatewayVersion }] = await Promise.all([
-    client.call('web3_clientVersion'),
-    gateway.call('web3_clientVersion'),
-  ])
+export async function requireGateway({ client, gateway }: Pair): Promise<void> {
+  const askBoth = (method: string) => Promise.all([client.call(method), gateway.call(method)])
 
-  if (
-    typeof gatewayVersion === 'string' &&
-    gatewayVersion === nodeVersion &&
-    !gatewayVersion.startsWith('drover/')
+  const [{ result: nodeVersion }, { result: version }] = await askBoth('web3_clientVersion')
+  if (typeof version !== 'string' || version !== nodeVersion || version.startsWith('drover/')) return
+
+  // A gateway without replicas passes on the node's version, but never forwards Drover's own methods.
+  const [atNode, atGateway] = await askBoth('drover_status')
+  if (atGateway.error?.message !== atNode.error?.message) return
+
+  throw new Fault(
+    'options/wrong-port',
+    `--gateway is the node ${JSON.stringify(version)}, not a gateway: use the URL that drover dev or drover gateway prints`,
   )
-    throw new Fault(
-      'options/wrong-port',
-      `--gateway is the node ${JSON.stringify(gatewayVersion)}, not a gateway: use the URL that drover dev or drover gateway prints`,
-    )
 }
 
 /** Rejects a node and a gateway that report different chain IDs. @throws Fault compare/diverged */
