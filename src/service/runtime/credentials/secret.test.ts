@@ -40,6 +40,8 @@ test('resolveSecret names the cause of a file that it refuses', () => {
     ['# the secret of the cluster\n', /has no secret: a line that begins with # is a comment/],
     [`// the secret of the cluster\n${SECRET}`, /looks like a comment: begin it with #/],
     [`; the secret of the cluster\n${SECRET}`, /looks like a comment/],
+    [`${SECRET} # the new one\n`, /has a comment after a secret: move it to a line of its own/],
+    [`${SECRET}\n${SECRET}\t// the old one`, /has a comment after a secret/],
     [Buffer.from(`\ufeff# the secret of the cluster\n${SECRET}`, 'utf16le'), /it is UTF-16/],
   ] as const) {
     writeFileSync(secretPath, content)

@@ -15,6 +15,8 @@ const SECRET_CHARACTERS_MIN = 16
 const JWT_SECRET_BYTES = 32
 /** Matches a comment in another syntax, which would be a secret that anyone can guess. */
 const FOREIGN_COMMENT = /^\s*(\/[/*]|;|--|<!--)\S*\s+\S/
+/** Matches a comment after a secret, which other copies of that secret would lack. */
+const TRAILING_COMMENT = /\S\s+(#|\/\/)/
 
 /** Options of every process that connects to other members or accepts their connections. */
 export const secretOptions = {
@@ -161,6 +163,8 @@ function checkSecret(flag: string, text: string, check: Check | undefined): stri
     throw secretFault(`--${flag} has no secret: a line that begins with # is a comment`)
   if (secretsIn(secret).some((line) => FOREIGN_COMMENT.test(line)))
     throw secretFault(`--${flag} has a line that looks like a comment: begin it with #`)
+  if (secretsIn(secret).some((line) => TRAILING_COMMENT.test(line)))
+    throw secretFault(`--${flag} has a comment after a secret: move it to a line of its own`)
 
   check?.(secret)
   const length = Math.min(...secretsIn(secret).map((one) => one.length))
