@@ -178,7 +178,7 @@ export function handshakeFindings(
   if (release.replace('.dirty', '') !== ownBuild().replace('.dirty', ''))
     problems.push({
       text: `this is release ${ownBuild()}`,
-      remedy: 'finish the upgrade (docs/operations/upgrade.md)',
+      remedy: 'run one release everywhere (docs/operations/upgrade.md)',
     })
 
   // Do not compare the cluster file with that of a seed, because an orchestrator may give each role its own file.

@@ -51,7 +51,7 @@ export function independenceOf({
   const needsClient: string[] = []
 
   // `rules` is present only while a master lacks trusted rules.
-  if (rules) needsClient.push('some calls, and all traces and fees')
+  if (rules) needsClient.push('calls that are not served as portable calls, traces and fees')
   if (lacking.length > 0) needsClient.push(`state that is not stored on ${lacking.join(', ')}`)
   if (needingProofs !== '') needsClient.push(`witnesses or proofs of new blocks for ${needingProofs}`)
   if (needingChanges !== '') needsClient.push(`state changes of new blocks for ${needingChanges}`)
