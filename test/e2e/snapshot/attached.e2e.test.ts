@@ -266,9 +266,16 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     async () => {
       const list = async (): Promise<(Manifest & { isChecked: boolean })[]> =>
         JSON.parse(await drover('snapshot', 'list', '--json', ...snapshotFlags)).snapshots
-      await untilRebased(path('r2'), (await list())[0]?.id)
-      await create('r2', '--keep', '2')
-      assert.match(created, /created and verified/)
+
+      // If the first snapshot merges the layers into a new base, the second is a layer on that.
+      for (let attempt = 0; attempt < 2; attempt++) {
+        await untilRebased(path('r2'), (await list())[0]?.id)
+        await rig.network.block()
+        await assertAsTwin(r2.url, rig)
+        await create('r2', '--keep', '2')
+        assert.match(created, /created and verified/)
+        if ((await list())[0]?.layers.length !== 1) break
+      }
 
       // Release 0.4.0 would have published this snapshot without the full check.
       const file = path('snapshots', manifestName((await list())[0]?.id ?? assert.fail()))
