@@ -13,11 +13,13 @@ const ROOT_CHECK_KEY = utf8('root-check')
 /** Times are Unix times in milliseconds. */
 export interface RootCheckMarker {
   /** Why a check is due. It remains until one has come to a result. */
-  readonly cause?: 'weekly' | 'unverified' | 'accused' | 'untrusted' | undefined
+  readonly cause?: 'weekly' | 'restart' | 'unverified' | 'accused' | 'untrusted' | undefined
   readonly pass?: RootCheckPass | undefined
   readonly passedAtMs?: number | undefined
   /** After a false accusation, the next one waits until this time. */
   readonly accusableAtMs?: number | undefined
+  /** A restart from this time on causes a check. It is absent until the store has been used. */
+  readonly restartCheckAtMs?: number | undefined
   /** Set if the last check has failed on this base state. */
   readonly failure?: { readonly baseId: string; readonly reason: string } | undefined
 }

@@ -142,6 +142,20 @@ test('a verified state is checked once a week, also across a restart', async () 
   assert.deepEqual([checked.results, checked.held], [['weekly'], undefined])
 })
 
+test('a restart causes a check, unless the last one was recent for its cost', async () => {
+  const checked = await Checked.create()
+  await checked.blocks(5)
+  await checked.restart().until(() => checked.results.length > 0)
+  await checked.restart().blocks(30)
+  assert.deepEqual(checked.results, ['restart'])
+
+  checked.world.clock.pause(3_600_000)
+  await checked.blocks(30)
+  assert.deepEqual(checked.results, ['restart'])
+  await checked.restart().until(() => checked.results.length > 1)
+  assert.deepEqual(checked.results, ['restart', 'restart'])
+})
+
 test('a state that is not verified is checked, and served meanwhile', async () => {
   const checked = await Checked.create()
   checked.store.commit((writer) => writer.setVerified({ kind: 'unverified' }))

@@ -1,7 +1,7 @@
 /**
  * The root check: a running replica recomputes its state root from its accounts and slots, and repairs its state
- * (repair-state.ts) if that differs from the header's. A check is due every week, when the state is not verified or
- * not trusted, and when another member has accused the replica (cluster/link/accuse.ts).
+ * (repair-state.ts) if that differs from the header's. A check is due every week, after a restart if that is cheap,
+ * when the state is not verified or not trusted, and when another member has accused the replica (cluster/link/accuse.ts).
  *
  * This loop runs on the applier's thread, because it commits the results, and leaves the hashing to another. A *pass*
  * reads the state after one block in many short transactions. Meanwhile the store keeps the state history from that
@@ -43,12 +43,15 @@ const SAVE_INTERVAL_MS = 10_000
 /** The share of the time that a pass works. It does not pause while the state is suspected or is not served. */
 const DUTY_CYCLE_PERCENT = {
   weekly: 25,
+  restart: 25,
   unverified: 25,
   accused: 100,
   untrusted: 100,
 } satisfies Record<Cause, number>
 /** After a false accusation, the next waits for `factor` times the duration of the check, within these bounds. */
 const ACCUSATION_PAUSE = { factor: 10, minMs: 60_000, maxMs: 86_400_000 }
+/** After a check, a restart causes none for this many times its duration, which keeps them below 1 % of a core. */
+const RESTART_PAUSE_FACTOR = 30
 
 type Cause = NonNullable<RootCheckMarker['cause']>
 
@@ -113,6 +116,7 @@ class RootChecker {
   #pass: RootCheckPass | undefined
   #savedMs = 0
   #hasher: Hasher | undefined
+  #isDueToRestart: boolean
 
   constructor(options: RootCheckOptions, deps: RootCheckDeps) {
     this.#options = options
@@ -130,7 +134,13 @@ class RootChecker {
       { outcome: ['passed', 'failed'] },
     )
     this.#count = (outcome) => checks.add(1, { outcome })
-    this.#setPass(withView(deps.store, (view) => view.rootCheckMarker().pass))
+
+    const { marker, baseId } = withView(deps.store, (view) => ({
+      marker: view.rootCheckMarker(),
+      baseId: baseIdOf(view),
+    }))
+    this.#isDueToRestart = baseId !== undefined && this.#startedAtMs >= (marker.restartCheckAtMs ?? Infinity)
+    this.#setPass(marker.pass)
   }
 
   /** Does the next piece of work. Returns the milliseconds to pause, or `idle` if no check is running. */
@@ -164,6 +174,12 @@ class RootChecker {
       head: view.heads.head.number,
     }))
     if (isBusy) return 'idle'
+
+    // Record that the store has been used, so that a restart differs from the first start on a verified snapshot.
+    if (marker.restartCheckAtMs === undefined && !this.#options.isLocalStore) {
+      this.#save({ ...marker, restartCheckAtMs: 0 })
+      return 'idle'
+    }
 
     // A copy from a peer or from reth is verified together with the own rows, so wrong ones keep it from finishing.
     // State sync accuses its own replica if that happens repeatedly. Any other accusation is no evidence for that,
@@ -210,6 +226,7 @@ class RootChecker {
     if (nowMs >= (marker.accusableAtMs ?? 0) && this.#deps.accusation.read() !== undefined) return 'accused'
     if (marker.cause !== undefined) return marker.cause
     if (!state.isVerified) return 'unverified'
+    if (this.#isDueToRestart) return 'restart'
 
     const weekOf = (atMs: number): number => Math.floor((atMs - this.#options.weekOffsetMs) / WEEK_MS)
     return weekOf(nowMs) === weekOf(marker.passedAtMs ?? this.#startedAtMs) ? undefined : 'weekly'
@@ -263,6 +280,7 @@ class RootChecker {
 
     this.#setPass(undefined)
     this.#problem.resolved()
+    this.#isDueToRestart = false
     if (step.kind === 'equal') this.#trust(pass, marker)
     else this.#distrust(pass, step.reason)
     return 0
@@ -272,7 +290,8 @@ class RootChecker {
     const { commit, clock, log } = this.#deps
     const passedAtMs = clock.wallMs()
     const { factor, minMs, maxMs } = ACCUSATION_PAUSE
-    const pauseMs = Math.min(maxMs, Math.max(minMs, factor * (passedAtMs - startedAtMs)))
+    const durationMs = passedAtMs - startedAtMs
+    const pauseMs = Math.min(maxMs, Math.max(minMs, factor * durationMs))
 
     commit((writer) => {
       writer.repair({ verdict: 'trusted', attempts: 0, unchecked: undefined })
@@ -280,6 +299,7 @@ class RootChecker {
       writer.setRootCheck({
         passedAtMs,
         accusableAtMs: cause === 'accused' ? passedAtMs + pauseMs : accusableAtMs,
+        restartCheckAtMs: passedAtMs + RESTART_PAUSE_FACTOR * durationMs,
       })
     })
     this.#deps.onVerified?.()

@@ -2,15 +2,11 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { syncedStatePath } from '#service/replica/synced-state.ts'
-import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { equalBytes, fromHex } from '#base/lib/bytes.ts'
-import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
 import { untilLogged, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
+import { plantBalance } from './plant-balance.ts'
 import { type PoolMember, startPool, untilStateSynced } from './pool.ts'
 import { startAttachedRig } from './rig.ts'
 
@@ -44,17 +40,7 @@ test('a wrong balance does not spread to a new replica, and leaves the on-demand
   await network.block()
   await untilStateSynced(r1)
   await r1.process.stop()
-
-  const copy = openLmdb({ path: syncedStatePath(r1), mode: 'writer', durable: true })
-  const account = keccak256(fromHex(holder))
-  rewriteCopy(copy, (entries) =>
-    entries.map((entry) =>
-      equalBytes(entry.account, account) && entry.slot.length === 0
-        ? { ...entry, value: entry.value.with(-1, Number(entry.value.at(-1)) ^ 0x40) }
-        : entry,
-    ),
-  )
-  await copy.close()
+  await plantBalance(r1, holder)
 
   // Nobody has noticed the wrong value yet, so an on-demand replica fetches it.
   const right = await balanceAt(twin)

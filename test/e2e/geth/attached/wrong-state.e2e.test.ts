@@ -2,18 +2,13 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { fromHex } from '#base/lib/bytes.ts'
-import { rewriteCopy } from '#replica/state-sync/testing/rewrite-copy.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { recordAccusation } from '#service/repair/accusation.ts'
-import { syncedStatePath } from '#service/replica/synced-state.ts'
-import { compareEntries, NO_SLOT } from '#store/base-state/entries.ts'
-import { openLmdb } from '#store/lmdb/key-value.ts'
 import { untilLogged, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
+import { plantBalance } from './plant-balance.ts'
 import { type PoolMember, startPool, untilStateSynced } from './pool.ts'
 import { startAttachedRig } from './rig.ts'
 
@@ -70,14 +65,7 @@ test('an accused replica', { ...needs('geth'), timeout: scaled(300_000) }, async
 
   await step('stops serving a wrong value that a new replica has noticed', async () => {
     await r1.process.stop()
-    const copy = openLmdb({ path: syncedStatePath(r1), mode: 'writer', durable: true })
-    const key = { account: keccak256(fromHex(holder)), slot: NO_SLOT }
-    rewriteCopy(copy, (entries) =>
-      entries.map((one) =>
-        compareEntries(one, key) === 0 ? { ...one, value: one.value.with(-1, 0x40) } : one,
-      ),
-    )
-    await copy.close()
+    await plantBalance(r1, holder)
 
     // Without a source, the replica cannot finish its repair during this step.
     r1 = await pool.replica('r1', '--state=sync', '--state-sync-enode', NO_NODE, ...FAST)
