@@ -1,5 +1,5 @@
 /** Limits and tuning parameters of the HTTP server. */
-import { totalmem } from 'node:os'
+import { bufferBytesMax } from '#base/io/node/memory/memory.ts'
 import type { LimitTable } from '#base/lib/limit.ts'
 
 export const httpLimits = {
@@ -121,7 +121,6 @@ export type HttpLimits = { readonly [Name in keyof typeof httpLimits | keyof typ
 /** Returns the default values of all limits and tuning parameters. */
 export function limitValues(): HttpLimits {
   const values = Object.entries(httpLimits).map(([name, { value }]) => [name, value])
-  const memoryBytes = Math.min(process.constrainedMemory() || Infinity, totalmem())
-  const unreadBytesMax = Math.min(httpLimits.unreadBytesMax.value, memoryBytes / 4)
+  const unreadBytesMax = Math.min(httpLimits.unreadBytesMax.value, bufferBytesMax())
   return { ...TUNING, ...Object.fromEntries(values), unreadBytesMax } as HttpLimits
 }

@@ -68,6 +68,14 @@ export function createThreadMemoryCheck(maxBytes?: number): MemoryCheck {
   return createMemoryCheck(joinMemories(createHeapMemory(), createProcessMemory({ maxBytes })))
 }
 
+/**
+ * Returns the most that one kind of buffer may hold for callers while the process is not low on memory: a quarter
+ * of the machine's or the cgroup's memory. The rest is left to the page cache, and to a node on the same machine.
+ */
+export function bufferBytesMax(): number {
+  return Math.min(process.constrainedMemory() || Infinity, totalmem()) / 4
+}
+
 /** Returns the system's memory use. Without /proc/meminfo, it returns this process's use instead. */
 function systemUse(root: string): MemoryUse {
   const kilobytes = numericFields(tryReadText(join(root, 'proc/meminfo')))
