@@ -67,6 +67,9 @@ export function kafkaFindings(
     if (!('error' in broker))
       return { topic: 'broker', status: 'ok', text: `${address}, round trip ${formatMs(broker.roundTripMs)}` }
 
+    // The error of a rejection has its own remedy.
+    if (broker.isRejected) return { topic: 'broker', status: 'limited', text: broker.error }
+
     const remedy = listed.includes(address)
       ? (dnsRemedy(broker.error) ?? 'start the broker, open its port, or correct feed.kafka')
       : "a broker advertises this address: make it reachable, or correct that broker's advertised.listeners"
@@ -79,7 +82,8 @@ export function kafkaFindings(
     ...warnings.map((warning) => ({ topic: 'feed', status: 'limited', text: warning }) as const),
   ]
 
-  if (rows.every(({ status }) => status !== 'ok')) return found('failed', 'no broker responds')
+  if (brokers.every((broker) => 'error' in broker && !broker.isRejected))
+    return found('failed', 'no broker responds')
   if (problem !== undefined) return found('failed', problem)
   if (topic === undefined && listed.length >= REDUNDANT && brokerCount < REDUNDANT)
     return found(

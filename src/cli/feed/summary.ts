@@ -111,7 +111,7 @@ function describeRange({ identity, first, next, segments }: FeedInfo, stats: Fee
     line('feed', identity),
     line('generation', stats.generation() ?? noGeneration),
     line('positions', next === first ? `none (next is ${first})` : `${first} to ${next - 1}`),
-    line('on disk', `${formatQuantity(bytes, 'bytes')}${inSegments}${since}`),
+    segments.length > 0 ? line('on disk', `${formatQuantity(bytes, 'bytes')}${inSegments}${since}`) : '',
   ].join('')
 }
 

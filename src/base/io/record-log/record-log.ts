@@ -40,7 +40,7 @@ export interface TrimmableLog extends RecordLog {
    * @throws Fault feed/trim if `before` is past the end
    */
   trim(before: number): Promise<LogBounds>
-  /** Returns the segments in ascending order. A segment can only be dropped as a whole. */
+  /** Returns the segments in ascending order, or none if their sizes are unknown. A segment can only be dropped as a whole. */
   segments(): Promise<readonly LogSegment[]>
 }
 

@@ -1,5 +1,5 @@
 /** Checks each broker of a feed and the settings of its topic, without changing anything. */
-import { messageOf } from '#base/lib/fault.ts'
+import { faultCode, messageOf } from '#base/lib/fault.ts'
 import type { KafkaTopic } from './broker.ts'
 import { openKafkaClient } from './client.ts'
 import type { KafkaLogOptions } from './record-log.ts'
@@ -12,7 +12,10 @@ export interface KafkaCheck {
    */
   readonly brokers: readonly ({ readonly address: string } & (
     | { readonly roundTripMs: number }
-    | { readonly error: string }
+    | {
+        readonly error: string /** The broker responds, but not to this user. */
+        readonly isRejected?: boolean
+      }
   ))[]
   /**
    * The number of distinct brokers that have been seen alive. One broker may appear under several addresses
@@ -58,7 +61,11 @@ export async function checkKafka(
         await broker.view(options.topic)
         return { address, roundTripMs: broker.roundTrip.minMs() ?? 0 }
       } catch (error) {
-        return { address, error: messageOf(error) }
+        return {
+          address,
+          error: messageOf(error),
+          ...(faultCode(error) === 'feed/rejected' && { isRejected: true }),
+        }
       }
     }),
   )

@@ -63,14 +63,14 @@ export class KafkaClient {
     return [...this.#addresses.keys()]
   }
 
-  /** Returns the configuration of a topic, by the name of each setting. */
+  /** Returns the configuration of a topic, by the name of each setting that has a value. */
   async settings(topic: string): Promise<ReadonlyMap<string, string>> {
     const resource = { resourceType: TOPIC_RESOURCE, resourceName: topic, configurationKeys: null } as const
     const { broker } = await this.#find(topic)
     const { results } = await this.#once(broker, `get settings of topic ${topic}`, (connection) =>
       connection.request('DescribeConfigs', () => [[resource], false, false], ADMIN_WAIT_MS),
     )
-    return new Map(results[0]?.configs.map(({ name, value }) => [name, value ?? '']))
+    return new Map(results[0]?.configs.flatMap(({ name, value }) => (value ? [[name, value]] : [])))
   }
 
   /**
@@ -209,7 +209,7 @@ export class KafkaClient {
     const ask = async (address: string): Promise<Broker> =>
       this.broker((await this.view(this.#at(address), topic)).controller) ?? this.#at(address)
     return Promise.any(this.bootstrap.map(ask)).catch((error: unknown) => {
-      throw faultOf(error, this.where, 'find the controller')
+      throw faultOf(error, this.where, `find the controller for topic ${topic}`)
     })
   }
 

@@ -18,6 +18,7 @@ import * as codecs from '@platformatic/kafka/apis'
 import { lookupOptions, type Resolve } from '#base/io/node/net/resolver.ts'
 import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import type { KafkaSecurity } from './address.ts'
+import { withOperation } from './faults.ts'
 import { kafkaLimits } from './limits.ts'
 
 /**
@@ -56,6 +57,19 @@ type Arguments<Name extends keyof Apis> =
   Parameters<Apis[Name]['async']> extends [unknown, ...infer Rest] ? Rest : never
 export type Response<Name extends keyof Apis> = Exclude<Awaited<ReturnType<Apis[Name]['async']>>, boolean>
 type AnyApi = { async(connection: kafka.Connection, ...args: readonly unknown[]): Promise<unknown> }
+
+/** The ACL operation that each request needs. It is on the topic, but for DescribeLogDirs on the cluster. */
+const OPERATIONS = {
+  Metadata: 'Describe',
+  Produce: 'Write',
+  Fetch: 'Read',
+  ListOffsets: 'Describe',
+  CreateTopics: 'Create',
+  DeleteTopics: 'Delete',
+  DeleteRecords: 'Delete',
+  DescribeConfigs: 'DescribeConfigs',
+  DescribeLogDirs: 'Describe',
+} satisfies Record<keyof Apis, string>
 
 /** The quota that counts a request's bytes. Any request may also exceed `REQUEST_QUOTA`, which counts CPU time. */
 const BYTE_QUOTAS: Partial<Record<keyof Apis, string>> = {
@@ -165,7 +179,9 @@ export class BrokerConnection {
     const { promise, resolve, reject } = Promise.withResolvers<unknown>()
     const pending = { name, waitMs, reject }
     this.#pending.add(pending)
-    this.#send(name, argumentsFor).then(resolve, reject)
+    this.#send(name, argumentsFor).then(resolve, (error: Error) =>
+      reject(withOperation(error, OPERATIONS[name])),
+    )
     return promise.finally(() => this.#pending.delete(pending)) as Promise<Response<Name>>
   }
 

@@ -1,9 +1,15 @@
 /** Converts the errors of Kafka and of its client library to Faults. */
-import type { ResponseError } from '@platformatic/kafka'
-import { Fault, messageOf } from '#base/lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 
 /** Error codes of Node and OpenSSL for a rejected certificate. */
 const CERTIFICATE = /^ERR_TLS_CERT_|^CERT_|SELF_SIGNED_CERT|^UNABLE_TO_(?:GET_ISSUER|VERIFY)/
+/** Error codes of OpenSSL for the alerts with which a server rejects a client's certificate, or its lack. */
+const CLIENT_CERTIFICATE = /^ERR_SSL_.*ALERT_.*(?:CERTIFICATE|UNKNOWN_CA)/
+
+/** Marks the error of a request with the ACL operation that the request needs, for `faultOf` to name. */
+export function withOperation(error: Error, aclOperation: string): Error {
+  return Object.assign(error, { aclOperation })
+}
 
 /** Converts an error to a Fault. `where` names the brokers, and `what` describes the request. */
 export function faultOf(error: unknown, where: string, what: string): Fault {
@@ -18,12 +24,24 @@ export function faultOf(error: unknown, where: string, what: string): Fault {
     return new Fault('feed/too-old', message, detail, cause)
   }
 
-  const isUnknownUser =
-    codes.includes('PLT_KFK_AUTHENTICATION') || codes.some((code) => code.startsWith('SASL_'))
-  if (isUnknownUser || codes.some((code) => code.endsWith('AUTHORIZATION_FAILED'))) {
-    const message = isUnknownUser
-      ? `the brokers at ${where} rejected the credentials: check --kafka-sasl, --kafka-user and the password`
-      : `the brokers at ${where} denied permission to ${what} (${codes.join(', ')})`
+  // Pass on the rejection by one of several brokers, or by the issuer of tokens, because it has the remedy.
+  const rejection = nested(error).find((one) => faultCode(one) === 'feed/rejected')
+  if (rejection instanceof Fault) return rejection
+
+  if (isAuthenticationFailure(error)) {
+    const message = `the brokers at ${where} rejected the credentials (${reasonOf(error)}): check --kafka-sasl, --kafka-user and the password`
+    return new Fault('feed/rejected', message, detail, cause)
+  }
+
+  if (codes.some((code) => code.endsWith('AUTHORIZATION_FAILED'))) {
+    const operation = nested(error).find(({ aclOperation }) => aclOperation !== undefined)?.aclOperation
+    const message = `the brokers at ${where} denied permission to ${what}: allow this user the operation ${operation} on the topic`
+    return new Fault('feed/rejected', message, detail, cause)
+  }
+
+  const alert = codes.find((code) => CLIENT_CERTIFICATE.test(code))
+  if (alert !== undefined) {
+    const message = `the brokers at ${where} require a client certificate that they trust (${alert}): add it and its key to --kafka-ca`
     return new Fault('feed/rejected', message, detail, cause)
   }
 
@@ -40,7 +58,7 @@ export function faultOf(error: unknown, where: string, what: string): Fault {
  * Converts the error of an append to a Fault. Unless the broker has clearly refused the records, the code is
  * `feed/append-unknown`, because they may have been written.
  */
-export function appendFault(error: unknown, where: string): Fault {
+export function appendFault(error: unknown, where: string, topic: string): Fault {
   const codes = kafkaCodes(error)
   if (codes.includes('MESSAGE_TOO_LARGE') || codes.includes('RECORD_LIST_TOO_LARGE'))
     return new Fault(
@@ -50,7 +68,7 @@ export function appendFault(error: unknown, where: string): Fault {
       { cause: error },
     )
 
-  const fault = faultOf(error, where, 'append')
+  const fault = faultOf(error, where, `append to topic ${topic}`)
   if (fault.code === 'feed/rejected') return fault
   return new Fault(
     'feed/append-unknown',
@@ -60,18 +78,41 @@ export function appendFault(error: unknown, where: string): Fault {
   )
 }
 
-/** Collects the Kafka and client library error codes from an error and all errors nested in it. */
-export function kafkaCodes(error: unknown): string[] {
-  const { apiId, code, errors, cause } = (error ?? {}) as Partial<ResponseError> & { apiId?: unknown }
-  const own = [apiId, code].filter((one): one is string => typeof one === 'string')
-  const inner: unknown[] = Array.isArray(errors) ? [...errors] : []
-  if (cause !== undefined) inner.push(cause)
-  return [...own, ...inner.flatMap(kafkaCodes)]
+/** Returns true if the SASL exchange has failed. */
+export function isAuthenticationFailure(error: unknown): boolean {
+  return kafkaCodes(error).some((code) => code === 'PLT_KFK_AUTHENTICATION' || code.startsWith('SASL_'))
 }
 
-/** Returns the innermost error messages. The outer ones only report that something failed. */
+/** Collects the Kafka and client library error codes from an error and all errors nested in it. */
+export function kafkaCodes(error: unknown): string[] {
+  return nested(error)
+    .flatMap(({ apiId, code }) => [apiId, code])
+    .filter((one) => typeof one === 'string')
+}
+
+/**
+ * Returns the innermost error messages, in the broker's own words if it sent any. The outer ones only report
+ * that something failed.
+ */
 export function reasonOf(error: unknown): string {
-  const { errors, cause } = (error ?? {}) as { errors?: unknown[]; cause?: unknown }
+  const { errors, cause, serverErrorMessage } = (error ?? {}) as ErrorFields
   if (Array.isArray(errors) && errors.length > 0) return [...new Set(errors.map(reasonOf))].join('; ')
-  return cause instanceof Error ? reasonOf(cause) : messageOf(error)
+  return cause instanceof Error ? reasonOf(cause) : serverErrorMessage || messageOf(error)
+}
+
+/** The fields that Node, the library and `withOperation` give an error. */
+interface ErrorFields {
+  readonly apiId?: unknown
+  readonly code?: unknown
+  readonly errors?: unknown
+  readonly cause?: unknown
+  readonly serverErrorMessage?: string | null
+  readonly aclOperation?: string
+}
+
+/** Returns an error and all errors nested in it, the outer ones first. */
+function nested(error: unknown): ErrorFields[] {
+  if (error === undefined || error === null) return []
+  const { errors, cause } = error as ErrorFields
+  return [error, ...(Array.isArray(errors) ? errors.flatMap(nested) : []), ...nested(cause)]
 }

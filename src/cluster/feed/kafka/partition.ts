@@ -163,7 +163,7 @@ export class KafkaPartition {
       if (first === undefined) throw new Error('the broker returned no offset')
       return Number(first)
     } catch (error) {
-      throw appendFault(error, this.#client.where)
+      throw appendFault(error, this.#client.where, this.#name)
     }
   }
 
@@ -192,7 +192,7 @@ export class KafkaPartition {
     ]
     const { responses, throttleTimeMs } = await this.#request(
       channel,
-      `read from position ${from}`,
+      `read topic ${this.#name} from position ${from}`,
       (connection) =>
         connection.request(
           'Fetch',
@@ -228,13 +228,19 @@ export class KafkaPartition {
     )
   }
 
-  /** Returns the size of the partition on its leader's disk. */
-  async bytes(): Promise<number> {
+  /**
+   * Returns the size of the partition on its leader's disk, or undefined if the broker does not tell. It takes
+   * a right on the whole cluster, and hosted brokers may refuse the request in any way, or lack it.
+   */
+  async bytes(): Promise<number | undefined> {
     const topics = [{ name: this.#name, partitions: [PARTITION] }]
-    const { results } = await this.#request('admin', `get size of topic ${this.#name}`, (connection) =>
+    const response = await this.#request('admin', `get size of topic ${this.#name}`, (connection) =>
       connection.request('DescribeLogDirs', () => [topics], ADMIN_WAIT_MS),
-    )
-    const partitions = results.flatMap((dir) => dir.topics.flatMap((topic) => topic.partitions))
+    ).catch(() => undefined)
+
+    const partitions =
+      response?.results.flatMap((dir) => dir.topics.flatMap((topic) => topic.partitions)) ?? []
+    if (partitions.length === 0) return undefined
     return partitions.reduce((sum, { partitionSize }) => sum + Number(partitionSize), 0)
   }
 

@@ -137,7 +137,7 @@ class KafkaLog implements TrimmableLog {
    */
   async segments(): Promise<readonly LogSegment[]> {
     const [bounds, bytes] = await Promise.all([this.bounds(), this.#partition.bytes()])
-    return [{ ...bounds, bytes, startedMs: undefined }]
+    return bytes === undefined ? [] : [{ ...bounds, bytes, startedMs: undefined }]
   }
 
   close(): Promise<void> {

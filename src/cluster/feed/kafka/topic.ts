@@ -8,7 +8,7 @@ import type { KafkaTopic } from './broker.ts'
 import type { KafkaClient } from './client.ts'
 import { BATCH_BYTES_MAX } from './limits.ts'
 import { KafkaPartition } from './partition.ts'
-import { kafkaCodes } from './faults.ts'
+import { kafkaCodes, reasonOf } from './faults.ts'
 
 /**
  * The `max.message.bytes` of a new topic. It limits one batch, which holds a part of a frame or several small
@@ -34,6 +34,8 @@ interface Rule {
    * causes a warning.
    */
   readonly risk?: string
+  /** Set if only some brokers have the setting. It is then neither given to a new topic, nor missed. */
+  readonly isVendorSpecific?: true
 }
 
 /**
@@ -64,6 +66,14 @@ const ALWAYS: readonly Rule[] = [
     holds: (value) => value === '1',
     risk: 'a power cut can lose acknowledged records',
   },
+  // Redpanda syncs before it acknowledges, unless this setting is on.
+  {
+    setting: 'write.caching',
+    wanted: 'false',
+    holds: (value) => value !== 'true',
+    risk: 'a power cut can lose acknowledged records',
+    isVendorSpecific: true,
+  },
 ]
 /**
  * Further settings for two replicas. They ensure that a broker that missed an acknowledged record never
@@ -81,6 +91,8 @@ const THREE_REPLICAS: readonly Rule[] = [
   { setting: 'min.insync.replicas', wanted: '2', holds: (value) => Number(value) >= 2 },
   ...TWO_REPLICAS,
 ]
+/** The settings that a new topic may leave to the brokers if their policy demands it, the least important first. */
+const DISPENSABLE = ['flush.messages', 'unclean.leader.election.enable', 'min.insync.replicas']
 
 export interface TopicOptions {
   readonly topic: string
@@ -95,12 +107,12 @@ export interface TopicOptions {
 /**
  * Looks up a feed's topic, creates it if allowed, and validates its settings.
  *
- * @throws Fault feed/topic-missing, feed/topic-settings, feed/lost
+ * @throws Fault feed/topic-missing, feed/topic-settings, feed/lost, feed/rejected
  */
 export async function openTopic(client: KafkaClient, options: TopicOptions): Promise<KafkaPartition> {
   const { topic: name, mayCreate, warn } = options
   const existing = await client.topic(name)
-  const topic = existing ?? (mayCreate ? await createTopic(client, name) : undefined)
+  const topic = existing ?? (mayCreate ? await createTopic(client, options) : undefined)
   if (topic === undefined || topic.leader < 0) {
     const message =
       topic === undefined
@@ -125,6 +137,8 @@ export async function openTopic(client: KafkaClient, options: TopicOptions): Pro
 
 /**
  * Reads a topic's settings. A `problem` makes it unusable as a feed, while `warnings` concern its durability.
+ * A setting that the brokers do not report is never a problem. Redpanda, which replicates by Raft, ignores
+ * several.
  *
  * @throws Fault feed/lost, feed/rejected
  */
@@ -134,7 +148,8 @@ export async function inspectTopic(
   { topic: name, allowRetention = false }: Pick<TopicOptions, 'topic' | 'allowRetention'>,
 ): Promise<{ problem: string | undefined; warnings: readonly string[]; minInSync: number }> {
   const settings = await client.settings(name)
-  const minInSync = Number(settings.get('min.insync.replicas') ?? 1)
+  // Assume a majority if the brokers do not say, because a 1 would turn off the check for a deposed leader.
+  const minInSync = Number(settings.get('min.insync.replicas') ?? Math.floor(replicas / 2) + 1)
 
   const warnings: string[] = []
   if (replicas < REPLICAS_WANTED && client.brokerCount() >= REPLICAS_WANTED)
@@ -149,11 +164,21 @@ export async function inspectTopic(
     return { problem, warnings, minInSync }
   }
 
+  const rules = rulesFor(replicas, allowRetention)
+  const unreported = rules.filter(
+    ({ setting, isVendorSpecific }) => !settings.has(setting) && !isVendorSpecific,
+  )
+  if (unreported.length > 0)
+    warnings.push(
+      `the brokers do not report ${unreported.map(({ setting }) => setting).join(', ')} for the topic ${name}; check that they never lose an acknowledged record (Redpanda needs no settings for replication or flushing)`,
+    )
+
   // An optional setting that is not met causes a warning, and a required one a problem.
   const command = `kafka-configs.sh --bootstrap-server ${client.where} --alter --entity-type topics --entity-name ${name} --add-config`
-  const unmet = rulesFor(replicas, allowRetention).filter(
-    ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
-  )
+  const unmet = rules.filter(({ setting, holds }) => {
+    const value = settings.get(setting)
+    return value !== undefined && !holds(value)
+  })
   for (const { setting, wanted, risk } of unmet)
     if (risk !== undefined)
       warnings.push(
@@ -181,10 +206,11 @@ export async function inspectTopic(
  * The number of replicas is found by trying, because brokers do not list one that is down, and only the
  * controller knows how many there are.
  */
-async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopic | undefined> {
+async function createTopic(client: KafkaClient, options: TopicOptions): Promise<KafkaTopic | undefined> {
+  const name = options.topic
   const fewest = client.bootstrap.length >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
   let replicas = REPLICAS_WANTED
-  while (!(await tryCreate(client, name, replicas))) {
+  while (!(await tryCreate(client, replicas, options))) {
     replicas--
     if (replicas < fewest)
       throw new Fault(
@@ -203,16 +229,43 @@ async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopi
   }
 }
 
-/** Creates the topic, without the optional settings if the brokers forbid them. Returns false if brokers are missing. */
-async function tryCreate(client: KafkaClient, name: string, replicas: number): Promise<boolean> {
-  const rules = rulesFor(replicas, false)
-  try {
-    return await client.create(name, replicas, wantedOf(rules))
-  } catch (error) {
-    if (!kafkaCodes(error).some((code) => code === 'POLICY_VIOLATION' || code === 'INVALID_CONFIG'))
-      throw error
-    return client.create(name, replicas, wantedOf(rules.filter(({ risk }) => risk === undefined)))
-  }
+/**
+ * Creates the topic with as many of its settings as the brokers' policy allows. Returns false if brokers are
+ * missing.
+ *
+ * @throws Fault feed/topic-settings if the policy forbids a setting that a feed needs
+ */
+async function tryCreate(
+  client: KafkaClient,
+  replicas: number,
+  { topic: name, allowRetention = false }: TopicOptions,
+): Promise<boolean> {
+  const rules = rulesFor(replicas, false).filter(({ isVendorSpecific }) => !isVendorSpecific)
+
+  // Try each combination, because a refusal names the forbidden setting only in prose, if at all.
+  let attempts = [rules]
+  for (const dispensable of DISPENSABLE)
+    if (rules.some(({ setting }) => setting === dispensable))
+      attempts = [
+        ...attempts,
+        ...attempts.map((kept) => kept.filter(({ setting }) => setting !== dispensable)),
+      ]
+  if (allowRetention)
+    attempts = [...attempts, ...attempts.map((kept) => kept.filter(({ isRetention }) => !isRetention))]
+
+  let refusal: unknown
+  for (const kept of attempts)
+    try {
+      return await client.create(name, replicas, wantedOf(kept))
+    } catch (error) {
+      if (!kafkaCodes(error).some((code) => code === 'POLICY_VIOLATION' || code === 'INVALID_CONFIG'))
+        throw error
+      refusal = error
+    }
+
+  const needed = attempts.at(-1)?.map(({ setting, wanted }) => `${setting}=${wanted}`)
+  const message = `the brokers at ${client.where} refuse to create the topic ${name} (${reasonOf(refusal)}): have it created with one partition and ${needed?.join(',')}`
+  throw new Fault('feed/topic-settings', message, { topic: name }, { cause: refusal })
 }
 
 /**
