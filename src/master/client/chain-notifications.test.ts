@@ -3,9 +3,12 @@ import { test } from 'node:test'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { WebSocketClient } from '#base/io/net/web-socket.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import { bigintTo, toHex } from '#base/lib/bytes.ts'
+import { silent } from '#base/io/logger.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, fromHex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { ChainNotifications } from './chain-notifications.ts'
+import '#test/support/wasm.ts'
 
 const HEAD = 10
 const word = (value: number): Uint8Array => bigintTo(BigInt(value), 32)
@@ -27,6 +30,11 @@ function notificationWith(account: object, kind: 'Commit' | 'Reorg', headers: re
   })
   const state = { [toHex(bigintTo(BigInt(headers[0]?.number ?? 0), 20))]: account }
   return { [kind]: { new: { blocks: Object.fromEntries(blocks), execution_outcome: { bundle: { state } } } } }
+}
+
+/** Builds an account with new code, which the node has written as `json`. */
+function accountWith(code: Uint8Array, json: unknown): object {
+  return { info: { nonce: 1, balance: '0x0', code_hash: toHex(keccak256(code)), code: json }, storage: {} }
 }
 
 /** Starts a node at block `HEAD`. */
@@ -61,8 +69,10 @@ function open() {
       close: () => void (node.isOpen = false),
     }
   }
+  const warnings: unknown[] = []
   const notifications = new ChainNotifications('ws://node', {
     clock,
+    log: { ...silent, warn: (_message, fields) => void warnings.push(fields?.['reason']) },
     webSocket: { connect } as WebSocketClient,
   })
 
@@ -77,7 +87,7 @@ function open() {
     const { found, ms } = await asking
     return { isFound: typeof found !== 'string', hasWaited: ms >= 100, hasTimedOut: ms >= 2_000 }
   }
-  return { clock, node, notifications, ask }
+  return { clock, node, notifications, warnings, ask }
 }
 
 const AT_ONCE = { hasWaited: false, hasTimedOut: false }
@@ -122,6 +132,57 @@ test('a node that is silent, or sends an unknown form, delays only one block', a
   }
 })
 
+test('new code is decoded in the form of each reth, and left to eth_getCode in any other', async () => {
+  const { node, notifications, warnings, ask } = open()
+  await ask(headerOf(HEAD))
+
+  const delegate = '07'.repeat(20)
+  const forms = [
+    { code: '0x6001', json: '0x6001', isKnown: true },
+    { code: `0xef0100${delegate}`, json: `0xef0100${delegate}`, isKnown: true },
+    { code: '0x6001', json: { LegacyAnalyzed: { bytecode: '0x600100', original_len: 2 } }, isKnown: true },
+    { code: `0xef0100${delegate}`, json: { Eip7702: { delegated_address: `0x${delegate}` } }, isKnown: true },
+    ...[
+      null,
+      7,
+      'YAE=',
+      '0x',
+      '0x600100',
+      [96, 1],
+      { Other: {} },
+      { LegacyAnalyzed: 1 },
+      { Eip7702: {} },
+    ].map((json) => ({ code: '0x6001', json, isKnown: false })),
+  ]
+  for (const [i, { code, json, isKnown }] of forms.entries()) {
+    const header = headerOf(HEAD + 1 + i)
+    node.notify(notificationWith(accountWith(fromHex(code), json), 'Commit', [header]))
+
+    const accounts = await notifications.accountsOf(header)
+    assert.ok(typeof accounts !== 'string', JSON.stringify(json))
+    assert.deepEqual(
+      accounts.map(({ claim, needsCode }) => [claim.code && toHex(claim.code), needsCode]),
+      [isKnown ? [code, false] : [undefined, true]],
+      JSON.stringify(json),
+    )
+  }
+  assert.deepEqual(warnings, [])
+})
+
+test('a notification that cannot be decoded is logged with the reason, once until one can be', async () => {
+  const { node, warnings, ask } = open()
+  await ask(headerOf(HEAD))
+
+  node.notify(notificationWith({ info: 'unknown' }, 'Commit', [headerOf(11)]))
+  node.notify(notificationWith({ info: 'unknown' }, 'Commit', [headerOf(12)]))
+  assert.equal(warnings.length, 1)
+  assert.match(String(warnings[0]), /info must be an object/)
+
+  node.notify(notificationOf('Commit', headerOf(13)))
+  node.notify(undefined)
+  assert.equal(warnings.length, 2)
+})
+
 test('a subscription is renewed after a minute without a usable notification, and kept otherwise', async () => {
   const sent = [
     { connections: 1, send: (header: Header) => notificationOf('Commit', header) },
@@ -143,8 +204,8 @@ test('new code counts against the limit of the cache', async () => {
   await ask(headerOf(HEAD))
 
   // Send 100 blocks that each deploy 1 MB.
-  const code = { LegacyAnalyzed: { bytecode: `0x${'00'.repeat(1e6)}`, original_len: 1e6 } }
-  const account = { info: { nonce: 1, balance: '0x0', code_hash: toHex(word(1)), code }, storage: {} }
+  const code = new Uint8Array(1e6)
+  const account = accountWith(code, toHex(code))
   for (let number = HEAD + 1; number <= HEAD + 100; number++)
     node.notify(notificationWith(account, 'Commit', [headerOf(number)]))
 

@@ -12,6 +12,7 @@ import { LRUCache } from 'lru-cache'
 import { jsonFixed, jsonHash, jsonNumber, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
+import { createProblemLog, type Logger, type ProblemLog } from '#base/io/logger.ts'
 import type { WebSocketClient, WebSocketConnection } from '#base/io/net/web-socket.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
@@ -48,6 +49,7 @@ type NotifiedHeader = Pick<Header, 'number' | 'parentHash' | 'stateRoot'>
 
 export interface NotificationDeps {
   readonly clock: Clock
+  readonly log: Logger
   readonly webSocket: WebSocketClient
 }
 
@@ -55,6 +57,7 @@ export interface NotificationDeps {
 export class ChainNotifications {
   readonly #url: string
   readonly #deps: NotificationDeps
+  readonly #undecodable: ProblemLog
 
   readonly #blocks = new LRUCache<string, readonly OutcomeAccount[]>({
     max: KEPT_MAX.blocks,
@@ -81,6 +84,11 @@ export class ChainNotifications {
   constructor(url: string, deps: NotificationDeps) {
     this.#url = url.replace(/^http/, 'ws')
     this.#deps = deps
+    this.#undecodable = createProblemLog(deps.log, {
+      message:
+        'cannot decode a chain notification, so the node must execute its block again; upgrade drover if this continues',
+      resolved: 'chain notifications can be decoded again',
+    })
   }
 
   /**
@@ -163,9 +171,9 @@ export class ChainNotifications {
     })
     connection.onMessage((text) => {
       const { id, result, error, params } = parseMessage(text) ?? {}
-      if (params) return this.#receive(params.result)
       if (error) return resolve(`the node rejected ${METHOD}: ${error.message}`)
       if (id === SUBSCRIBE_ID) return send(HEAD_ID, 'eth_blockNumber')
+      if (id !== HEAD_ID) return this.#receive(params?.result)
 
       this.#advance(Number(result))
       resolve(undefined)
@@ -175,7 +183,7 @@ export class ChainNotifications {
     return promise.finally(() => timer.cancel())
   }
 
-  /** Caches the outcome in a notification, and wakes the waiting requests. A malformed one ends all waits. */
+  /** Caches the outcome in a notification, and wakes the waiting requests. A malformed one is logged, and ends all waits. */
   #receive(notification: unknown): void {
     try {
       const { Commit, Reorg } = jsonObject(notification, 'a notification')
@@ -190,8 +198,10 @@ export class ChainNotifications {
 
       // Wake the requests for these blocks. A reorg to an ancestor has no new block.
       if (only !== undefined) this.#advance(Math.max(...headers.map(({ number }) => number)))
+      this.#undecodable.resolved()
     } catch (error) {
       if (!(error instanceof Fault)) throw error
+      this.#undecodable.report({ reason: error.message })
       this.#advance(Number.POSITIVE_INFINITY)
     }
   }

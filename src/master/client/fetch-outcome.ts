@@ -1,6 +1,6 @@
 /**
  * Fetches reth's *execution outcome* of a block (`reth_getBlockExecutionOutcome`): the accounts and slots
- * that it has written, as the JSON of revm's `BundleState`. Each account becomes a *claim*, its values after
+ * that it has written, as the JSON of reth's `BundleState`. Each account becomes a *claim*, its values after
  * the block according to the node, which the master still has to prove against the state root.
  *
  * reth executes the canonical block of the same number, so after a reorg the outcome may belong to another
@@ -10,23 +10,22 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import {
   type JsonObject,
   jsonBigint,
-  jsonBytes,
   jsonFixed,
   jsonNumber,
   jsonObject,
 } from '#ethereum/chain/codec/json-fields.ts'
+import { codeFromRethJson } from '#ethereum/chain/codec/reth-bytecode.ts'
 import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
-import { bigintTo, concatBytes, toHex } from '#base/lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { bigintTo, equalBytes, toHex } from '#base/lib/bytes.ts'
 import type { ExecutionClient } from './client.ts'
 import { decodeState, fetchCodes } from './fetch-proofs.ts'
 
-/** The prefix of a delegation's code (EIP-7702). */
-const DELEGATION_PREFIX = Uint8Array.of(0xef, 0x01, 0x00)
-/** The values of revm's `AccountStatus` that mean that the account's storage was wiped. */
+/** The values of reth's `AccountStatus` that mean that the account's storage was wiped. */
 const WIPED_STATUSES: readonly unknown[] = ['Destroyed', 'DestroyedChanged', 'DestroyedAgain']
 
-/** An account of an outcome. `needsCode` is true if it has new code that the outcome omits. */
+/** An account of an outcome. `needsCode` is true if it has new code that the outcome omits, or has in an unknown form. */
 export interface OutcomeAccount {
   readonly claim: AccountClaim
   readonly needsCode: boolean
@@ -83,7 +82,7 @@ export async function withNewCode(
   return [...complete, ...lacking.map((claim, i) => ({ ...claim, code: codes[i] }))]
 }
 
-/** Decodes one of revm's `BundleAccount`s. `contracts` has the bundle's code by hash. */
+/** Decodes one of reth's `BundleAccount`s. `contracts` has the bundle's code by hash. */
 function claimOf(text: string, account: JsonObject, contracts: JsonObject): OutcomeAccount {
   const address = jsonFixed(text, 20, 'an address')
   if (account['info'] === null)
@@ -95,7 +94,9 @@ function claimOf(text: string, account: JsonObject, contracts: JsonObject): Outc
 
   // Decode the code only if it is new, because the outcome also has the code of every written contract.
   const isNewCode = info['code_hash'] !== original['code_hash'] && toHex(codeHash) !== EMPTY_CODE_HASH
-  const code = isNewCode ? codeOf(info['code'] ?? contracts[toHex(codeHash)]) : undefined
+  const code = isNewCode
+    ? (codeOf(info['code'], codeHash) ?? codeOf(contracts[toHex(codeHash)], codeHash))
+    : undefined
 
   const slots = Object.entries(jsonObject(account['storage'], 'storage')).map(
     ([key, slot]) => [toHex(wordOf(key)), wordOf(jsonObject(slot, 'a slot')['present_value'])] as const,
@@ -116,21 +117,10 @@ function claimOf(text: string, account: JsonObject, contracts: JsonObject): Outc
   return { claim, needsCode: isNewCode && code === undefined }
 }
 
-/**
- * Decodes revm's `Bytecode`, without the padding at the end of analysed code. Returns undefined for an
- * unknown form.
- */
-function codeOf(bytecode: unknown): Uint8Array | undefined {
-  const { LegacyAnalyzed: analysed, Eip7702: delegation } = jsonObject(bytecode ?? {}, 'code')
-
-  if (delegation !== undefined) {
-    const target = jsonObject(delegation, 'a delegation')['delegated_address']
-    return concatBytes(DELEGATION_PREFIX, jsonFixed(target, 20, 'delegated_address'))
-  }
-
-  if (analysed === undefined) return undefined
-  const { bytecode: padded, original_len: length } = jsonObject(analysed, 'code')
-  return jsonBytes(padded, 'bytecode').subarray(0, jsonNumber(length, 'original_len'))
+/** Decodes code. Returns undefined if it is absent, or in a form that does not yield the code with this hash. */
+function codeOf(json: unknown, hash: Uint8Array): Uint8Array | undefined {
+  const code = codeFromRethJson(json)
+  return code && equalBytes(keccak256(code), hash) ? code : undefined
 }
 
 function wordOf(value: unknown): Uint8Array {

@@ -160,7 +160,7 @@ const FORMS = {
       return [
         toHex(addressOf(n)),
         {
-          info: account ? { ...info, code: n % 2 === 0 ? bytecodeOf(code) : null } : null,
+          info: account ? { ...info, code: [bytecodeOf(code), null, code, { Unknown: code }][n % 4] } : null,
           original_info: null,
           status: account === undefined ? 'Destroyed' : statusIfPresent,
           storage: Object.fromEntries(storage),

@@ -2,9 +2,10 @@
  * Decodes the three tables of a state dump, which are named and laid out like reth's (docs/reference/state-dump.md). A
  * table may be split over several files. Nothing in a dump is trusted until its state root has been computed.
  */
+import { codeFromRethJson } from '#ethereum/chain/codec/reth-bytecode.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { concatBytes, equalBytes, fromHex, toHex, tryFromHex } from '#base/lib/bytes.ts'
+import { equalBytes, fromHex, toHex, tryFromHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { type Entry, HASH_BYTES, NO_SLOT } from '#store/base-state/entries.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
@@ -16,8 +17,6 @@ export type DumpTable = (typeof DUMP_TABLES)[number]
 export type Dump = Readonly<Record<DumpTable, readonly DumpFile[]>>
 
 const NO_CODE = fromHex(EMPTY_CODE_HASH)
-/** The code of a delegated account is this prefix and an address (EIP-7702). */
-const DELEGATION = fromHex('0xef0100')
 
 type Fields = Readonly<Record<string, unknown>>
 /** Decodes a row from its key and value. Returns undefined if the value is malformed. */
@@ -100,23 +99,12 @@ export function decodeSlotRow(account: Uint8Array, value: unknown): Entry | unde
  * @throws Fault state-import/mismatch if the code does not have the hash in its key
  */
 export function decodeCodeRow(hash: Uint8Array, value: unknown): Uint8Array | undefined {
-  const code = bytesIn(value) ?? revmBytecodeIn(fieldsIn(value))
+  const code = codeFromRethJson(value)
   if (code === undefined || equalBytes(keccak256(code), hash)) return code
   throw new Fault(
     'state-import/mismatch',
     `the dump is damaged: the code under ${toHex(hash)} in Bytecodes has another hash. Write the dump again`,
   )
-}
-
-/** Extracts the code from revm's `Bytecode`, which pads legacy code and abbreviates a delegation. */
-function revmBytecodeIn({ LegacyAnalyzed: legacy, Eip7702: delegation }: Fields): Uint8Array | undefined {
-  const address = bytesIn(fieldsIn(delegation)['delegated_address'])
-  if (address !== undefined) return concatBytes(DELEGATION, address)
-
-  const { bytecode, original_len: length } = fieldsIn(legacy)
-  const padded = bytesIn(bytecode)
-  const isInside = padded && typeof length === 'number' && length >= 0 && length <= padded.length
-  return isInside ? padded.subarray(0, length) : undefined
 }
 
 function fieldsIn(value: unknown): Fields {
