@@ -288,11 +288,11 @@ export async function requireGateway({ client, gateway }: Pair): Promise<void> {
   const askBoth = (method: string) => Promise.all([client.call(method), gateway.call(method)])
 
   const [{ result: nodeVersion }, { result: version }] = await askBoth('web3_clientVersion')
-  if (typeof version !== 'string' || version !== nodeVersion || version.startsWith('drover/')) return
+  if (typeof version !== 'string' || version !== nodeVersion) return
 
   // A gateway without replicas passes on the node's version, but never forwards Drover's own methods.
   const [atNode, atGateway] = await askBoth('drover_status')
-  if (atGateway.error?.message !== atNode.error?.message) return
+  if (atGateway.error === undefined || atGateway.error.message !== atNode.error?.message) return
 
   throw new Fault(
     'options/wrong-port',
