@@ -139,20 +139,20 @@ export function estimateAvailability({ mtbfMs, mttrMs, clusters }: PlanInputs) {
  */
 async function measure(values: OptionValues<typeof options>): Promise<Partial<PlanInputs>> {
   installPrebuiltWasm()
-  await using scope = openScope('plan')
+  const measured: Partial<PlanInputs> = {}
 
   const { gatewayUrl } = values
   const status = gatewayUrl === undefined ? undefined : await fetchStatus(gatewayUrl)
-  const clusters = status?.masters.length || undefined
+  if (status?.masters.length) measured.clusters = status.masters.length
+  if (values.snapshots.length === 0) return measured
 
+  await using scope = openScope('plan')
   const repository = await openRepository(values, scope.signal)
   const { faults } = await repository.list()
   if (faults[0] !== undefined) throw faults[0]
-  const testRestore = await lastTestRestore(repository)
 
-  const measured: Partial<PlanInputs> = {}
-  if (clusters) measured.clusters = clusters
   // The time to repair excludes the time to detect a failure, which is unknown.
+  const testRestore = await lastTestRestore(repository)
   if (testRestore) measured.mttrMs = testRestore.restoreMs
   return measured
 }
