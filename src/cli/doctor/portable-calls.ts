@@ -17,19 +17,6 @@ import type { Finding } from '#master/profile/findings.ts'
 import { fetchRulesEvidence } from '#master/rules/rules-evidence.ts'
 import { checkMovingCalls, type ChainRules, predictTrust, type Traffic } from './moving-calls.ts'
 
-/**
- * The requests whose cost at the node no replica can bound without the chain's rules. Gateways forward them
- * to the node only with `--forward-methods unboundedCalls`.
- */
-const REFUSED = [
-  'the trace of a call that the node keeps, that has txIndex, or that exceeds 8 MiB',
-  'struct logs if the node does not limit their size, as with reth',
-  'vmTrace, debug_traceBlock, debug_traceCallMany, trace_rawTransaction and traces of pending transactions',
-  'eth_simulateV1 with overrides of code or storage at a reserved address, or with moved precompiles',
-  'unusually large requests, such as trace_filter over more than 100 blocks',
-]
-const REFUSED_TRACES = `It also serves the traces and simulations that it offers. Only the following need --forward-methods unboundedCalls (docs/reference/chains.md#traces-without-a-rule-set): ${REFUSED.join('; ')}`
-
 /** The chain that a node is on, with the config that a master would choose for it. */
 interface Chain extends ChainRules {
   readonly chainId: bigint
@@ -78,9 +65,7 @@ export async function checkPortableCalls(
 
   const listing = new Listing({ ...chain, config: chain.config.json, ownConfig, report }, readKnownChains())
   const isEnabled = mode === 'on' || (!trust.isTrusted && listing.objection(head) === undefined)
-  const served = `${profile.hasEstimates ? 'eth_call and eth_estimateGas' : 'eth_call'}${isEnabled ? '' : ' if --portable-calls is on'}`
-  const kept = `${profile.hasEstimates ? '' : 'all estimates, and '}calls that: ${keptCalls(profile).join('; ')} (docs/internals/portable-calls.md#the-guard has all conditions)`
-  const text = `the probe of the node's EVM succeeds. ${when}, replicas serve ${served}. The node keeps ${kept}. ${REFUSED_TRACES}`
+  const text = describeProbe(profile, { isTrusted: trust.isTrusted, isEnabled })
 
   // If the probe does not confirm SLOAD, every call that reads storage goes to the node.
   const isLimited = !trust.isTrusted && profile.unconfirmed.includes('SLOAD')
@@ -104,8 +89,25 @@ function modeOf(file: RunningCluster['file'] | undefined): PortableMode {
 }
 
 /**
- * Lists the calls that the node must serve under this profile. Each entry completes the phrase "calls that
- * …".
+ * Describes a successful probe. What the node keeps is listed only if that matters now, and only as far as it is
+ * particular to this node.
+ */
+export function describeProbe(
+  profile: CallProfile,
+  { isTrusted, isEnabled }: Record<'isTrusted' | 'isEnabled', boolean>,
+): string {
+  const methods = profile.hasEstimates ? 'eth_call and eth_estimateGas' : 'eth_call'
+  const served = `replicas serve most of ${methods}${isEnabled ? '' : ' if --portable-calls is on'}`
+  if (isTrusted) return `the probe of the node's EVM succeeds. After an unknown fork, ${served}`
+
+  const kept = keptCalls(profile)
+  const exceptions = kept.length > 0 ? `. The node keeps calls that ${kept.join('; ')}` : ''
+  return `the probe of the node's EVM succeeds. Without trusted rules, ${served}${exceptions}. For traces, see docs/reference/chains.md#traces-without-a-rule-set`
+}
+
+/**
+ * Lists the calls that this node must serve, besides those that no replica serves without rules. Each entry completes
+ * the phrase "calls that …".
  */
 function keptCalls({ block, unconfirmed, environment }: CallProfile): string[] {
   // `unconfirmed` mixes opcodes (upper case), addresses of precompiles, and other features (lower case).
@@ -116,14 +118,7 @@ function keptCalls({ block, unconfirmed, environment }: CallProfile): string[] {
   if (Number(environment.NUMBER) !== block.number) opcodes.add('BLOCKHASH')
   const precompiles = unconfirmed.filter((name) => name.startsWith('0x'))
 
-  const kept = [
-    'are at the pending block',
-    'lack funds, or end in a halt such as out of gas',
-    'send input to an account without code',
-    "reach the chain's own precompiles or native contracts",
-    'have block overrides, blobs or authorizations',
-  ]
-
+  const kept: string[] = []
   if (opcodes.size > 0) kept.push(`run ${[...opcodes].join(', ')}`)
   if (precompiles.length > 0) kept.push(`use the precompiles ${precompiles.join(', ')}`)
   if (unconfirmed.includes('value')) kept.push('move value')
