@@ -46,9 +46,9 @@ test('BlockTime ignores heads that the master itself sends to its node', async (
   near(blockTime.ms(), 1_000)
 })
 
-test('a pause of the chain does not raise the median, which decides when gateways follow the node', () => {
+test('a pause of the chain does not raise the block time', () => {
   const blockTime = createBlockTime()
   for (const [number, seconds] of [0, 2, 4, 6, 8, 10, 12, 14, 16, 60].entries())
     blockTime.recordHead(1_000 * seconds, { number })
-  assert.equal(blockTime.medianMs(), 2_000)
+  assert.equal(blockTime.ms(), 2_000)
 })

@@ -1,7 +1,7 @@
 /**
- * Estimates the chain's block time from the arrival of heads, as an exponential moving average. A node that
- * is catching up delivers heads in bursts, which would skew the estimate. Each sample therefore spans at
- * least one second, and is clamped by the blocks' timestamps if they are far enough apart.
+ * Estimates the chain's block time from the arrival of heads, as the median of recent samples, which a pause of
+ * the chain does not move. A node that is catching up delivers heads in bursts, which would skew the estimate. Each
+ * sample therefore spans at least one second, and is clamped by the blocks' timestamps if they are far enough apart.
  */
 import { isPlausibleBlockTime, medianMs } from '#ethereum/chain/header/timestamps.ts'
 
@@ -15,11 +15,6 @@ export interface BlockTime {
   pauseDuring<T>(work: () => Promise<T>): Promise<T>
   /** Returns the estimate in milliseconds, or undefined until the first sample is complete. */
   ms(): number | undefined
-  /**
-   * Returns the median of the recent samples, or null if there is none. Unlike `ms`, it stays the same when
-   * the chain pauses once.
-   */
-  medianMs(): number | null
 }
 
 interface HeadArrival {
@@ -28,8 +23,6 @@ interface HeadArrival {
   readonly timestamp?: number | undefined
 }
 
-/** Weight of the newest sample. It is small so that one missed slot barely moves the average. */
-const SMOOTHING_FACTOR = 0.2
 /** The shortest time that a sample spans. */
 const SAMPLE_MS_MIN = 1_000
 /** How many samples the median is taken from. */
@@ -38,7 +31,6 @@ const RECENT_SAMPLES = 9
 export function createBlockTime(): BlockTime {
   /** The head at which the current sample began. */
   let start: HeadArrival | undefined
-  let mean: number | undefined
   let isPaused = false
   const recent: number[] = []
 
@@ -50,10 +42,8 @@ export function createBlockTime(): BlockTime {
       if (start !== undefined && number > start.number) {
         if (nowMs - start.atMs < SAMPLE_MS_MIN) return
 
-        const sampleMs = msPerBlock(start, head)
-        recent.push(sampleMs)
+        recent.push(msPerBlock(start, head))
         if (recent.length > RECENT_SAMPLES) recent.shift()
-        mean = mean === undefined ? sampleMs : mean + SMOOTHING_FACTOR * (sampleMs - mean)
       }
       start = head
     },
@@ -66,8 +56,7 @@ export function createBlockTime(): BlockTime {
         start = undefined
       }
     },
-    ms: () => mean,
-    medianMs: () => medianMs(recent),
+    ms: () => medianMs(recent) ?? undefined,
   }
 }
 

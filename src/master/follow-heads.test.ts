@@ -28,7 +28,7 @@ function follow(client: object, clock: Clock, advance: FollowHeadsParts['walker'
     reported: createReportedState(conditions),
     conditions,
     recentBlocks: new RecentBlocks(),
-    blockTime: { recordHead() {}, ms: () => undefined, medianMs: () => null },
+    blockTime: { recordHead() {}, ms: () => undefined },
     statusChanged() {},
   }
   void followHeads(parts as unknown as FollowHeadsParts, new AbortController().signal)

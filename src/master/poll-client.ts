@@ -128,7 +128,7 @@ async function reportChain(
 ): Promise<void> {
   if (head === undefined) return
 
-  const blockTimeMs = blockTime.medianMs() ?? 0
+  const blockTimeMs = blockTime.ms() ?? 0
   const before = nodeHead.polledChain?.blocks
   const blocks = await recentBlocks(deps.client, head, before)
 

@@ -1,4 +1,5 @@
 /** States how long all masters may be down before the node prunes the state that they need to continue. */
+import { steadyPace } from '#ethereum/chain/header/timestamps.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHead } from '#master/client/fetch.ts'
 import type { Finding } from '#master/profile/findings.ts'
@@ -8,8 +9,10 @@ import { TRIE_DEPTH_BLOCKS } from '#master/chain/start-block.ts'
 
 /** The shortest outage that the masters should survive. The reboot of a machine takes about this long. */
 const OUTAGE_SECONDS_MIN = 120
-/** The maximum number of recent blocks over which the block time is averaged. */
+/** The maximum number of recent blocks over which the block time is measured. */
 const SAMPLE_BLOCKS = 128
+/** Those blocks are timed in this many spans, so that a pause of the chain spoils only one. */
+const SAMPLE_SPANS = 16
 
 /**
  * Returns the finding on the longest safe outage. A master can catch up only while the node still has the
@@ -79,16 +82,24 @@ function provableDepth(profile: ClientProfile, hasRules: boolean): number {
   return source === 'proofs' ? windowOf(stateproofs) : Math.max(TRIE_DEPTH_BLOCKS, windowOf(stateproofs))
 }
 
-/** Returns the mean block time between two heights by their timestamps, or undefined if those do not advance. */
+/** Returns the block time between two heights, without pauses, or undefined if the timestamps do not advance. */
 async function fetchBlockTimeMs(
   client: ExecutionClient,
   from: number,
   to: number,
 ): Promise<number | undefined> {
   // Start at block 1 at the earliest, because the timestamp of a genesis block is arbitrary.
-  const [first, last] = await Promise.all([fetchHead(client, Math.max(1, from)), fetchHead(client, to)])
-  if (first === undefined || last === undefined || last.timestamp <= first.timestamp) return undefined
-  return (1_000 * (last.timestamp - first.timestamp)) / (last.number - first.number)
+  const first = Math.max(1, from)
+  const numbers = Array.from({ length: SAMPLE_SPANS + 1 }, (_, i) =>
+    Math.round(first + (i * (to - first)) / SAMPLE_SPANS),
+  )
+
+  // Fetch one at a time, because a provider may limit the rate.
+  const samples = []
+  for (const number of new Set(numbers)) samples.push(await fetchHead(client, number))
+
+  const pace = steadyPace(samples.filter((sample) => sample !== undefined))
+  return pace && (1_000 * pace.seconds) / pace.blocks
 }
 
 /**

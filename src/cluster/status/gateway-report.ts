@@ -17,6 +17,7 @@ import type { ClientPhase, ReplicaPhase } from './states.ts'
 import type { SelfCheckReport } from '#cluster/link/self-check-report.ts'
 import { lacksState } from '#cluster/link/partial-state.ts'
 import { DEV_CHAIN_IDS } from '#ethereum/chain/fork/public-chains.ts'
+import { medianMs } from '#ethereum/chain/header/timestamps.ts'
 
 /** The next block is overdue once the head is older than both this many block times and `minMs`. */
 const OVERDUE = { blockTimes: 5, minMs: 30_000 }
@@ -142,16 +143,18 @@ export function isStalled(report: GatewayReport): boolean {
 
   // The gateway follows the node, so no replica has the served head or can report its stall. Check the head's
   // age here instead. A dev chain may be idle for any time.
-  const limitMs = Math.max(OVERDUE.minMs, OVERDUE.blockTimes * (meanBlockTimeMs(report) ?? Infinity))
+  const limitMs = Math.max(OVERDUE.minMs, OVERDUE.blockTimes * (servedBlockTimeMs(report) ?? Infinity))
   return !DEV_CHAIN_IDS.includes(BigInt(report.chainId ?? 0)) && 1_000 * ageSeconds > limitMs
 }
 
-/** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */
-export function meanBlockTimeMs({ heads }: Pick<GatewayReport, 'heads'>): number | null {
-  const newest = heads[0]
-  const oldest = heads.at(-1)
-  if (newest === undefined || oldest === undefined || newest.number <= oldest.number) return null
+/** Returns the median interval between the latest served heads in milliseconds, or null if it is unknown. */
+export function servedBlockTimeMs({ heads }: Pick<GatewayReport, 'heads'>): number | null {
+  const intervalsMs = heads.flatMap((newer, i) => {
+    const older = heads[i + 1]
+    if (older === undefined || newer.number <= older.number) return []
+    return (older.ageMs - newer.ageMs) / (newer.number - older.number)
+  })
 
-  // Treat a mean of 0 as unknown, because a gateway that has just started may advance through many heads at once.
-  return Math.round((oldest.ageMs - newest.ageMs) / (newest.number - oldest.number)) || null
+  // Skip intervals of 0, because a gateway that has just started may advance through many heads at once.
+  return medianMs(intervalsMs.filter((ms) => ms >= 1))
 }

@@ -8,7 +8,7 @@
 import { LRUCache } from 'lru-cache'
 import { isPlausibleBlockTime, medianGapMs } from '#ethereum/chain/header/timestamps.ts'
 import type { ClusterStatus, DevCapabilities, Member } from '#cluster/status/contract.ts'
-import { type GatewayReport, hasPartialState, meanBlockTimeMs } from '#cluster/status/gateway-report.ts'
+import { type GatewayReport, hasPartialState, servedBlockTimeMs } from '#cluster/status/gateway-report.ts'
 import {
   type ClusterReports,
   type Counters,
@@ -282,7 +282,7 @@ export class ViewModel {
 
     // Fall back to the served heads. `seenMs` is 0 if a master has just started and has seen many blocks at
     // once.
-    return this.#last === undefined ? null : meanBlockTimeMs(this.#last)
+    return this.#last === undefined ? null : servedBlockTimeMs(this.#last)
   }
 }
 

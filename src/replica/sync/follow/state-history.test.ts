@@ -136,6 +136,13 @@ test('blocksWithHistory overestimates the blocks that a window in time needs', (
   assert.equal(blocksWithHistory({ kind: 'time', seconds: 12 * 200 }, blockSecondsInStore(storeView)), 401)
 })
 
+test('a jump in timestamps does not shorten a window in time', () => {
+  const header = (number: number) =>
+    ({ number, timestamp: 12 * number + (number > 950 ? 2 * 86_400 : 0) }) as unknown as Header
+  const blockSeconds = blockSecondsInStore({ ...storeView, header })
+  assert.equal(blocksWithHistory({ kind: 'time', seconds: 12 * 200 }, blockSeconds), 401)
+})
+
 test('without a measured block time, a one-day window covers a chain with 200 ms blocks', () => {
   const empty = { ...storeView, heads: { ...storeView.heads, head: ref(0) } }
   assert.ok(blocksWithHistory({ kind: 'time', seconds: 86_400 }, blockSecondsInStore(empty)) >= 432_000)

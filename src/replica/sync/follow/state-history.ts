@@ -5,7 +5,7 @@
  * time, which converts time to blocks.
  */
 import type { Header } from '#ethereum/chain/header/header.ts'
-import { isPlausibleBlockTime, medianGapMs } from '#ethereum/chain/header/timestamps.ts'
+import { isPlausibleBlockTime, medianGapMs, steadyPace } from '#ethereum/chain/header/timestamps.ts'
 import { assertStored } from '#base/lib/assert.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Compressor } from '#base/io/compress.ts'
@@ -27,12 +27,14 @@ const LEAST_BLOCK_SECONDS = 0.2
  * blocks.
  */
 export const SIZE_PER_CATCH_UP_BYTE = 256
-/** The blocks over which the mean block time is measured. */
+/** The blocks over which the block time is measured for the window. */
 const SAMPLE_BLOCKS = 100
 /** The blocks over which the median block time is measured. */
 const MEDIAN_BLOCKS = 16
 /** How many of the feed's newest records are searched for blocks. On mainnet most of them are heartbeats. */
 const SAMPLE_RECORDS = 512
+/** How many of those blocks are decoded. */
+const SAMPLE_FRAMES = 16
 
 /** The shortest window, which equals geth's. It is enough for a store that serves no state to callers. */
 export const SHORTEST_WINDOW = { kind: 'blocks', blocks: 128 } as const satisfies Horizon
@@ -119,9 +121,7 @@ export function feedBytesWithHistory(horizon: Horizon): number {
 
 /** Returns the recent block time in seconds, or undefined if the store has too few blocks. */
 export function blockSecondsInStore(storeView: Reads): number | undefined {
-  const { number } = storeView.heads.head
-  const from = Math.max(storeView.chainFrom + 1, number - SAMPLE_BLOCKS)
-  return from < number ? blockSecondsBetween(storeView.header(from), storeView.header(number)) : undefined
+  return blockSecondsOf(recentHeaders(storeView, SAMPLE_BLOCKS + 1))
 }
 
 /**
@@ -129,15 +129,16 @@ export function blockSecondsInStore(storeView: Reads): number | undefined {
  * Undefined if the timestamps are unusable.
  */
 export function headerBlockTimeMs(storeView: Reads): number | undefined {
-  const { number } = storeView.heads.head
-  const times: number[] = []
-  for (let n = Math.max(storeView.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
-    const header = storeView.header(n)
-    if (header !== undefined) times.push(1_000 * header.timestamp)
-  }
-
-  const ms = medianGapMs(times) ?? 0
+  const ms =
+    medianGapMs(recentHeaders(storeView, MEDIAN_BLOCKS).map(({ timestamp }) => 1_000 * timestamp)) ?? 0
   return isPlausibleBlockTime(ms) ? ms : undefined
+}
+
+/** Returns up to `count` headers that end at the head, without the store's first, whose timestamp may be arbitrary. */
+function recentHeaders(storeView: Reads, count: number): Header[] {
+  const { number } = storeView.heads.head
+  const from = Math.max(storeView.chainFrom, number - count) + 1
+  return Array.from({ length: number - from + 1 }, (_, i) => storeView.header(from + i) ?? []).flat()
 }
 
 /**
@@ -149,22 +150,19 @@ export async function blockSecondsInFeed(
   { feed, compress }: { readonly feed: RecordLog; readonly compress: Compressor },
   signal: AbortSignal,
 ): Promise<number | undefined> {
-  // Find the first and the last frame that fit in a single record.
-  let first: Uint8Array | undefined
-  let last: Uint8Array | undefined
+  // Find the newest frames that fit in a single record.
+  const frames: Uint8Array[] = []
   const from = Math.max(range.from, range.end - SAMPLE_RECORDS)
   for await (const records of readRange(feed, from, range.end, signal))
     for (const { bytes } of records) {
       const { body } = decodeRecord(bytes)
       if (body.kind !== 'framePart' || body.count > 1) continue
-      first ??= body.bytes
-      last = body.bytes
+      frames.push(body.bytes)
+      if (frames.length > SAMPLE_FRAMES) frames.shift()
     }
 
   try {
-    const older = first && decodeFrame(first, compress).block.header
-    const newer = last && decodeFrame(last, compress).block.header
-    return blockSecondsBetween(older, newer)
+    return blockSecondsOf(frames.map((bytes) => decodeFrame(bytes, compress).block.header))
   } catch (error) {
     if (error instanceof Fault) return undefined // the applier reports a bad frame if it needs it
     throw error
@@ -172,15 +170,12 @@ export async function blockSecondsInFeed(
 }
 
 /**
- * Returns a lower bound of the mean block time between two headers. One second is subtracted, because
+ * Returns the block time of these headers, without pauses, and on the low side. One second is subtracted, because
  * timestamps are whole seconds and their difference may be that much too long.
  */
-function blockSecondsBetween(older: Header | undefined, newer: Header | undefined): number | undefined {
-  if (older === undefined || newer === undefined) return undefined
-
-  const seconds = newer.timestamp - older.timestamp - 1
-  const blocks = newer.number - older.number
-  return seconds > 0 && blocks > 0 ? seconds / blocks : undefined
+function blockSecondsOf(headers: readonly Header[]): number | undefined {
+  const pace = steadyPace(headers)
+  return pace && pace.seconds > 1 ? (pace.seconds - 1) / pace.blocks : undefined
 }
 
 function secondsOf(storeView: Reads, number: number): number {
