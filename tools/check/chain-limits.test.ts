@@ -39,14 +39,15 @@ const ON_CHAIN_DATA = {
 }
 /** The others, by what they bound. */
 const OTHERS = {
-  requests: `headBytesMax nodeTraceBlocksMax nodeBundleCallsMax bodyValuesMax receiptHashesMax storageSlotsMax
+  requests: `headBytesMax scarceHeadBytesMax http2HeadBytesMax
+    nodeTraceBlocksMax nodeBundleCallsMax bodyValuesMax receiptHashesMax storageSlotsMax
     proofKeysMax simulatedBlocksMax simulatedBlockCallsMax simulatedCallsMax simulatedBytesMax
     traceStepsBytesMax rangeSlotsMax clientSubscriptionBytesMax txPoolSearchesMax
     gethTraceFilterBlocksMax gethTraceFilterTracesMax gethTracedCallsMax nodeSimulatedBlocksMax
     nodeSimulatedEntriesMax nodeOverridesMax nodeOverrideDepthMax nodeAuthorizationsMax nodeBlobsMax
     exchange:REQUEST_BYTES_MAX settings:BATCH_RESPONSE_BYTES_MAX`,
   queues: `prefetchedWitnessesMax prefetchedWitnessBytesMax
-    heldBytesMax unreadBytesMax scarceUnreadBytesMax stalledBytesMax clientCallsQueuedMax
+    scarceHeldBytesMax scarceUnreadBytesMax stalledBytesMax clientCallsQueuedMax
     recentPendingTransactionsMax backlogBytesMax receivedMessagesBytesMax largeBodiesBytesMax
     callerLargeBodiesBytesMax callerSubscriptionsBytesMax subscriptionsBytesMax computeQueueBytesMax
     suspendedBytesMax pausedScanBytesMax waitingBatchBytesMax filterRecordsBytesMax stalledReadsMax

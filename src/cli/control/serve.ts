@@ -34,7 +34,11 @@ export const controlServeCommand = defineCommand({
     ...gossipLimits,
     ...memoryLimits,
     ...httpLimits,
-    connectionsMax: { ...httpLimits.connectionsMax, value: controlMemberLimits.controlConnectionsMax.value },
+    connectionsMax: {
+      ...httpLimits.connectionsMax,
+      value: controlMemberLimits.controlConnectionsMax.value,
+      what: 'open HTTP connections, at most 90 % of the open file limit',
+    },
   },
   run: runControlMember,
 })

@@ -83,7 +83,9 @@ export const ATTACKS: Record<
   'giant-heads': {
     expectedStatus: '431',
     run(attacker) {
-      const head = Buffer.from(`POST / HTTP/1.1\r\nHost: localhost\r\nX-Giant: ${'x'.repeat(1024 * 1024)}`)
+      const head = Buffer.from(
+        `POST / HTTP/1.1\r\nHost: localhost\r\nX-Giant: ${'x'.repeat(2 * 1024 * 1024)}`,
+      )
       return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => send(socket, head))
     },
   },

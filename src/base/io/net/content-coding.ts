@@ -138,12 +138,18 @@ function streamOfParts(parts: ByteParts): ByteStream {
   }
 }
 
-/** Returns the first of `codings` that `Accept-Encoding` lists with a non-zero weight. `*` is ignored. */
+/**
+ * Returns the one of `codings` to which `Accept-Encoding` gives the highest weight, and among equal ones the first.
+ * Returns undefined if none is acceptable, or if the caller prefers `identity`. As in geth, `*` is ignored.
+ */
 function acceptedCoding(field: string, codings: readonly string[]): string | undefined {
-  const accepted = field
-    .toLowerCase()
-    .split(',')
-    .filter((item) => !/;\s*q=0(\.0*)?\s*$/.test(item))
-    .map((item) => (item.split(';')[0] as string).trim())
-  return codings.find((coding) => accepted.includes(coding))
+  const weights = new Map<string, number>()
+  for (const item of field.toLowerCase().split(',')) {
+    const [name = '', parameter = ''] = item.split(';', 2)
+    weights.set(name.trim(), Number(/^\s*q=([\d.]+)\s*$/.exec(parameter)?.[1] ?? 1) || 0)
+  }
+
+  const weightOf = (coding: string): number => weights.get(coding) ?? 0
+  const highest = Math.max(weightOf('identity'), ...codings.map(weightOf))
+  return highest > 0 ? codings.find((coding) => weightOf(coding) === highest) : undefined
 }

@@ -43,8 +43,10 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
       const { target } = request
       seen.push(heads.has(request) ? target : 'a copy of the object that the gate received')
       if (target !== '/gone') return plain('in')
+      request.signal.addEventListener('abort', () => release.resolve())
       inside.resolve()
       await release.promise
+      seen.push('finished /gone')
       return plain('too late')
     })
 
@@ -60,10 +62,9 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await inside.promise
     client.close()
     await disconnected.promise
-    release.resolve()
 
     await server.close({ graceMs: 100 })
-    assert.deepEqual(seen, ['/yes', 'left /yes', '/gone', 'left /gone'])
+    assert.deepEqual(seen, ['/yes', 'left /yes', '/gone', 'finished /gone', 'left /gone'])
   })
 
   test(`${name}: a request waits at the gate, and then proceeds, is rejected, or leaves with its client`, async () => {

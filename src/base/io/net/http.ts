@@ -126,7 +126,7 @@ export interface HttpGate {
   isLowOnMemory?(wantedBytes: number): boolean
   /**
    * Called once for each request that was admitted or had to wait, with the same `head`, when its response
-   * has been sent or the caller has disconnected. It ends a wait that is still open.
+   * has been sent, or when the caller has disconnected and no handler works on it. It ends a wait that is still open.
    */
   left(head: HttpHead): void
   /**

@@ -1,6 +1,7 @@
 /** Creates the HTTP server that every command uses. */
 import { createContentCoder } from '#base/io/node/compress/content-coder.ts'
 import { httpLimits } from '#base/io/node/http/limits.ts'
+import { bufferBytesMax } from '#base/io/node/memory/memory.ts'
 import { openFilesMax } from '#base/io/node/process/usage.ts'
 import { compressResponses } from '#base/io/net/content-coding.ts'
 import type { HttpServer } from '#base/io/net/http.ts'
@@ -15,9 +16,12 @@ import { type OwnNameSettings, withExternalHttp } from './own-name.ts'
 const COMPRESSIONS_MAX = 32
 /** Smaller responses are not compressed, because the fixed cost of 100 µs would save little. */
 const COMPRESSION_BYTES_MIN = 16_384
+/** The memory that is set aside for one connection, which is several times what an idle one takes. */
+const CONNECTION_BYTES = 64 * 1024
 
 export interface HttpSettings extends OwnNameSettings {
   readonly vhosts?: readonly string[]
+  readonly memoryMaxBytes?: number | undefined
   /** Overrides the default connection limit, for a role that must hold fewer. */
   readonly httpConnectionsMax?: number
   /**
@@ -29,7 +33,7 @@ export interface HttpSettings extends OwnNameSettings {
 
 /** Creates an HTTP server that checks `Host` and `Origin`, and compresses large responses. */
 export function httpServerFor(settings: HttpSettings): HttpServer {
-  const { httpConnectionsMax = httpLimits.connectionsMax.value, httpWorker, vhosts = [] } = settings
+  const { httpConnectionsMax = connectionsFor(settings), httpWorker, vhosts = [] } = settings
   const shareOf = (limit: number): number => Math.ceil(limit / (httpWorker?.count ?? 1))
 
   // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
@@ -38,7 +42,7 @@ export function httpServerFor(settings: HttpSettings): HttpServer {
   const server = createHttpServer(
     {
       connectionsMax,
-      newConnectionsMax: shareOf(httpLimits.newConnectionsMax.value),
+      newConnectionsMax: shareOf(Math.max(httpLimits.newConnectionsMax.value, httpConnectionsMax / 2)),
       silentConnectionsMax: shareOf(httpLimits.silentConnectionsMax.value),
     },
     httpWorker?.source,
@@ -54,4 +58,9 @@ export function httpServerFor(settings: HttpSettings): HttpServer {
       server.listen(await protectListener(options, vhosts), compressResponses(handler, compression)),
   }
   return httpWorker === undefined ? withExternalHttp(guarded, settings) : guarded
+}
+
+/** Returns the number of connections for which there is memory, but at least the default limit. */
+function connectionsFor({ memoryMaxBytes }: HttpSettings): number {
+  return Math.max(httpLimits.connectionsMax.value, bufferBytesMax(memoryMaxBytes) / CONNECTION_BYTES)
 }

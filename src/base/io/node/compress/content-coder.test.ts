@@ -65,7 +65,10 @@ test('a large response is compressed with an accepted coding and has a Content-L
   for (const target of ['text', 'parts'])
     for (const [accepts, coding, expand] of [
       ['gzip, deflate', 'gzip', gunzipSync],
-      ['gzip;q=1.0, zstd;q=0.5', 'zstd', zstdDecompressSync],
+      ['gzip, zstd', 'zstd', zstdDecompressSync],
+      ['gzip;q=1.0, zstd;q=0.1', 'gzip', gunzipSync],
+      ['br, gzip ; Q=0.5, zstd;q=0.501, identity;q=0.2', 'zstd', zstdDecompressSync],
+      ['identity, gzip', 'gzip', gunzipSync],
       ['zstd;q=0, GZIP', 'gzip', gunzipSync],
     ] as const) {
       const { headers, bytes } = await get(target, accepts)
@@ -73,8 +76,8 @@ test('a large response is compressed with an accepted coding and has a Content-L
       assert.equal(headers['content-length'], String(bytes.length))
       assert.equal(expand(bytes).toString(), LONG)
     }
-  assert.equal(taken, 3)
-  for (const accepts of ['identity', 'gzip;q=0', 'br']) {
+  assert.equal(taken, 6)
+  for (const accepts of ['identity', 'gzip;q=0', 'gzip;q=0.000', 'br', '*', 'identity, gzip;q=0.5']) {
     const { headers, bytes } = await get('text', accepts)
     assert.deepEqual([headers['content-encoding'], headers['vary']], [undefined, 'Accept-Encoding'])
     assert.equal(bytes.toString(), LONG)

@@ -180,15 +180,24 @@ export class Exchange {
     this.reject(plain(413, `content length too large (${this.#length ?? 'chunked'}>${bodyBytesMax})`))
   }
 
-  /** Releases everything that the exchange holds. */
+  /**
+   * Releases everything that the exchange holds. If the handler is still running, the request leaves the gate only
+   * when that has finished. The gate's limits therefore bound the work of cancelled requests too.
+   */
   close(): void {
     if (this.#phase === 'closed') return
 
+    const isHandling = this.#phase === 'handling'
     this.#phase = 'closed'
     this.#buffer = NOTHING
     this.#pump?.cancel()
     if (!this.#isResponded) this.#request.abort()
+    if (!isHandling) this.#leaveGate()
+  }
+
+  #leaveGate(): void {
     if (this.#isAdmitted) this.#owner.host.gate?.left(this.#request)
+    this.#isAdmitted = false
   }
 
   get #body(): Uint8Array {
@@ -257,7 +266,11 @@ export class Exchange {
    * no body. If the exchange has closed meanwhile, the response is only released.
    */
   #respond(response: HttpResult): void {
-    if (this.#phase === 'closed') return discard(response)
+    if (this.#phase === 'closed') {
+      discard(response)
+      return this.#leaveGate()
+    }
+
     this.#phase = 'responding'
     this.#buffer = NOTHING
 

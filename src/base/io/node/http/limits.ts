@@ -1,84 +1,99 @@
-/** Limits and tuning parameters of the HTTP server. */
-import { bufferBytesMax } from '#base/io/node/memory/memory.ts'
+/**
+ * Limits and tuning parameters of the HTTP server. A limit is geth's own, or acts only when memory or file
+ * descriptors are scarce. http2/connection.ts lifts those of node:http2.
+ */
+import { BUFFER_MEMORY_PERCENT, bufferBytesMax } from '#base/io/node/memory/memory.ts'
 import type { LimitTable } from '#base/lib/limit.ts'
 
 export const httpLimits = {
   connectionsMax: {
     value: 20_000,
     unit: 'connections',
-    what: 'open HTTP connections, at most 90 % of the open file limit',
+    what: 'open HTTP connections, or one for each 256 KiB of memory if that is more; at most 90 % of the open file limit',
     over: 'the caller with the most connections loses one that has long been idle',
   },
   newConnectionsMax: {
     value: 10_000,
     unit: 'connections',
-    what: 'connections that have not sent a request yet',
+    what: 'connections that have not sent a request yet, or half of the limit on all if that is more',
     over: 'the caller with the most of them loses one',
   },
   silentConnectionsMax: {
     value: 64,
     unit: 'connections',
     what: 'connections of a caller that has sent no request on any of them for five seconds',
-    over: 'its new connections are rate-limited',
+    over: 'its new connections are rate-limited while half of a limit on connections is used',
   },
   streamsMax: {
-    value: 250, // as in geth
+    value: 250,
     unit: 'requests',
-    what: 'concurrent requests on one HTTP/2 connection',
+    what: 'concurrent requests on one HTTP/2 connection, as in geth; any number may be cancelled',
     over: 'the caller waits, or opens another connection',
   },
   headBytesMax: {
+    value: 1024 * 1024,
+    unit: 'bytes',
+    what: 'size of the request line and headers, as in geth',
+    over: 'rejected with 431',
+  },
+  scarceHeadBytesMax: {
     value: 65_536,
     unit: 'bytes',
-    what: 'size of the request line and headers',
-    over: 'rejected with 431',
+    what: 'the same while the process is low on memory',
+    over: 'rejected with 503',
+  },
+  http2HeadBytesMax: {
+    value: 65_536, // nghttp2 decodes no longer header, and Node has no option for that
+    unit: 'bytes',
+    what: 'the same in HTTP/2',
+    over: 'the stream is reset, or its connection ends; use HTTP/1.1',
   },
   headersMax: {
     value: 500, // as in geth, from Go 1.27 on
     unit: 'headers',
-    what: 'headers in a request',
+    what: 'headers in a request, as in geth',
     over: 'rejected with 431',
   },
   headTimeMaxMs: {
-    value: 30_000, // as in geth
+    value: 30_000,
     unit: 'ms',
-    what: 'time to receive the request line and headers',
+    what: 'time to receive the request line and headers, as in geth',
     over: 'rejected with 408, and the connection is closed',
   },
   requestTimeMaxMs: {
     value: 30_000,
     unit: 'ms',
-    what: 'time to receive a request body',
+    what: 'time to receive a request body, as in geth',
     over: 'rejected with 408, and the connection is closed',
   },
   idleTimeMaxMs: {
-    value: 120_000, // as in geth
+    value: 120_000,
     unit: 'ms',
-    what: 'time that a connection neither sends nor reads',
+    what: 'time that a connection neither sends nor reads, as in geth',
     over: 'the connection is closed',
   },
-  heldBytesMax: {
+  bufferMemoryPercent: {
+    value: BUFFER_MEMORY_PERCENT,
+    unit: 'percent',
+    what: "share of the machine's or cgroup's memory for responses that callers have not read, and as much for requests that no handler has received",
+    over: 'the connection or HTTP/2 stream that holds the most is closed; a request that is arriving gets a 503',
+  },
+  scarceHeldBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'buffered request data of all connections that no handler has received yet',
-    over: 'the connection that holds the most gets a 503 and is closed, after any response in progress',
-  },
-  unreadBytesMax: {
-    value: 4 * 1024 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'responses that callers have not read yet, across all connections; at most a quarter of the memory',
-    over: 'the connection with the largest backlog is closed',
+    what: 'those requests while the process is low on memory',
+    over: 'the one that holds the most gets a 503',
   },
   scarceUnreadBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'the same responses while the process is low on memory',
+    what: 'those responses while the process is low on memory',
     over: 'the connection with the largest backlog is closed',
   },
   stalledBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'responses of which callers have read nothing for five seconds, across all connections',
+    what: 'responses of which callers have read nothing for five seconds, while the process is low on memory',
     over: 'those of these connections with the largest backlogs are closed',
   },
 } as const satisfies LimitTable
@@ -95,16 +110,13 @@ const TUNING = {
   stalledTimeMinMs: 5_000,
   /** New connections per half second from a caller above `silentConnectionsMax`; more are closed. */
   silentOpeningsMax: 4,
+  /** Bytes of chunk sizes, extensions and trailers that are parsed before other connections get a turn. */
+  chunkFramingBytesPerTurn: 4_096,
   /**
-   * Bytes of chunk sizes, extensions and trailers in one chunked body; more are rejected with 413. It is
-   * enough for 16,384 chunks with 8 bytes each: a size of four digits, and two line ends.
+   * Bytes of chunk extensions and trailers without data in between; more are rejected with 413. geth allows
+   * 4 KiB for each. The check is coarse, so up to 2 KiB more may pass.
    */
-  chunkFramingBytesMax: 128 * 1024,
-  /**
-   * Bytes of chunk extensions and trailers without data in between; more are rejected with 413. The check is
-   * coarse, so up to three times as many may pass.
-   */
-  chunkTextBytesMax: 1_024,
+  chunkTextBytesMax: 8_192,
   /** Bytes of pipelined requests that are read ahead of a pending response; then reading pauses. */
   pipelinedBytesMax: 16_384,
   /** How long input is discarded after a rejection, so that the caller can receive the response. */
@@ -116,11 +128,21 @@ const TUNING = {
   droppedBytesMax: 32 * 1024 * 1024,
 }
 
-export type HttpLimits = { readonly [Name in keyof typeof httpLimits | keyof typeof TUNING]: number }
+export type HttpLimits = Readonly<Record<keyof typeof httpLimits | keyof typeof TUNING, number>> & {
+  /** The most request bytes that no handler has received yet, however much memory is free. */
+  readonly heldBytesMax: number
+  /** The most response bytes that callers have not read yet, however much memory is free. */
+  readonly unreadBytesMax: number
+}
 
 /** Returns the default values of all limits and tuning parameters. */
 export function limitValues(): HttpLimits {
   const values = Object.entries(httpLimits).map(([name, { value }]) => [name, value])
-  const unreadBytesMax = Math.min(httpLimits.unreadBytesMax.value, bufferBytesMax())
-  return { ...TUNING, ...Object.fromEntries(values), unreadBytesMax } as HttpLimits
+  const bytes = bufferBytesMax()
+  return {
+    ...TUNING,
+    ...Object.fromEntries(values),
+    heldBytesMax: bytes,
+    unreadBytesMax: bytes,
+  } as HttpLimits
 }

@@ -103,13 +103,6 @@ test('at the memory limit, a pending request still gets its response, with Conne
   })
 })
 
-test('a body with too many chunks is rejected, however small they are', () =>
-  using({ chunkFramingBytesMax: 500 }, small, async ({ port }) => {
-    const client = connectRaw(port)
-    client.send(`${POST}Transfer-Encoding: chunked\r\n\r\n${'1\r\nx\r\n'.repeat(200)}`)
-    assert.equal((await client.ended())[0]?.status, 413)
-  }))
-
 test('a request that the gate rejects leaves the connection open only if its body has arrived', () =>
   using(
     {},
@@ -303,11 +296,17 @@ test('connections without a request evict each other, never one that has sent a 
 
 test('a silent client is throttled until a request arrives from its address, even on a short connection', () =>
   using(
-    { silentConnectionsMax: 2, silentOpeningsMax: 1, silentTimeMinMs: 750, headTimeMaxMs: 600_000 },
+    {
+      newConnectionsMax: 40,
+      silentConnectionsMax: 2,
+      silentOpeningsMax: 1,
+      silentTimeMinMs: 750,
+      headTimeMaxMs: 600_000,
+    },
     small,
     async ({ port }) => {
       const opened = (length: number) => Array.from({ length }, () => connectRaw(port))
-      const clients = opened(2)
+      const clients = opened(20)
       for (let i = 0; i < 3; i++) await sweep()
       clients.push(...opened(8))
       await Promise.race(clients.map((one) => one.ended()))
@@ -325,18 +324,22 @@ test('a silent client is throttled until a request arrives from its address, eve
   ))
 
 test('a client that trickles its heads byte by byte is throttled like a silent one', () =>
-  using({ silentConnectionsMax: 1, silentOpeningsMax: 0, silentTimeMinMs: 750 }, small, async ({ port }) => {
-    const loris = connectRaw(port)
-    loris.send('POST / HTTP/1.1\r\nX-Slow: ')
-    const drip = setInterval(() => loris.send('x'), 20)
-    for (let i = 0; i < 3; i++) await sweep()
-    const next = connectRaw(port)
-    next.send(`${POST}Connection: close\r\n\r\n`)
-    const responses = await next.ended()
-    clearInterval(drip)
-    for (const one of [loris, next]) one.close()
-    assert.deepEqual(responses, [])
-  }))
+  using(
+    { newConnectionsMax: 2, silentConnectionsMax: 1, silentOpeningsMax: 0, silentTimeMinMs: 750 },
+    small,
+    async ({ port }) => {
+      const loris = connectRaw(port)
+      loris.send('POST / HTTP/1.1\r\nX-Slow: ')
+      const drip = setInterval(() => loris.send('x'), 20)
+      for (let i = 0; i < 3; i++) await sweep()
+      const next = connectRaw(port)
+      next.send(`${POST}Connection: close\r\n\r\n`)
+      const responses = await next.ended()
+      clearInterval(drip)
+      for (const one of [loris, next]) one.close()
+      assert.deepEqual(responses, [])
+    },
+  ))
 
 test('a read on an upgraded connection keeps no other bytes alive', async () => {
   const received = Promise.withResolvers<Uint8Array>()

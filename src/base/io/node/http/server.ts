@@ -101,7 +101,8 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
         )
         blockList.sweep(sharedState.nowMs)
         sweepAll()
-        if (sharedState.unreadBytes() > all.stalledBytesMax) dropStalled(connections.all, sharedState)
+        if (sharedState.unreadBytes() > all.stalledBytesMax && sharedState.isLowOnMemory(0))
+          dropStalled(connections.all, sharedState)
       })
 
       const listener: HttpListener = {
@@ -143,7 +144,8 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
 /**
  * Creates the state that a listener's connections share. It sums their *held* bytes (of requests that no
  * handler has received yet) and their *unread* bytes (of responses that callers have not read yet). When a
- * sum grows beyond its limit, the connection with the most such bytes must drop them.
+ * sum grows beyond its share of the memory, or is large while memory is low, the connection with the most such
+ * bytes must drop them.
  */
 function createHost(
   { kind, link, bodyBytesMax, gate, cors, onBroken }: Parameters<HttpServer['listen']>[0],
@@ -159,6 +161,8 @@ function createHost(
 ): ConnectionHost & { unreadBytes(): number } {
   let unreadBytes = 0
   let heldBytes = 0
+  // A listener whose gate does not watch the memory always applies the lower limits.
+  const isLowOnMemory = (wantedBytes: number): boolean => gate?.isLowOnMemory?.(wantedBytes) ?? true
 
   return {
     handler,
@@ -172,20 +176,20 @@ function createHost(
     endsIdle: false,
     droppableBytes: limits.droppedBytesMax,
     unreadBytes: () => unreadBytes,
+    isLowOnMemory,
     onBroken: onBroken ?? (() => {}),
     onHeld(changeBytes) {
       heldBytes += changeBytes
-      if (changeBytes > 0 && heldBytes > limits.heldBytesMax)
-        largestConnection(connections.all, 'heldBytes')?.drop()
+      if (changeBytes <= 0) return
+
+      const isScarce = heldBytes > limits.scarceHeldBytesMax && isLowOnMemory(changeBytes)
+      if (isScarce || heldBytes > limits.heldBytesMax) largestConnection(connections.all, 'heldBytes')?.drop()
     },
     onUnread(changeBytes) {
       unreadBytes += changeBytes
       if (changeBytes <= 0) return
 
-      // Apply the lower limit, `scarceUnreadBytesMax`, unless the gate (the listener's admission control)
-      // reports that the process has enough memory.
-      const isScarce =
-        unreadBytes > limits.scarceUnreadBytesMax && gate?.isLowOnMemory?.(changeBytes) !== false
+      const isScarce = unreadBytes > limits.scarceUnreadBytesMax && isLowOnMemory(changeBytes)
       if (isScarce || unreadBytes > limits.unreadBytesMax)
         largestConnection(connections.all, 'unreadBytes')?.dropUnread()
     },

@@ -1,7 +1,7 @@
 /**
- * Throttles *silent* callers, which open many connections without sending a request on any of them. Such a
- * caller may open only a few more between two calls of `sweep`, which come twice a second. The class is a
- * BlockList because Node checks that list before it creates a socket, which is most of the cost of a
+ * Throttles *silent* callers, which open many connections without sending a request on any of them. Once
+ * connections are scarce, such a caller may open only a few more between two calls of `sweep`, which come twice a
+ * second. The class is a BlockList because Node checks that list before it creates a socket, which is most of the cost of a
  * connection.
  *
  * Many users may share one address. A few connections therefore always get through, and a single request
@@ -14,7 +14,7 @@ import type { Connections } from './connection/connections.ts'
 
 const EXEMPT_MS = 60_000
 
-type Counts = Pick<Connections, 'countOf' | 'openedMs'>
+type Counts = Pick<Connections, 'countOf' | 'openedMs' | 'isHalfFull'>
 type Limits = Pick<HttpLimits, 'silentConnectionsMax' | 'silentTimeMinMs' | 'silentOpeningsMax'>
 
 export class SilentCallers extends BlockList {
@@ -40,6 +40,8 @@ export class SilentCallers extends BlockList {
 
   /** Returns true if a new connection from this address must be closed. */
   override check(address: unknown): boolean {
+    if (!this.#all.isHalfFull && !this.#newConnections.isHalfFull) return false
+
     // Throttle only a caller that has many connections, all of them silent for some time, and that is not exempt.
     const caller = callerAddress(String(address))
     const silent = this.#newConnections.countOf(caller)

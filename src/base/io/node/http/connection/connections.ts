@@ -57,6 +57,10 @@ export class Connections {
     if (own.size === 0) this.#byCaller.delete(caller)
   }
 
+  get isHalfFull(): boolean {
+    return 2 * this.#all.size >= this.#connectionsMax
+  }
+
   countOf(caller: string): number {
     return this.#byCaller.get(caller)?.size ?? 0
   }

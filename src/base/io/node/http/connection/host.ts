@@ -29,6 +29,8 @@ export interface ConnectionHost {
    */
   droppableBytes: number
 
+  /** Returns true if the process is low on memory. @param wantedBytes what a connection has just allocated */
+  isLowOnMemory(wantedBytes: number): boolean
   /**
    * Reports an error thrown by a response stream, or by the code that has taken over an upgraded connection.
    */

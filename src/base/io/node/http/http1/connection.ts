@@ -41,6 +41,8 @@ const RESPONSE_START = 'HTTP/1.1 '
  * A parser is replaced after a head longer than this, because it may keep parts of its last head in memory.
  */
 const KEPT_HEAD_BYTES_MAX = 4_096
+/** The most bytes of a chunked body that the parser gets at once. */
+const CHUNKED_SLICE_BYTES = 1_024
 
 /** The socket's side of an HTTP/1.1 connection, which HttpConnection implements. */
 export interface Http1Owner extends ExchangeOwner {
@@ -66,10 +68,12 @@ interface Current extends Parsed {
   readonly bodyBytes: number | undefined
   /** The bytes of the body that have not been parsed yet, or undefined if it is chunked. */
   leftBytes: number | undefined
-  /** The bytes of a chunked body that were not data: chunk sizes, extensions and trailers. */
+  /** The chunk sizes, extensions and trailers that have been parsed in this turn, in bytes. */
   framingBytes: number
   /** The framing bytes that have arrived since the last data. */
   textBytes: number
+  /** True while the rest of a chunked body waits for the next iteration of the event loop. */
+  isYielding: boolean
   readonly needsNewParser: boolean
   callbacks: Pick<HttpResponse, 'taken' | 'sent'> | undefined
   upgrade: HttpUpgrade['upgrade'] | undefined
@@ -246,7 +250,7 @@ export class Http1Connection implements Channel {
     const { socket, host, isHalfClosed } = this.#owner
     const exchange = this.#current?.exchange
     const waitsForCaller = exchange === undefined || (exchange.isReceiving && !exchange.isWaitingForServer)
-    if (isHalfClosed && waitsForCaller) return this.#owner.end()
+    if (isHalfClosed && waitsForCaller && !this.#current?.isYielding) return this.#owner.end()
 
     // Keep the unparsed bytes, and pause reading if too many are pipelined behind the current request.
     this.#unparsed = retain(this.#unparsed)
@@ -264,12 +268,15 @@ export class Http1Connection implements Channel {
     if (bytes.length < EMPTY_LINE.length || !this.#startParser()) return false
 
     // Find the end of the head. If it has not arrived, remember where to resume the search.
-    const { limits } = this.#owner.host
+    const { host } = this.#owner
+    const { limits } = host
     if (this.#searchedBytes === 0) this.#deadline.forHead()
     if (!canBeginHead(bytes)) return this.#reject(errorOf(400))
     const end = bytes.indexOf(EMPTY_LINE, this.#searchedBytes)
     const length = this.#lengthUpTo(end)
     if (length > limits.headBytesMax) return this.#reject(errorOf(431))
+    if (length > limits.scarceHeadBytesMax && host.isLowOnMemory(length - this.#searchedBytes))
+      return this.#reject(overloaded(host))
     this.#searchedBytes = end < 0 ? length : 0
     if (end < 0) return false
 
@@ -297,6 +304,7 @@ export class Http1Connection implements Channel {
       leftBytes: head.length,
       framingBytes: 0,
       textBytes: 0,
+      isYielding: false,
       // Node's parser expects to be discarded after an offer to upgrade.
       needsNewParser: 'upgrade' in request.headers || headBytes > KEPT_HEAD_BYTES_MAX,
       callbacks: undefined,
@@ -380,12 +388,13 @@ export class Http1Connection implements Channel {
 
   /** Parses the next slice of a chunked body, and enforces the limits on its framing. */
   #parseChunked(current: Current): boolean {
-    const { chunkFramingBytesMax, chunkTextBytesMax } = this.#owner.host.limits
+    const { chunkFramingBytesPerTurn, chunkTextBytesMax } = this.#owner.host.limits
+    if (current.isYielding) return false
 
     // Parse in slices, so that the parser never gets much more framing than the limit. Stop at an empty line, because it
     // may end the body.
-    const end = this.#unparsed.subarray(0, chunkTextBytesMax).indexOf(EMPTY_LINE)
-    const length = this.#lengthUpTo(end, chunkTextBytesMax)
+    const end = this.#unparsed.subarray(0, CHUNKED_SLICE_BYTES).indexOf(EMPTY_LINE)
+    const length = this.#lengthUpTo(end, CHUNKED_SLICE_BYTES)
     if (length === 0 || !this.#parseBodyBytes(length)) return false
 
     // Count an empty line as framing even within the data, because each one costs a call of the parser.
@@ -393,9 +402,19 @@ export class Http1Connection implements Channel {
     const emptyLineBytes = end < 0 ? 0 : EMPTY_LINE.length
     current.framingBytes += length - dataBytes + emptyLineBytes
     current.textBytes = dataBytes > 0 ? 0 : current.textBytes + length
-    if (current.framingBytes > chunkFramingBytesMax || current.textBytes > chunkTextBytesMax)
-      current.exchange.rejectAsTooLarge()
+    if (current.textBytes > chunkTextBytesMax) current.exchange.rejectAsTooLarge()
+    else if (current.framingBytes > chunkFramingBytesPerTurn) this.#yieldTurn(current)
     return true
+  }
+
+  /** Lets other connections run before more chunks are parsed, because tiny chunks cost much time for their size. */
+  #yieldTurn(current: Current): void {
+    current.framingBytes = 0
+    current.isYielding = true
+    setImmediate(() => {
+      current.isYielding = false
+      if (this.#current === current) this.#advance()
+    })
   }
 
   /** Parses `length` bytes of a body. Rejects the request and returns false if the parser finds an error or a new head. */

@@ -155,7 +155,11 @@ test("HTTP/2 streams a response at the client's pace, and a failure resets it", 
 
 test('a reset stream or a lost connection aborts the signal of its HTTP/2 request', async (t) => {
   const signals: AbortSignal[] = []
-  const { session, admitted } = await open(t, ({ signal }) => new Promise(() => void signals.push(signal)))
+  const { session, admitted } = await open(t, async ({ signal }) => {
+    signals.push(signal)
+    await once(signal, 'abort')
+    return plain(200, 'late')
+  })
   const [first] = [0, 1].map(() => begin(session, '/').stream.end())
   await until('both are handled', () => signals.length === 2)
   first?.close(8)

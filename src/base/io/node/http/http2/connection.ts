@@ -18,11 +18,27 @@ import { Http2Stream, type StreamOwner } from './stream.ts'
  * the default window of 64 KiB.
  */
 const CONNECTION_WINDOW_BYTES = 1024 * 1024
+const UNLIMITED = 2 ** 32 - 1
 /**
- * The session memory above which Node rejects new streams. It is more than all streams of a connection can
- * buffer.
+ * Lifts the limits with which node:http2 ends a whole connection, although its caller may only be busy. The listener
+ * counts the memory of all streams, the gate bounds the work of cancelled requests, and `#feed` shares the thread.
  */
-const SESSION_MEMORY_MB = 64
+const SESSION_LIMITS = {
+  streamResetBurst: UNLIMITED,
+  streamResetRate: UNLIMITED,
+  maxSessionMemory: UNLIMITED,
+  maxSessionRejectedStreams: UNLIMITED,
+  maxSessionInvalidFrames: UNLIMITED,
+  maxSettings: 100, // as in geth
+}
+/** The frames that need a reply (a request, PING or SETTINGS) after which a connection lets others run. */
+const TURN_FRAMES_MAX = 250
+/**
+ * The most bytes that the session gets at once. With `TURN_FRAMES_MAX`, that keeps a turn below the 1,000 queued
+ * replies at which nghttp2 ends a connection.
+ */
+const SLICE_BYTES = 6 * 1024
+const NOTHING = new Uint8Array(0)
 
 export class Http2Connection implements SocketOwner, StreamOwner {
   /** The request bytes of all streams that no handler has received yet. */
@@ -36,15 +52,17 @@ export class Http2Connection implements SocketOwner, StreamOwner {
   readonly #duplex: Duplex
   readonly #session: ServerHttp2Session
   readonly #streams = new Set<Http2Stream>()
-  /**
-   * The deadline that applies while there are no streams: for the first request's headers, or for the next
-   * request.
-   */
+  /** The deadline that applies while there are no streams. */
   readonly #deadline: Deadline
   /** Called when admission control has accepted a request, or has let it wait. */
   readonly onAdmitted: () => void
   /** The callback of a write that waits for the socket to become writable. */
   #onWritten: (() => void) | undefined
+  /** The bytes that the session has not received yet. The socket is paused while there are any. */
+  #input: Uint8Array = NOTHING
+  #wantsInput = true
+  /** The frames that have needed a reply since the connection has last let others run. */
+  #turnFrames = 0
 
   constructor(socket: UpgradedSocket, connection: ExchangeOwner) {
     const { host } = connection
@@ -53,7 +71,7 @@ export class Http2Connection implements SocketOwner, StreamOwner {
     this.#socket = socket
     this.onAdmitted = () => connection.onAdmitted()
     this.#deadline = new Deadline(host)
-    this.#deadline.forHead()
+    this.#deadline.forClient()
 
     // Adapt the socket to the Duplex that node:http2 requires.
     const end = (done: () => void): void => {
@@ -61,7 +79,11 @@ export class Http2Connection implements SocketOwner, StreamOwner {
       done()
     }
     this.#duplex = new Duplex({
-      read: () => socket.resume(),
+      readableHighWaterMark: 0, // `#feed` holds the input
+      read: () => {
+        this.#wantsInput = true
+        this.#feed()
+      },
       writev: (chunks, done) => {
         if (socket.write(chunks.map(({ chunk }) => chunk as Uint8Array))) done()
         else this.#onWritten = done
@@ -70,11 +92,11 @@ export class Http2Connection implements SocketOwner, StreamOwner {
       destroy: (_error, done) => end(() => done(null)),
     })
 
-    const { streamsMax, headBytesMax, headersMax } = host.limits
+    const { streamsMax, http2HeadBytesMax, headersMax } = host.limits
     this.#session = performServerHandshake(this.#duplex, {
-      settings: { maxConcurrentStreams: streamsMax, maxHeaderListSize: headBytesMax },
+      settings: { maxConcurrentStreams: streamsMax, maxHeaderListSize: http2HeadBytesMax },
       maxHeaderListPairs: headersMax,
-      maxSessionMemory: SESSION_MEMORY_MB,
+      ...SESSION_LIMITS,
     })
     this.#session.setLocalWindowSize(CONNECTION_WINDOW_BYTES)
     this.#session.on('error', () => {}) // a protocol error; the session closes itself
@@ -83,6 +105,8 @@ export class Http2Connection implements SocketOwner, StreamOwner {
       this.#streams.add(stream)
       stream.start()
     })
+    for (const event of ['stream', 'ping', 'remoteSettings'])
+      this.#session.on(event, () => this.#countFrame())
   }
 
   /** True while a handler works on one of the streams. */
@@ -123,7 +147,8 @@ export class Http2Connection implements SocketOwner, StreamOwner {
   }
 
   onBytes(bytes: Uint8Array): void {
-    if (!this.#duplex.push(bytes)) this.#socket.pause()
+    this.#input = this.#input.length === 0 ? bytes : Buffer.concat([this.#input, bytes])
+    this.#feed()
   }
 
   onWritable(): void {
@@ -142,5 +167,30 @@ export class Http2Connection implements SocketOwner, StreamOwner {
     this.onWritable()
     this.#session.destroy()
     this.#duplex.destroy()
+  }
+
+  /**
+   * Passes input to the session until it signals backpressure, or has had its share of frames for this
+   * iteration of the event loop. A caller that cancels without pause is thus slowed down, and others keep their turns.
+   */
+  #feed(): void {
+    while (this.#input.length > 0 && this.#wantsInput && this.#turnFrames < TURN_FRAMES_MAX) {
+      const input = this.#input
+      const isLast = input.length <= SLICE_BYTES
+      this.#input = isLast ? NOTHING : input.subarray(SLICE_BYTES)
+      this.#wantsInput = this.#duplex.push(isLast ? input : input.subarray(0, SLICE_BYTES))
+    }
+
+    if (this.#input.length > 0) this.#socket.pause()
+    else this.#socket.resume()
+  }
+
+  #countFrame(): void {
+    if (++this.#turnFrames !== TURN_FRAMES_MAX) return
+
+    setImmediate(() => {
+      this.#turnFrames = 0
+      if (!this.#duplex.destroyed) this.#feed()
+    })
   }
 }

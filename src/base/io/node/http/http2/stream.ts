@@ -55,6 +55,9 @@ export class Http2Stream implements Channel {
   }
 
   start(): void {
+    // Skip a request that was cancelled in the same read.
+    if (!this.#isOpen) return this.abort()
+
     if (this.#hasPath) this.exchange.start()
     else this.exchange.reject(plain(400, 'Bad Request'))
     this.#update()
@@ -112,7 +115,7 @@ export class Http2Stream implements Channel {
   /** Resets the stream unless it has ended, and releases everything that it holds. */
   abort(): void {
     // Use `destroy`, because `close` would end the body first, which would make it look complete.
-    this.#stream.destroy(new Error('stream aborted'))
+    if (!this.#stream.destroyed) this.#stream.destroy(new Error('stream aborted'))
     this.exchange.close()
     this.#update()
     this.#setUnread(0)
