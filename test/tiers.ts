@@ -77,6 +77,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/programs/libraries.e2e.test.ts',
   'test/e2e/programs/programs.e2e.test.ts',
   'test/e2e/snapshot/layered-store-walk.test.ts',
+  'test/e2e/snapshot/minio.e2e.test.ts',
   'test/e2e/snapshot/outage.e2e.test.ts',
   'test/e2e/store/large-genesis.e2e.test.ts',
   'tools/site.e2e.test.ts',

@@ -3,7 +3,12 @@
  * requests and responses, executes requests after the caller has timed out, and serves stale reads. The
  * contract test keeps it consistent with real etcd.
  */
-import { type EtcdResponse, type EtcdKeyValue, NOT_FOUND, UNAVAILABLE } from '#cluster/control/etcd/api.ts'
+import {
+  type EtcdResponse,
+  type EtcdKeyValue,
+  NOT_FOUND,
+  UNAVAILABLE,
+} from '#cluster/control/etcd/responses.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Prng } from '#base/lib/prng.ts'
 import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'

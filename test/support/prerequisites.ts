@@ -24,10 +24,11 @@ export const OP_STACK = join(root, '.peers', 'op-stack')
 export const BSC = join(root, '.peers', 'bsc', 'bsc')
 export const WORKLOAD_BEDS = join(root, '.peers', 'workload')
 export const TRACER_VECTORS = join(root, '.peers', 'tracer-vectors', GETH_VERSION)
-export const ETCD = join(root, '.peers', 'bin', 'etcd')
+export const ETCD = process.env['ETCD'] ?? join(root, '.peers', 'bin', 'etcd')
 export const OP_REVM = join(root, '.peers', 'bin', 'op-revm-oracle')
 export const CORETH = join(root, '.peers', 'coreth', 'coreth')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
+export const MINIO = process.env['MINIO'] ?? join(root, '.peers', 'minio', 'bin', 'minio')
 export const METRICS_SERVER = join(root, '.peers', 'bin', 'metrics-server')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', 'geth')
@@ -109,6 +110,7 @@ const PEERS = {
   bsc: { flag: '--bsc', isInstalled: exists(BSC) },
   coreth: { flag: '--coreth', isInstalled: exists(CORETH) },
   s3: { flag: '--s3', isInstalled: exists(VERSITYGW) },
+  minio: { flag: '--minio', isInstalled: exists(MINIO) },
   kubernetes: { flag: '--kubernetes', isInstalled: exists(KUBERNETES, '.done') },
   'metrics-server': { flag: '--kubernetes', isInstalled: exists(METRICS_SERVER) },
   libraries: { flag: '--libraries', isInstalled: exists(LIBRARIES, '.done') },

@@ -42,7 +42,7 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
     {
       name: 'long',
       peers: [
-        '--system --libraries --old-geth --lodestar --op-stack --op-revm --bsc --coreth --s3 --kubernetes',
+        '--system --libraries --old-geth --lodestar --op-stack --op-revm --bsc --coreth --s3 --minio --kubernetes',
         '--programs',
       ],
       commands: isFull

@@ -8,12 +8,18 @@ export interface EtcdGateway {
    * including error documents. Only a watch yields more than one.
    *
    * @param request its `path` is relative to `/v3/`. With `needsLeader`, a member that has no leader rejects the request
-   *   instead of waiting for one, and ends a watch
-   * @throws Fault net/unreachable, also when the signal is aborted; net/response-too-large
+   *   instead of waiting for one, and ends a watch. `token` identifies an etcd user
+   * @throws Fault net/unreachable, also when the signal is aborted or the response is not from etcd's API;
+   *   net/response-too-large; control/etcd
    */
   post(
     address: string,
-    request: { readonly path: string; readonly body: object; readonly needsLeader: boolean },
+    request: {
+      readonly path: string
+      readonly body: object
+      readonly needsLeader: boolean
+      readonly token?: string | undefined
+    },
     signal: AbortSignal,
   ): AsyncIterable<unknown>
   close(): void

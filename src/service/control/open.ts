@@ -11,6 +11,8 @@ import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { resolveSecret, type SecretSettings } from '#service/runtime/credentials/secret.ts'
 import { readPem, type TlsSettings, transportFor } from '#service/runtime/credentials/tls.ts'
 import { type ControlClient, openControlClient } from '#cluster/control/client/client.ts'
+import { type EtcdUser, withUser } from '#cluster/control/etcd/authentication.ts'
+import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'
 import { openEtcdControl } from '#cluster/control/etcd/client.ts'
 import type { KnownMembers } from '#cluster/control/client/discovery.ts'
 import { messageOf } from '#base/lib/fault.ts'
@@ -64,7 +66,7 @@ export function openControl(
 
   const tls = readEtcdTls(settings, scheme)
   if (scheme !== undefined)
-    return openEtcdControl({ ...options, namespace }, { ...deps, log, gateway: createEtcdGateway(tls) })
+    return openEtcdControl({ ...options, namespace }, { ...deps, log, gateway: openEtcdGateway(tls) })
 
   installPrebuiltWasm() // the handshake needs its hash functions
   const call = {
@@ -92,6 +94,22 @@ export function parseControl(text: string) {
   const [, scheme, hosts = text, namespace = 'drover'] =
     /^(etcds?):\/\/([^/]+)(?:\/([\w.-]+))?$/.exec(text) ?? []
   return { scheme, addresses: hosts.split(',').map(parseAddress), namespace }
+}
+
+/** Creates the transport to etcd, for the user in the environment if there is one. The caller must close it. */
+export function openEtcdGateway(tls: ReturnType<typeof readEtcdTls>): EtcdGateway {
+  const gateway = createEtcdGateway(tls)
+  const user = readEtcdUser(process.env)
+  return user === undefined ? gateway : withUser(gateway, user, createClock())
+}
+
+/** Reads etcdctl's variables. As there, `ETCDCTL_USER` may be `NAME:PASSWORD` unless `ETCDCTL_PASSWORD` is set. */
+export function readEtcdUser({ ETCDCTL_USER, ETCDCTL_PASSWORD }: NodeJS.ProcessEnv): EtcdUser | undefined {
+  if (!ETCDCTL_USER) return undefined
+  if (ETCDCTL_PASSWORD) return { name: ETCDCTL_USER, password: ETCDCTL_PASSWORD }
+
+  const [name = '', ...password] = ETCDCTL_USER.split(':')
+  return { name, password: password.join(':') }
 }
 
 /**

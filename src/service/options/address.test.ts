@@ -149,7 +149,7 @@ test('an address that takes no credentials names the options that do', () => {
     ['feed', 'kafka://k1:9092/eu?password=PASSWORD', /--kafka-password$/],
     ['snapshots', 's3://ID:KEY@backups/eu', /AWS_SECRET_ACCESS_KEY$/],
     ['s3-endpoint', 'https://ID:KEY@minio:9000', /AWS_SECRET_ACCESS_KEY$/],
-    ['control', 'etcd://root:PASSWORD@e1:2379/eu', /--etcd-cert/],
+    ['control', 'etcd://root:PASSWORD@e1:2379/eu', /ETCDCTL_PASSWORD$/],
     ['join', 'a:1,user:PASSWORD@b:1', /--secret-file$/],
   ] as const)
     assert.throws(() => parse(specOf(flag), text), { code: 'options/invalid', message }, text)

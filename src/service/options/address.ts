@@ -18,7 +18,7 @@ const BARE_CREDENTIALS = /^(?!(peer:|\d+=)?unix:)[^/]*:(?!\/\/).*@/
 
 const KAFKA = '--kafka-sasl, --kafka-user and --kafka-password'
 const S3 = 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY'
-const ETCD = "--etcd-cert and --etcd-key, because etcd's passwords are not supported"
+const ETCD = 'ETCDCTL_USER and ETCDCTL_PASSWORD'
 /** Where the credentials belong, by the flag of a service's address. Those of a member are the cluster's secret. */
 const CREDENTIAL_OPTIONS: Readonly<Record<string, string>> = {
   feed: KAFKA,

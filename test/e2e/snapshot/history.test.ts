@@ -63,6 +63,39 @@ function namesPassed(
   return () => spies.flatMap(({ mock }) => mock.calls.map((call) => call.arguments[0]))
 }
 
+/** Archives all chunks, as a bucket's lifecycle rule would. Writing a chunk again makes it readable. */
+function archiveChunks({
+  objects,
+  all,
+}: Pick<Awaited<ReturnType<typeof attached>>, 'objects' | 'all'>): void {
+  const archived = new Set(
+    all.entries().flatMap(([name, object]) => (name.startsWith('chunks/') ? [object] : [])),
+  )
+  const isArchived = (name: string): boolean => archived.has(all.get(name) as never)
+  const { list, get } = objects
+
+  objects.list = async (folder) =>
+    (await list(folder)).map((one) =>
+      isArchived(`${folder}/${one.file}`) ? { ...one, isArchived: true } : one,
+    )
+  objects.get = async (name) => {
+    if (isArchived(name)) throw new Fault('snapshot/damaged', `${name} is archived`, { isArchived: true })
+    return get(name)
+  }
+}
+
+test('a snapshot writes archived chunks again, and never drops blocks that only the archive has', async () => {
+  const live = await attached(1)
+  await live.take(5)
+  archiveChunks(live)
+  await assert.rejects(live.take(20), { code: 'snapshot/storage', message: /is archived/ })
+
+  const again = await live.take(5)
+  assert.deepEqual(rangesOf(again), [[5, START]])
+  assert.ok(blobsOf(again).every(await live.repository.inventory()))
+  await live.verify(again)
+})
+
 test('a snapshot adds what backfill has stored since the last, and neither reads nor writes the rest', async (t) => {
   const { take, chunks, encoded, objects, verify } = await attached(1)
   const first = await take(20)

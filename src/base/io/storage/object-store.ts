@@ -11,7 +11,10 @@ export interface ObjectStore {
   /** Reserves disk space for objects that are yet to be written. Present only if they are on a local disk. */
   readonly space?: SpaceClaim
   list(folder: string): Promise<readonly ObjectInfo[]>
-  /** Reads an object, or returns undefined if it does not exist. The caller owns the bytes. */
+  /**
+   * Reads an object, or returns undefined if it does not exist. The caller owns the bytes.
+   * @throws Fault snapshot/damaged, with the detail `isArchived`, for a chunk that must be restored from an archive first
+   */
   get(name: string): Promise<Uint8Array | undefined>
   /** Writes an object atomically and durably, replacing any object of that name. */
   put(name: string, bytes: Uint8Array): Promise<void>
@@ -22,6 +25,16 @@ export interface ObjectStore {
    * a damaged object.
    */
   reportDamage?(name: string): void
+  /**
+   * Finds settings of the storage that lose objects, or keep deleted ones. With `write`, it may write and delete
+   * an object of its own. Present only for a bucket.
+   */
+  audit?(access: 'read' | 'write'): Promise<readonly StorageWarning[]>
+}
+
+export interface StorageWarning {
+  readonly text: string
+  readonly remedy: string
 }
 
 export interface ObjectInfo {
@@ -30,6 +43,8 @@ export interface ObjectInfo {
   readonly bytes: number
   /** The modification time in Unix milliseconds, by the storage's own clock. */
   readonly writtenAtMs: number
+  /** Set if the object is in a storage class from which it cannot be read. */
+  readonly isArchived?: true
 }
 
 /** Synchronous reads of objects on this machine. An object that cannot be read counts as absent. */

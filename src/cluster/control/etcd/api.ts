@@ -9,35 +9,7 @@ import { afterGrace } from '#base/io/pauses.ts'
 import type { PeerTable } from '#cluster/net/peers.ts'
 import type { EtcdGateway } from '#cluster/control/etcd-gateway.ts'
 import { type EtcdMember, EtcdMembers } from './members.ts'
-
-export interface EtcdKeyValue {
-  readonly key: string
-  readonly value?: string
-  readonly mod_revision: string
-}
-
-/** The fields that Drover reads, across all response types. */
-export interface EtcdResponse {
-  readonly header?: { readonly revision: string; readonly cluster_id?: string; readonly member_id?: string }
-  readonly kvs?: readonly EtcdKeyValue[]
-  readonly responses?: readonly { readonly response_range?: EtcdResponse }[]
-  readonly TTL?: string
-  readonly events?: readonly { readonly type?: 'DELETE'; readonly kv: EtcdKeyValue }[]
-  readonly created?: boolean
-  readonly canceled?: boolean
-  readonly compact_revision?: string
-}
-
-/** gRPC status codes. */
-export const NOT_FOUND = 5
-export const UNAVAILABLE = 14
-const EXHAUSTED = 8
-const OUT_OF_RANGE = 11
-const CANCELLED = 1
-const UNKNOWN = 2
-const DEADLINE = 4
-const INTERNAL = 13
-const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
+import { type EtcdResponse, parseResponse } from './responses.ts'
 
 /**
  * The minimum timeout of a call, as a multiple of the timeout for one round trip to the member. A call takes
@@ -144,28 +116,6 @@ export class EtcdApi {
       requests.delete(stop)
     }
   }
-}
-
-/**
- * Unwraps a response document, or throws its error as a Fault. Streams wrap responses in `result` and errors
- * in `error`. Returns undefined if the call refers to a lease that has ended, or to a compacted revision.
- */
-function parseResponse(document: unknown, address: string): EtcdResponse | undefined {
-  const wrapped = (document ?? {}) as { result?: object; error?: object }
-  const response: EtcdResponse & { code?: number; message?: string } =
-    wrapped.result ?? wrapped.error ?? wrapped
-  if (response.header !== undefined) return response
-
-  const { code = 0, message = 'unexpected response, expected the format of etcd 3.6' } = response
-  if (code === NOT_FOUND && message.includes('lease')) return undefined
-  if (code === OUT_OF_RANGE && message.includes('compacted')) return undefined
-
-  const description = `etcd at ${address} returned an error: ${message}`
-  if (code === OUT_OF_RANGE && message.includes('future revision'))
-    throw new Fault('control/store-mismatch', `${description}: it was restored or recreated`)
-  if (message.includes('space exceeded')) throw new Fault('control/full', description)
-  if (TRANSIENT_CODES.includes(code)) throw new Fault('control/no-leader', description)
-  throw new Fault('control/etcd', description)
 }
 
 /** Returns a string with one character for each UTF-8 byte of `text`, as `btoa` requires. */

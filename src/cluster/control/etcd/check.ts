@@ -1,8 +1,8 @@
 /**
- * Checks that each member of an etcd cluster responds and discards old revisions, without changing anything.
+ * Checks that each member of an etcd cluster responds, permits Drover's requests and discards old revisions, without changing anything.
  */
-import { messageOf } from '#base/lib/fault.ts'
-import { EtcdApi, type EtcdDeps, toEtcd } from './api.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
+import { EtcdApi, type EtcdDeps, rangeOf, toEtcd } from './api.ts'
 import { REVISIONS_MAX } from './compaction.ts'
 
 const TIMEOUT_MS = 3_000
@@ -23,7 +23,11 @@ export type EtcdMemberCheck = { readonly address: string } & (
        */
       readonly isCompacted?: boolean | undefined
     }
-  | { readonly error: string }
+  | {
+      readonly error: string
+      /** Set if the member, or a proxy in its place, has responded with the error. */
+      readonly hasResponded?: boolean
+    }
 )
 
 /**
@@ -48,6 +52,8 @@ export function checkEtcd(
         const { header } = (await api.call('kv/range', { key }, TIMEOUT_MS)) ?? {}
         const readMs = deps.clock.nowMs() - startMs
 
+        await api.call('kv/txn', permissionTest(namespace), TIMEOUT_MS)
+
         // Test compaction by reading at a revision that is half as old as the most that etcd may keep
         // (`revisionsMax`). The read returns undefined if etcd has discarded that revision.
         const revision = Number(header?.revision) - revisionsMax / 2
@@ -55,10 +61,24 @@ export function checkEtcd(
           revision > 0 ? !(await api.call('kv/range', { key, revision }, TIMEOUT_MS)) : undefined
         return { address, clusterId: header?.cluster_id, memberId: header?.member_id, readMs, isCompacted }
       } catch (error) {
-        return { address, error: messageOf(error) }
+        const hasResponded =
+          error instanceof Fault && (error.code.startsWith('control/') || 'status' in error.detail)
+        return { address, error: messageOf(error), hasResponded }
       } finally {
         api.close()
       }
     }),
   )
+}
+
+/**
+ * Returns a transaction that needs Drover's permissions, and does nothing. etcd authorizes both branches, but runs
+ * `failure` only if a comparison fails, and there is none.
+ */
+function permissionTest(namespace: string): object {
+  const failure = ['keys', 'sessions'].flatMap((folder) => [
+    { request_range: rangeOf(`${namespace}/${folder}/`) },
+    { request_put: { key: toEtcd(`${namespace}/${folder}/`) } },
+  ])
+  return { failure }
 }

@@ -15,9 +15,10 @@ import {
   type Listing,
   type ReadConsistency,
 } from '#cluster/control/control.ts'
-import { EtcdApi, type EtcdDeps, type EtcdKeyValue, fromEtcd, rangeOf, toEtcd } from './api.ts'
+import { EtcdApi, type EtcdDeps, fromEtcd, rangeOf, toEtcd } from './api.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { trackCompaction } from './compaction.ts'
+import type { EtcdKeyValue } from './responses.ts'
 import { watchEtcd } from './watch.ts'
 import { etcdEngine, grantOnce } from './writes.ts'
 

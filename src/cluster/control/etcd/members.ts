@@ -26,7 +26,7 @@ const HEALTHS = ['up', 'suspect', 'down'] as const
 export interface EtcdMember {
   readonly address: string
   readonly roundTrip: RoundTrip
-  /** The requests in flight, which are aborted when the member goes down. */
+  /** The requests in flight, which are aborted with the probe's Fault when the member goes down. */
   readonly requests: Set<AbortController>
   health: (typeof HEALTHS)[number]
   /**
@@ -129,6 +129,6 @@ export class EtcdMembers {
 
     member.health = faultCode(failure)?.startsWith('net/') ? 'down' : 'suspect'
     this.failed(member)
-    if (member.health === 'down') for (const request of member.requests) request.abort()
+    if (member.health === 'down') for (const request of member.requests) request.abort(failure)
   }
 }

@@ -10,7 +10,8 @@ import { isTransient } from '#cluster/control/client/retry.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import { anySignal, orAborted } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
-import { type EtcdResponse, type EtcdApi, rangeOf, toEtcd } from './api.ts'
+import { type EtcdApi, rangeOf, toEtcd } from './api.ts'
+import type { EtcdResponse } from './responses.ts'
 
 /** Interval and timeout of the reads that check whether a watch is still alive. */
 const PROBE_MS = LONG_POLL_MS / 2
@@ -66,7 +67,10 @@ export async function* watchEtcd(
             `etcd has compacted the changes after revision ${after}: list the keys, and watch from there`,
           )
         if (response === undefined || response.canceled)
-          throw new Fault('control/etcd', "etcd cancelled the watch: check this client's permissions")
+          throw new Fault(
+            'control/etcd',
+            `etcd cancelled the watch: ${response?.cancel_reason ?? 'no reason'}`,
+          )
         if (response.created) continue
 
         // A response without events is a progress notification: nothing changed up to its revision.

@@ -87,8 +87,12 @@ async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps
   const isNeeded = (from: number, to: number): boolean =>
     from <= plan.upTo && !(plan.dropsBlocks && to < oldest) && uncovered({ from, to }, kept).length > 0
 
-  /** Keeps the segment that `load` returns, unless the chunk `needed`, which says what it holds, is damaged or gone. */
-  const keepIfSound = async (needed: Blob, load: () => Promise<Segment>): Promise<void> => {
+  /**
+   * Keeps the segment from block `first` on that `load` returns, unless the chunk `needed`, which says what it holds,
+   * is damaged or gone.
+   */
+  const keepIfSound = async (first: number, needed: Blob, load: () => Promise<Segment>): Promise<void> => {
+    const canRewrite = first >= oldest
     try {
       const segment = await load()
       const { number, hash } = segment.last
@@ -98,13 +102,15 @@ async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps
       if (ownHash !== undefined && ownHash !== hash) return
 
       // Keep a segment with missing chunks only if the store lacks the blocks to write it again.
-      const canRewrite = segment.first >= oldest
       const isComplete = (await chunksOf(segment, repository)).every(isStored)
       if (isComplete || !canRewrite) kept.push(segment)
     } catch (error) {
       if (!(error instanceof Fault) || error.code !== 'snapshot/damaged') throw error
-      // A chunk that is listed but not returned may be intact, and a prune would delete these blocks for good.
-      if (isUnanswered(error) && isStored(needed)) throw new Fault('snapshot/storage', error.message)
+
+      // A chunk that is archived, or listed but not returned, may be intact, and a prune would delete these blocks for good.
+      const isOnlyInArchive = error.detail['isArchived'] === true && !canRewrite
+      if (isOnlyInArchive || (isUnanswered(error) && isStored(needed)))
+        throw new Fault('snapshot/storage', error.message)
       log.warn('leaving out damaged block history of an earlier snapshot', { reason: messageOf(error) })
     }
   }
@@ -113,13 +119,15 @@ async function inherit(pinned: PinnedBlock, plan: HistoryPlan, deps: HistoryDeps
   for (const { history = [], blocks } of newestOfEachFeed(plan.earlier, chainId)) {
     for (const segment of history) {
       await deps.step('checking block history', history.indexOf(segment) / history.length)
-      if (isNeeded(segment.first, segment.last.number)) await keepIfSound(segment.index, async () => segment)
+      if (isNeeded(segment.first, segment.last.number))
+        await keepIfSound(segment.first, segment.index, async () => segment)
     }
 
     // Turn the snapshot's ordinary blocks into history if they are now at or below the start block. This happens after
     // their feed has been replaced, or has skipped a gap.
     const run = blocks.filter(({ first, last }) => isNeeded(Number(first), Number(last)))
-    for (const part of consecutive(run)) await keepIfSound(part.at(-1) as Chunk, () => toSegment(part, deps))
+    for (const part of consecutive(run))
+      await keepIfSound(Number(part[0]?.first), part.at(-1) as Chunk, () => toSegment(part, deps))
   }
   return kept
 }

@@ -200,16 +200,17 @@ export class Repository {
   }
 
   /**
-   * Lists the chunks in all locations, and returns a membership test by name and size. With `faults`, an
-   * unreachable location counts as empty.
+   * Lists the chunks in all locations, and returns a membership test by name and size. An archived chunk
+   * counts as absent. With `faults`, an unreachable location counts as empty.
    */
   async inventory(faults?: Fault[]): Promise<(blob: Blob) => boolean> {
     const lists = this.locations.map((location) =>
       faults ? collectFault(faults, location.list('chunks')) : location.list('chunks'),
     )
-    const all = new Set(
-      (await Promise.all(lists)).flatMap((list = []) => list.map(({ file, bytes }) => `${file} ${bytes}`)),
+    const readable = (await Promise.all(lists)).flatMap((list = []) =>
+      list.filter(({ isArchived }) => !isArchived),
     )
+    const all = new Set(readable.map(({ file, bytes }) => `${file} ${bytes}`))
     return ({ hash, bytes }) => all.has(`${hash} ${bytes}`)
   }
 

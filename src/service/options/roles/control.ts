@@ -43,7 +43,7 @@ export const controlOptions = {
     type: 'text',
     value: 'file',
     group: 'etcd',
-    help: 'Client certificate for etcd, in PEM',
+    help: 'Client certificate for etcd, in PEM. A user comes from ETCDCTL_USER and ETCDCTL_PASSWORD',
   },
   etcdKeyPath: {
     flag: 'etcd-key',
