@@ -6,6 +6,7 @@ FROM ${BASE} AS build
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
 COPY tools/binaries tools/binaries
+COPY tools/release/git-install.ts tools/release/
 RUN npm install
 COPY . .
 RUN node tools/release/bundle.ts && npm prune --omit=dev \

@@ -1,7 +1,11 @@
 /** Runs Drover as a user has installed it, without the clone's packages. */
-import { spawn } from 'node:child_process'
+import assert from 'node:assert/strict'
+import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { delimiter } from 'node:path'
+import { existsSync, realpathSync } from 'node:fs'
+import { delimiter, dirname, join } from 'node:path'
+import { promisify } from 'node:util'
+import { ROOT } from '#tools/release/bundle.ts'
 import { freePort } from './free-port.ts'
 import { result } from './json-rpc.ts'
 import { waitFor } from './wait.ts'
@@ -23,6 +27,47 @@ export interface Installation {
   readonly cwd: string
   readonly env: NodeJS.ProcessEnv
   readonly waitMs: number
+}
+
+/** Runs a command, and returns its output. npm takes what it can from its cache. */
+export async function runIn(cwd: string, command: string, ...words: readonly string[]): Promise<string> {
+  const env = { ...machineEnv, npm_config_prefer_offline: 'true', npm_config_audit: 'false' }
+  return (await promisify(execFile)(command, words, { cwd, env })).stdout.trim()
+}
+
+/** Commits the checkout's files, as they are now, to a new repository in `dir`. Returns its URL for npm. */
+export async function createGitUrl(dir: string): Promise<string> {
+  const repository = join(dir, 'drover.git')
+  const git = ['-c', 'user.name=test', '-c', 'user.email=test@localhost', '-c', 'core.compression=0']
+  git.push(`--git-dir=${repository}`, `--work-tree=${ROOT}`)
+
+  await runIn(dir, 'git', 'init', '--bare', repository)
+  await runIn(ROOT, 'git', ...git, 'add', '--all')
+  await runIn(ROOT, 'git', ...git, 'commit', '--quiet', '--no-gpg-sign', '--message=Test')
+  return `git+file://${repository}`
+}
+
+/**
+ * Asserts that `drover dev` asks for anvil on a machine without it, and serves blocks after the command that it prints.
+ *
+ * @param drover the installed executable
+ * @param dir an empty directory, for the user's home
+ */
+export async function assertDemoStarts(drover: string, dir: string): Promise<void> {
+  const folders = machineEnv.PATH.split(delimiter).filter((folder) => !existsSync(join(folder, 'anvil')))
+  const env = { ...machineEnv, HOME: join(dir, "user's home"), PATH: folders.join(delimiter) }
+  const installation = { drover: [process.execPath, drover], cwd: dir, env, waitMs: 120_000 }
+  assert.ok(!existsSync(join(dirname(realpathSync(drover)), '../src')), 'the package runs its bundle')
+
+  const refusal = await startDev(installation).then(
+    async (dev) => (await dev[Symbol.asyncDispose](), 'it has started'),
+    String,
+  )
+  const [, command = assert.fail(refusal)] = /run "(npm install .*)", /.exec(refusal) ?? []
+  await runIn(dir, 'sh', '-c', command)
+
+  await using dev = await startDev(installation, '--masters=1', '--gateways=1')
+  assert.equal((await fetch(dev.page)).status, 200)
 }
 
 /** Starts `drover dev`, and resolves when the cluster has served three blocks. */

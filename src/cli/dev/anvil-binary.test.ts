@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { findAnvil } from './anvil-binary.ts'
 
@@ -27,19 +27,34 @@ for (const [platform, arch] of PLATFORMS)
       ) ?? assert.fail(`no package provides ${command}`)
     assert.match(providerOf('node')[1].version, /^26\./)
     const [path, { version }] = providerOf('anvil')
-    const find = () => findAnvil({ platform, arch, env: {} })
+    const find = () => findAnvil({ platform, arch, env: { HOME: '/nowhere' }, cwd: () => '/nowhere' })
     if (platform === process.platform && arch === process.arch) assert.ok(find().includes(path))
     else
       assert.throws(find, {
-        message: new RegExp(`npm install ${path.replace('node_modules/', '')}@${version}`),
+        message: new RegExp(
+          `npm install --prefix /nowhere/.cache/drover/anvil ${path.replace('node_modules/', '')}@${version}`,
+        ),
       })
   })
 
 test('findAnvil falls back to the PATH, and suggests no package where none exists', (t) => {
   const PATH = mkdtempSync(join(tmpdir(), 'drover-anvil-'))
   t.after(() => rmSync(PATH, { recursive: true }))
-  const find = () => findAnvil({ platform: 'freebsd', arch: 'x64', env: { PATH } })
+  const find = () => findAnvil({ platform: 'freebsd', arch: 'x64', env: { PATH }, cwd: () => PATH })
   assert.throws(find, { code: 'dev/no-anvil', message: /^anvil is not installed: install Foundry/ })
   writeFileSync(join(PATH, 'anvil'), '')
   assert.equal(find(), join(PATH, 'anvil'))
+})
+
+test('findAnvil finds the package in the working directory, and prefers the one that it suggests', (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-anvil-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const find = () => findAnvil({ platform: 'win32', arch: 'x64', env: { HOME: dir }, cwd: () => dir })
+
+  for (const prefix of [dir, join(dir, '.cache/drover/anvil')]) {
+    const file = join(prefix, 'node_modules/@foundry-rs/anvil-win32-amd64/bin/anvil.exe')
+    mkdirSync(dirname(file), { recursive: true })
+    writeFileSync(file, '')
+    assert.equal(find(), file)
+  }
 })

@@ -1,6 +1,10 @@
-/** Locates the anvil executable: in Foundry's npm package for this platform, or else on the PATH. */
+/**
+ * Locates the anvil executable. It looks for Foundry's npm package beside Drover and in the user's cache, then on
+ * the PATH, and last for the package in the working directory.
+ */
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { Fault } from '#base/lib/fault.ts'
 
@@ -14,19 +18,24 @@ const PACKAGES: Readonly<Record<string, string>> = {
   'win32-x64': '@foundry-rs/anvil-win32-amd64',
 }
 
-type Machine = Pick<NodeJS.Process, 'platform' | 'arch' | 'env'>
+type Machine = Pick<NodeJS.Process, 'platform' | 'arch' | 'env' | 'cwd'>
 
 /** Returns the path of anvil. @throws Fault dev/no-anvil */
-export function findAnvil({ platform, arch, env }: Machine = process): string {
+export function findAnvil({ platform, arch, env, cwd }: Machine = process): string {
   const name = PACKAGES[`${platform}-${arch}`]
   const executable = platform === 'win32' ? 'anvil.exe' : 'anvil'
 
-  const packaged = name === undefined ? [] : binDirectoryOf(name)
-  const directories = [...packaged, ...(env['PATH']?.split(delimiter) ?? [])]
+  // Suggest an install into the cache, because it needs no root and works however Drover was installed.
+  const cache = join(env['HOME'] ?? homedir(), '.cache', 'drover', 'anvil')
+  const path = env['PATH']?.split(delimiter) ?? []
+  const binIn = (prefix: string, pack: string): string => join(prefix, 'node_modules', pack, 'bin')
+  const directories =
+    name === undefined ? path : [...binDirectoryOf(name), binIn(cache, name), ...path, binIn(cwd(), name)]
   const found = directories.map((directory) => join(directory, executable)).find((file) => existsSync(file))
   if (found !== undefined) return found
 
-  const fromNpm = name === undefined ? '' : `run "npm install ${name}@${VERSION}", `
+  const fromNpm =
+    name === undefined ? '' : `run "npm install --prefix ${shellWord(cache)} ${name}@${VERSION}", `
   throw new Fault(
     'dev/no-anvil',
     `anvil is not installed: ${fromNpm}install Foundry (https://getfoundry.sh), or use your own node with --client`,
@@ -40,4 +49,9 @@ function binDirectoryOf(name: string): string[] {
   } catch {
     return []
   }
+}
+
+/** Quotes a path for a POSIX shell, if it needs that. */
+function shellWord(path: string): string {
+  return /^[\w./-]+$/.test(path) ? path : `'${path.replaceAll("'", String.raw`'\''`)}'`
 }

@@ -119,3 +119,16 @@ for (const [installation, files, remedy] of [
     assert.match(stderr, remedy)
     assert.equal(status, 1)
   })
+
+test('a package that was installed without its build says how to install it', (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  cpSync(BIN, join(dir, 'bin', 'drover.mjs'))
+
+  const { status, stderr } = spawnSync(process.execPath, [join(dir, 'bin', 'drover.mjs')], {
+    encoding: 'utf8',
+  })
+
+  assert.match(stderr, /^drover: this installation was not built: .*--ignore-scripts.*\n$/)
+  assert.equal(status, 1)
+})

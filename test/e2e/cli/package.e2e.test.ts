@@ -1,5 +1,5 @@
 /**
- * Installs the `npm pack` tarball in an empty directory with the machine's own Node, without the clone's
+ * Installs the `npm pack` tarball and a git URL in an empty project with the machine's own Node, without the clone's
  * packages, and runs it.
  */
 import assert from 'node:assert/strict'
@@ -12,7 +12,13 @@ import test from 'node:test'
 import { promisify } from 'node:util'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { describeCommit, ownBuild, ownRelease } from '#service/runtime/release.ts'
-import { machineEnv, startDev } from '#test/support/installed-package.ts'
+import {
+  assertDemoStarts,
+  createGitUrl,
+  machineEnv,
+  runIn,
+  startDev,
+} from '#test/support/installed-package.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { anvilPath, GETH, needs } from '#test/support/prerequisites.ts'
 import { socketRequest } from '#test/support/socket-rpc.ts'
@@ -87,4 +93,17 @@ test('the installed package runs a cluster and its dashboard in an empty directo
       await ended
     }
   })
+})
+
+test('drover dev starts after an install of a git URL into a project', {
+  ...needs('anvil'),
+  timeout: scaled(900_000),
+}, async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-project-'))
+  t.after(() => rmSync(dir, { recursive: true, force: true }))
+  writeFileSync(join(dir, 'package.json'), '{}')
+
+  await runIn(dir, 'npm', 'install', await createGitUrl(dir))
+
+  await assertDemoStarts(join(dir, 'node_modules', '.bin', 'drover'), dir)
 })
