@@ -31,6 +31,8 @@ const RECENT_BLOCKS = 16
  * by this much.
  */
 const SAMPLING_ERROR_MS = 500
+/** A longer gap between records counts as this much, because the rest is an outage of the masters or of the feed. */
+const RECORD_GAP_MS_MAX = 1_500
 /** A private chain whose head is older than this has artificial timestamps. */
 const REAL_TIMESTAMP_AGE_MS_MAX = 7 * 86_400_000
 
@@ -61,18 +63,29 @@ export function createChainWatch({ sharedStatus, clock, metrics, conditions, hea
   const applied = new Arrivals(clock)
   let chain: ChainPace | undefined
 
-  /** @param isReceiving whether the feed delivers records */
-  return (isReceiving: boolean): void => {
+  /** For how long masters have been reporting the announced block, up to their last record. */
+  let reportedMs = 0
+  let lastReceivedMs = clock.nowMs()
+
+  /**
+   * @param isReceiving whether the feed delivers records
+   * @param receivedMs when it last delivered one
+   */
+  return (isReceiving: boolean, receivedMs: number): void => {
     const number = sharedStatus.announcedNumber()
     const own = head()
-    announced.observe(number)
+
+    // Count only the time that heartbeats cover, because the chain may advance while its masters restart.
+    reportedMs += Math.min(receivedMs - lastReceivedMs, RECORD_GAP_MS_MAX)
+    lastReceivedMs = receivedMs
+    if (announced.observe(number) || !isReceiving) reportedMs = 0
     if (applied.observe(own) || chain === undefined) chain = pace()
 
     const ageMs = chain === undefined ? 0 : clock.wallMs() - chain.headTimestampMs
     const observedMs = announced.steadyBlockTimeMs()
     const limitMs = OVERDUE_BLOCK_TIMES * (blockTimeOf(chain, observedMs) ?? Number.POSITIVE_INFINITY)
 
-    const isStalled = isReceiving && number > 0 && announced.idleMs() > Math.max(STALLED_MS_MIN, limitMs)
+    const isStalled = isReceiving && number > 0 && reportedMs > Math.max(STALLED_MS_MIN, limitMs)
     conditions.set('chain/stalled', isStalled, { number })
 
     // On a public chain, the wait for the next block is the age of the head's timestamp. On another chain, it

@@ -160,6 +160,23 @@ test('a stalled chain is detected in block times and distinguished from a silent
   end()
 })
 
+test('the chain is not stalled while its master restarts, however long that takes', async () => {
+  for (const downMs of [3_000, 4_500, 8_000, 30_000]) {
+    const { sharedStatus, conditions, live, clock, end } = replica({ stampedBlockMs: 1_000 })
+    sharedStatus.announce(1)
+    await live(10_000, 1_000)
+
+    // The master's first heartbeats still have its old head.
+    for (let atMs = 0; atMs < downMs + 2_000; atMs += 500) {
+      await (atMs < downMs ? clock.advance(500) : live(500, NO_BLOCKS))
+      assert.equal(conditions.has('chain/stalled'), false, `${atMs} ms into an outage of ${downMs} ms`)
+    }
+    await live(5_000, NO_BLOCKS)
+    assert.equal(conditions.has('chain/stalled'), true)
+    end()
+  }
+})
+
 const YEAR_MS = 365 * 86_400_000
 const STEADY = Array<number>(20).fill(2_000)
 const UNEVEN = STEADY.map((_, i) => 1_000 + ((i * 7_000) % 11_000))

@@ -100,7 +100,7 @@ export function createFeedHealth(
 
         // Tell the check whether the feed is delivering records, because only then does a lack of new blocks
         // show that the chain has stalled.
-        checkChain(nowMs - receivedMs < STALLED_MS_MIN && !conditions.has('feed/unreachable'))
+        checkChain(nowMs - receivedMs < STALLED_MS_MIN && !conditions.has('feed/unreachable'), receivedMs)
         checkFeed(nowMs)
         await waitForTick(clock, CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
       }
