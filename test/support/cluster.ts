@@ -18,7 +18,7 @@ export const NO_SECURITY: FeedSettings = {
   tlsKeyPath: undefined,
   tlsCaPath: undefined,
   kafkaTls: false,
-  kafkaAuthoritiesPath: undefined,
+  kafkaPemPaths: undefined,
   acceptHistoryLoss: false,
   kafkaSasl: 'none',
   kafkaUser: undefined,

@@ -40,6 +40,8 @@ export interface OptionSpec {
   readonly default?: string
   readonly required?: true
   readonly choices?: readonly string[]
+  /** What a text must match. The error does not quote another text, which may be a misplaced secret. */
+  readonly form?: { readonly pattern: RegExp; readonly expected: string }
   readonly min?: number
   readonly max?: number
   /** Set for a duration after which data is deleted. It refuses minutes, which may be meant as months. */

@@ -16,6 +16,7 @@ import { resolvesToLoopback } from '#base/io/node/net/own-address.ts'
 import { openFilesMax } from '#base/io/node/process/usage.ts'
 import { otherOwnerOf, whyUnwritable } from '#base/io/node/disk/permissions.ts'
 import type { Finding } from '#master/profile/findings.ts'
+import { filesOf, holdsPrivateKey } from '#service/runtime/credentials/kafka.ts'
 import { checkDiskSpace, inGb } from './disk-space.ts'
 import { attempt } from './report.ts'
 
@@ -80,9 +81,10 @@ async function describeMachine(machine: Machine): Promise<Finding> {
 async function checkFiles(machine: Machine): Promise<Finding[]> {
   await checkContents(machine)
 
-  const paths = machine.processes.flatMap((one) =>
-    Object.keys(one.options).flatMap((flag) => (SECRET_FILES.test(flag) && textOf(one, flag)) || []),
-  )
+  const paths = machine.processes.flatMap((one) => [
+    ...Object.keys(one.options).flatMap((flag) => (SECRET_FILES.test(flag) && textOf(one, flag)) || []),
+    ...filesOf('kafka-ca', textOf(one, 'kafka-ca') ?? '').filter(holdsPrivateKey),
+  ])
   const exposed = [...new Set(paths)].filter(
     (path) => existsSync(path) && statSync(path).mode & constants.S_IRWXO,
   )

@@ -17,7 +17,7 @@ import {
   ACCEPTED_CREDENTIALS,
   credentialVariables,
 } from '#service/runtime/credentials/accepted-credentials.ts'
-import { type FeedSettings, securityOf } from '#service/runtime/feed.ts'
+import { securityOf } from '#service/runtime/credentials/kafka.ts'
 import { loadJwtSecret, loadSecretFile, resolveTrimSecret } from '#service/runtime/credentials/secret.ts'
 import { loadCertificate, loadIdentity } from '#service/runtime/credentials/tls.ts'
 import { silent } from '#base/io/logger.ts'
@@ -333,6 +333,13 @@ test('each kind of mistake is reported with its line, whichever machine it conce
     ['kafka: [k1:9092, k2:9092]', '', /^9: the cluster needs a feed/],
     ['k2:9092]', 'k2:9092], embedded: a', /^9: feed\.embedded cannot be combined with feed\.kafka$/],
     ['k2:9092]', 'k2:9092], kafkaSasl: plain', /^9: kafkaSasl requires kafkaUser$/],
+    ['k2:9092]', 'k2:9092], kafkaSasl: aws-msk-iam', /^9: kafkaSasl: aws-msk-iam requires kafkaTls$/],
+    ['k2:9092]', 'k2:9092], kafkaSasl: "oauthbearer:https://idp/token"', /^9: kafkaSasl requires kafkaUser$/],
+    [
+      'k2:9092]',
+      'k2:9092], kafkaSasl: "oauthbearer:file:///token", kafkaUser: u, kafkaPassword: p',
+      /^9: kafkaSasl: \S+ takes no kafkaUser$/,
+    ],
     ['k2:9092]', 'k2:9092], kafkaUser: me, kafkaSasl: plain', /^9: kafkaUser requires kafkaPassword$/],
     ['k2:9092', 'k2', /^9: each address in feed\.kafka must be HOST:PORT$/],
     [/$/, 'control: { etcd: [http://a:1, https://b:1] }', /^15: control\.etcd must be/],
@@ -725,7 +732,13 @@ test('a role restarts with the accepted credentials while one is invalid, and ot
     loadIdentity({ tlsCertPath: at('tls-cert'), tlsKeyPath: at('tls-key'), tlsCaPath: at('tls-ca') }),
     loadCertificate(at('tls-cert'), at('tls-key')),
     loadJwtSecret(at('engine-jwt')),
-    securityOf({ kafkaTls: true, kafkaAuthoritiesPath: at('kafka-ca'), kafkaSasl: 'none' } as FeedSettings),
+    securityOf({
+      kafkaTls: true,
+      kafkaPemPaths: [at('kafka-ca')],
+      kafkaSasl: 'none',
+      kafkaUser: undefined,
+      kafkaPassword: undefined,
+    }),
   ]
   const accepted = load()
   const variables = () => credentialVariables(silent, (path) => path.startsWith(dir))

@@ -24,6 +24,7 @@ import { keyOf, PROCESS_OPTIONS, withKeys } from './layout.ts'
 import { addressOf, type Member, memberOptions, membersOn, snapshotJobsOn } from './processes.ts'
 import { type Host, isWildcard, optionsIn, parseHost, splitAddress, type Topology } from './topology.ts'
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
+import { takesUser } from '#service/runtime/credentials/kafka.ts'
 
 /** A resource that only one process may use: a port, a directory, an address or an id. */
 interface Claim {
@@ -132,9 +133,15 @@ function checkDependentKeys(process: Process, report: Report): void {
     if (options[flag] && (!options[needed] || options[needed].text === OFF[needed]))
       report(sourceOf(process, flag), `${keyOf(flag)} requires ${keyOf(needed)}`)
 
-  const usesSasl = (options['kafka-sasl']?.text ?? 'none') !== 'none'
-  if (usesSasl && !options['kafka-user'])
-    report(sourceOf(process, 'kafka-sasl'), 'kafkaSasl requires kafkaUser')
+  const sasl = options['kafka-sasl']
+  if (sasl === undefined || sasl.unset || sasl.text === OFF['kafka-sasl']) return
+
+  const source = sourceOf(process, 'kafka-sasl')
+  if (takesUser(sasl.text) && !options['kafka-user']) report(source, 'kafkaSasl requires kafkaUser')
+  if (!takesUser(sasl.text) && options['kafka-user'])
+    report(source, `kafkaSasl: ${sasl.text} takes no kafkaUser`)
+  if (/^aws-msk-iam$/i.test(sasl.text) && (options['kafka-tls']?.text ?? 'false') === 'false')
+    report(source, 'kafkaSasl: aws-msk-iam requires kafkaTls')
 }
 
 /** Reports an internal port without a secret, or a control port without a token, where one is needed. */

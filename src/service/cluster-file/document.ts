@@ -270,6 +270,8 @@ function absolute({ flag, value, address }: OptionSpec, text: string, directory:
     return scheme !== '' || isSocketPath(path) ? scheme + resolve(directory, path) : text
   }
 
+  if (value === 'files') return text.replace(/[^,]+/g, (path) => resolve(directory, path.trim()))
+
   const isPath =
     value === 'file' ||
     value === 'dir' ||

@@ -22,6 +22,7 @@ import { withoutOverridden } from './overrides.ts'
 import type { Process } from './processes.ts'
 import { whyUnwritable } from '#base/io/node/disk/permissions.ts'
 import { readChainId } from '#service/runtime/expected-chain.ts'
+import { filesOf, readKafkaPem } from '#service/runtime/credentials/kafka.ts'
 import { readChainConfig } from '#service/runtime/genesis-file.ts'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 
@@ -163,6 +164,8 @@ function checkInput(flag: string, options: FileOptions): void {
   const path = textOf(flag) ?? ''
   const secret = { secret: textOf('secret'), secretPath: textOf('secret-file') }
 
+  if (flag === 'kafka-ca') return void readKafkaPem(filesOf(flag, path))
+
   // Check that an input file is readable. `control` means the control store, and is no file. A file is also
   // exempt if the supervisor has passed its last valid contents to this process.
   if (INPUT_FILES.test(flag) && path !== 'control' && !hasAcceptedVersion(path))
@@ -180,7 +183,7 @@ function checkInput(flag: string, options: FileOptions): void {
   if (flag === 'tls-key')
     loadIdentity({ tlsCertPath: textOf('tls-cert'), tlsKeyPath: path, tlsCaPath: textOf('tls-ca') })
   if (flag === 'https-key') loadCertificate(textOf('https-cert'), path)
-  if (/^(etcd|kafka)-(ca|cert)$/.test(flag)) loadCredentials((read) => new X509Certificate(read(path)))
+  if (/^etcd-(ca|cert)$/.test(flag)) loadCredentials((read) => new X509Certificate(read(path)))
   if (flag === 'etcd-key') loadCredentials((read) => createPrivateKey(read(path)))
   if (flag === 'engine-jwt') loadJwtSecret(path)
 }

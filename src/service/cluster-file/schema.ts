@@ -55,13 +55,13 @@ function mapping(keys: Keys, sections: object = {}): object {
 }
 
 /** Returns the schemas of the forms in which an option's value may be written. */
-function formsOf({ type, min, max, choices }: OptionSpec): object[] {
+function formsOf({ type, min, max, choices, form }: OptionSpec): object[] {
   const text = (pattern: string) => ({ type: 'string', pattern: `^(${pattern})$` })
   const integer = { type: 'integer', minimum: min ?? 0, maximum: max }
 
   switch (type) {
     case 'text':
-      return [SCALAR]
+      return [form ? { type: 'string', pattern: form.pattern.source } : SCALAR]
     case 'integer':
       return [integer]
     case 'duration':

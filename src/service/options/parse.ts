@@ -159,6 +159,8 @@ export function parseValue(
   switch (spec.type) {
     case 'text':
       if (text === '') throw invalid('a non-empty string')
+      if (spec.form?.pattern.test(text) === false)
+        throw new Fault('options/invalid', `${name} must be ${spec.form.expected}`)
       // Strip the brackets from a host, so that an IPv6 address can be written as in `--listen`.
       return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : normalize(text)
     case 'integer':

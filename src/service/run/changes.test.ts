@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'node:test'
 import { loadCommands } from '#cli/command.ts'
 import { registry } from '#cli/commands.ts'
@@ -55,6 +58,19 @@ test('fingerprintOf ignores the options that a process follows by itself', () =>
     'geth.ipc, portableCalls: off }\ngateway: { preferNode: [eth_call], skipSelfCheck: [eth_getLogs] }',
   )
   assert.deepEqual(fingerprints(changed), fingerprints(FILE))
+})
+
+test('fingerprintOf covers each file of kafkaCa, beside the cluster file', (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-changes-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const text = `${FILE}feed: { kafka: [k1:9092], kafkaTls: true, kafkaCa: [ca.pem, service.cert] }\n`
+  const [master] =
+    parseClusterFile(text, { path: join(dir, 'drover.yaml'), environment: {} }).machines[0]?.processes ?? []
+  assert.ok(master)
+
+  const before = fingerprintOf(master)
+  writeFileSync(join(dir, 'service.cert'), 'renewed')
+  assert.notEqual(fingerprintOf(master), before)
 })
 
 test('mayFinishRun interrupts a run only to change where it works, its pace, or what it deletes', () => {

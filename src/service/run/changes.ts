@@ -8,6 +8,7 @@ import { tryReadText } from '#base/io/node/memory/cgroup.ts'
 import { type Process, snapshotOptions } from '#service/cluster-file/processes.ts'
 import { methodListOptions } from '#gateway/forward/options.ts'
 import { liveMasterOptions } from '#master/options.ts'
+import { filesOf } from '#service/runtime/credentials/kafka.ts'
 
 /**
  * Matches the flags of files with credentials. A change of their contents restarts the process, which also
@@ -50,7 +51,16 @@ const INTERRUPTING = {
 export function fingerprintOf({ role, machine, args, options }: Process): string {
   const values = Object.entries(options)
     .filter(([flag]) => !WITHOUT_RESTART.includes(flag) && !UNUSED[role].test(flag))
-    .map(([flag, { text }]) => `${flag}=${text} ${CREDENTIAL_FILES.test(flag) ? tryReadText(text) : ''}`)
+    .map(
+      ([flag, { text }]) =>
+        `${flag}=${text} ${
+          CREDENTIAL_FILES.test(flag)
+            ? filesOf(flag, text)
+                .map((path) => tryReadText(path))
+                .join('\n')
+            : ''
+        }`,
+    )
   return JSON.stringify([role, machine, args, values.sort()])
 }
 

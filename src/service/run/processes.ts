@@ -25,6 +25,7 @@ import type {
   JobSupervisorMethods,
 } from '#service/runtime/telemetry/failing-jobs.ts'
 import { Channel, type NoMethods } from '#base/io/channel.ts'
+import { filesOf } from '#service/runtime/credentials/kafka.ts'
 import { fingerprintOf, mayFinishRun } from './changes.ts'
 
 /** The entry file of every process. */
@@ -200,7 +201,8 @@ export class Processes {
     ]
 
     // If a credential file that the process reads has become invalid, pass its last valid text in a variable.
-    const isRead = (path: string): boolean => Object.values(process.options).some(({ text }) => text === path)
+    const isRead = (path: string): boolean =>
+      Object.entries(process.options).some(([flag, { text }]) => filesOf(flag, text).includes(path))
     const withheld = Object.fromEntries(withheldVariables?.(process).map((one) => [one, undefined]) ?? [])
     const child = superviseChild(name, [MAIN, ...argv], {
       log,

@@ -2,25 +2,18 @@
  * Opens the feed from command-line options. It is either a Kafka topic, or *embedded*, which means that
  * Drover's own feed host stores it. The rest of the code sees the same record log interface for both.
  */
-import { X509Certificate } from 'node:crypto'
 import { hostname } from 'node:os'
 import type { Role } from '#cluster/net/handshake-machine.ts'
 import type { PeerTable } from '#cluster/net/peers.ts'
 import { openRemoteRecordLog } from '#cluster/feed/client/remote-record-log.ts'
-import { Fault, messageOf } from '#base/lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
-import {
-  isKafkaAddress,
-  type KafkaSasl,
-  type KafkaSecurity,
-  parseKafkaAddress,
-  topicOf,
-} from '#cluster/feed/kafka/address.ts'
+import { isKafkaAddress, parseKafkaAddress, topicOf } from '#cluster/feed/kafka/address.ts'
 import { createResolver } from '#base/io/node/net/resolver.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import type { TrimmableLog } from '#base/io/record-log/record-log.ts'
-import { loadCredentials } from './credentials/accepted-credentials.ts'
+import { kafkaOptions, securityOf, withRenewedTls } from './credentials/kafka.ts'
 import { readChainId } from './expected-chain.ts'
 import {
   resolveSecret,
@@ -40,32 +33,7 @@ const GENERATION = /\?generation=(\d+)$/
 export const feedOptions = {
   ...secretOptions,
   ...tlsOptions,
-  kafkaTls: { flag: 'kafka-tls', type: 'switch', group: 'Kafka', help: 'Connect to the brokers over TLS' },
-  kafkaAuthoritiesPath: {
-    flag: 'kafka-ca',
-    type: 'text',
-    value: 'file',
-    group: 'Kafka',
-    help: "CA certificates of the brokers, in PEM (default: the system's)",
-  },
-  kafkaSasl: {
-    flag: 'kafka-sasl',
-    type: 'choice',
-    choices: ['none', 'plain', 'scram-sha-256', 'scram-sha-512'],
-    default: 'none',
-    value: 'mechanism',
-    group: 'Kafka',
-    help: 'SASL mechanism: none, plain, scram-sha-256 or scram-sha-512',
-  },
-  kafkaUser: { flag: 'kafka-user', type: 'text', value: 'name', group: 'Kafka', help: 'SASL user name' },
-  kafkaPassword: {
-    flag: 'kafka-password',
-    type: 'text',
-    secret: 'value',
-    value: 'password',
-    group: 'Kafka',
-    help: 'SASL password. Prefer the environment or a cluster file, because other users can read command lines',
-  },
+  ...kafkaOptions,
   acceptHistoryLoss: {
     flag: 'accept-history-loss',
     type: 'switch',
@@ -119,12 +87,13 @@ export function feedOpener(
 
   const kafka = parseKafkaAddress(address)
   const topic = topicOf(kafka, chainId)
-  const security = securityOf(settings)
+  let security = securityOf(settings)
   const resolver = createResolver()
   return async () => {
     // Import the Kafka library only when it is needed, because it takes most of a second to load, in each
     // thread.
     const { openKafkaRecordLog } = await import('#cluster/feed/kafka/record-log.ts')
+    security = withRenewedTls(security, settings)
     return openKafkaRecordLog({
       brokers: kafka.brokers,
       peers,
@@ -211,43 +180,6 @@ export function generationName(generation: number): string {
 /** Returns the cluster name in a Kafka address, or undefined for an embedded feed. */
 function clusterOf(address: string): string | undefined {
   return isKafkaAddress(address) ? parseKafkaAddress(address).cluster : undefined
-}
-
-/** Returns the TLS and SASL settings for Kafka. @throws Fault options/feed */
-export function securityOf(settings: FeedSettings): KafkaSecurity {
-  const path = settings.kafkaAuthoritiesPath
-  if (path !== undefined && !settings.kafkaTls)
-    throw feedOptionFault('--kafka-ca requires TLS: add --kafka-tls')
-
-  // An empty string selects TLS with the system's CA certificates.
-  let tlsAuthorities: string | undefined
-  if (settings.kafkaTls) tlsAuthorities = path === undefined ? '' : readAuthorities(path)
-  return { tlsAuthorities, sasl: saslOf(settings) }
-}
-
-function saslOf({ kafkaSasl, kafkaUser, kafkaPassword }: FeedSettings): KafkaSasl | undefined {
-  if (kafkaSasl === 'none') {
-    if (kafkaUser === undefined && kafkaPassword === undefined) return undefined
-    throw feedOptionFault('--kafka-user and --kafka-password require a SASL mechanism: add --kafka-sasl')
-  }
-
-  if (kafkaUser === undefined || kafkaPassword === undefined)
-    throw feedOptionFault(`--kafka-sasl ${kafkaSasl} requires --kafka-user and --kafka-password`)
-  const mechanism = kafkaSasl.toUpperCase() as KafkaSasl['mechanism']
-  return { mechanism, username: kafkaUser, password: kafkaPassword }
-}
-
-/** Reads the PEM file of `--kafka-ca`. @throws Fault options/feed */
-function readAuthorities(path: string): string {
-  try {
-    return loadCredentials((read) => {
-      const pem = read(path)
-      void new X509Certificate(pem) // throws if the file has no valid certificate
-      return pem
-    })
-  } catch (error) {
-    throw feedOptionFault(`cannot read --kafka-ca ${path}: ${messageOf(error)}`)
-  }
 }
 
 function feedOptionFault(message: string): Fault {

@@ -78,7 +78,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
       {
         ...NO_SECURITY,
         kafkaTls: true,
-        kafkaAuthoritiesPath: authority.file,
+        kafkaPemPaths: [authority.file],
         kafkaSasl: 'plain',
         kafkaUser: 'drover',
         kafkaPassword: PASSWORD,
@@ -138,7 +138,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
   })
 
   test('a broker with an untrusted certificate, or one for another host, is rejected', async () => {
-    const unknown = await rejection({ kafkaAuthoritiesPath: undefined })
+    const unknown = await rejection({ kafkaPemPaths: undefined })
     assert.equal(unknown[0], 'feed/rejected', unknown[1])
     assert.match(unknown[1], /--kafka-ca/)
     const elsewhere = await rejection({}, 'herd', ports.elsewhere)
@@ -149,7 +149,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
   test('using TLS on a plaintext port, or no TLS on a TLS port, fails within the timeouts', async () => {
     const spoken = await rejection({}, 'herd', ports.open)
     assert.match(spoken[0], /^feed\/(lost|rejected)$/, spoken[1])
-    const silent = await rejection({ kafkaTls: false, kafkaAuthoritiesPath: undefined })
+    const silent = await rejection({ kafkaTls: false, kafkaPemPaths: undefined })
     assert.match(silent[0], /^feed\/(lost|rejected)$/, silent[1])
   })
 

@@ -14,10 +14,28 @@ export interface KafkaSecurity {
    * system's authorities, and undefined disables TLS.
    */
   readonly tlsAuthorities: string | undefined
+  /** The client's certificate chain and private key, in PEM. */
+  readonly tlsClient?: { readonly cert: string; readonly key: string }
   readonly sasl: KafkaSasl | undefined
 }
 
-export interface KafkaSasl {
+export type KafkaSasl = KafkaLogin | KafkaBearer
+
+interface KafkaBearer {
+  readonly mechanism: 'OAUTHBEARER'
+  readonly tokens: TokenSource
+  /** Sent with each token, such as the `logicalCluster` of Confluent Cloud. */
+  readonly extensions: Readonly<Record<string, string>>
+}
+
+export interface TokenSource {
+  /** Returns a valid token for the broker with this host name. @throws Fault feed/rejected */
+  get(broker: string): Promise<string>
+  /** Forgets a cached token, because a broker has rejected it. */
+  discard?(): void
+}
+
+export interface KafkaLogin {
   readonly mechanism: 'PLAIN' | 'SCRAM-SHA-256' | 'SCRAM-SHA-512'
   readonly username: string
   readonly password: string

@@ -20,6 +20,7 @@ import type { RoundTripView } from '#cluster/net/round-trip.ts'
 import type { KafkaSecurity } from './address.ts'
 import { withOperation } from './faults.ts'
 import { kafkaLimits } from './limits.ts'
+import { saslOptions } from './sasl.ts'
 
 /**
  * Interval at which a connection is checked for silence. Silence is measured by counting checks rather than
@@ -110,6 +111,8 @@ export class BrokerConnection {
 
   /** Undefined until the broker's name is resolved. */
   #socket: Socket | undefined
+  /** False while a token is awaited, which has timeouts of its own. */
+  #hasCredentials = false
   #bytesRead = 0
   #silentMs = 0
   #throttledUntilMs = 0
@@ -118,7 +121,7 @@ export class BrokerConnection {
   /** Starts to connect to `address`, a `host:port`. The host name is resolved again for each connection. */
   constructor(
     address: string,
-    { tlsAuthorities, sasl }: KafkaSecurity,
+    { tlsAuthorities, tlsClient, sasl }: KafkaSecurity,
     { roundTrip, resolver, onThrottle }: ConnectionDeps,
   ) {
     this.roundTrip = roundTrip
@@ -129,11 +132,13 @@ export class BrokerConnection {
     const connection = new kafka.Connection(CLIENT_ID, {
       connectTimeout: LIBRARY_TIMEOUT_MS,
       requestTimeout: LIBRARY_TIMEOUT_MS,
-      ...(tlsAuthorities !== undefined && { tls: tlsAuthorities === '' ? {} : { ca: tlsAuthorities } }),
+      ...(tlsAuthorities !== undefined && {
+        tls: { ...tlsClient, ...(tlsAuthorities && { ca: tlsAuthorities }) },
+      }),
       // Pass the host name for TLS, because the certificate is checked against it, and hosted brokers route
       // by it (SNI).
       ...(tlsAuthorities !== undefined && !isIP(host) && { tlsServerName: host }),
-      ...(sasl !== undefined && { sasl: { ...sasl } }),
+      ...(sasl !== undefined && { sasl: saslOptions(sasl, host) }),
     })
     this.#connection = connection
     this.#checks = setInterval(() => this.#check(), CHECK_MS).unref()
@@ -144,7 +149,7 @@ export class BrokerConnection {
       connection.close(() => {}) // cancels its timer for SASL reauthentication
     })
 
-    this.#versions = this.#open(host, Number(address.slice(colon + 1)), resolver)
+    this.#versions = this.#open(host, Number(address.slice(colon + 1)), { resolver, sasl })
     this.#versions.catch((error: Error) => this.close(error))
   }
 
@@ -206,8 +211,12 @@ export class BrokerConnection {
   async #open(
     host: string,
     port: number,
-    resolver: Resolve,
+    { resolver, sasl }: { readonly resolver: Resolve; readonly sasl: KafkaSecurity['sasl'] },
   ): Promise<codecs.apiVersionsV1.ApiVersionsResponse> {
+    // Have a token ready before connecting, so that a slow issuer is not taken for a silent broker.
+    if (sasl?.mechanism === 'OAUTHBEARER') await sasl.tokens.get(host)
+    this.#hasCredentials = true
+
     const ip = isIP(host) ? host : await this.#findAddress(host, port, resolver)
     if (this.#failure !== undefined) throw this.#failure
 
@@ -266,6 +275,8 @@ export class BrokerConnection {
 
   /** Measures the silence, and closes the connection if it has lasted longer than the pending requests allow. */
   #check(): void {
+    if (!this.#hasCredentials) return
+
     const bytesRead = this.#socket?.bytesRead ?? 0
     const isThrottled = performance.now() < this.#throttledUntilMs
     const isWaiting = this.#pending.size > 0 && !isThrottled && bytesRead === this.#bytesRead

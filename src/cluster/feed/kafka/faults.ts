@@ -79,7 +79,7 @@ export function appendFault(error: unknown, where: string, topic: string): Fault
 }
 
 /** Returns true if the SASL exchange has failed. */
-export function isAuthenticationFailure(error: unknown): boolean {
+function isAuthenticationFailure(error: unknown): boolean {
   return kafkaCodes(error).some((code) => code === 'PLT_KFK_AUTHENTICATION' || code.startsWith('SASL_'))
 }
 
