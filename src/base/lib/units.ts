@@ -14,11 +14,18 @@ const BYTES: Record<string, number> = {
   TiB: 1_099_511_627_776,
 }
 
+const DURATION_PART = /(\d+(?:\.\d+)?) ?(ms|s|m|h|d)/gy
+
 /**
- * Parses a duration such as `250ms`, `2s` or `1.5m` into milliseconds. Returns undefined if it is malformed.
+ * Parses a duration such as `250ms` or `1.5m` into milliseconds, also in Go's forms `1m30s` and `0`. Returns undefined
+ * if it is malformed.
  */
 export function parseDuration(text: string): number | undefined {
-  return scaled(/^(\d+(?:\.\d+)?) ?(ms|s|m|h|d)$/.exec(text), MILLISECONDS)
+  if (text === '0') return 0
+
+  const parts = [...text.matchAll(DURATION_PART)]
+  if (parts.length === 0 || parts.map(([part]) => part).join('') !== text) return undefined
+  return parts.reduce((sum, part) => sum + (scaled(part, MILLISECONDS) as number), 0)
 }
 
 /**

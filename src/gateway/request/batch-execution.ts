@@ -19,6 +19,8 @@ import { hasNullResult } from '#ethereum/rpc/server/response-error.ts'
 import type { ForwardItem, ResponseItem } from '#ethereum/rpc/server/response.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { encodeSyncing, type SyncStatus } from '#ethereum/rpc/methods/sync-status.ts'
+import { BATCH_RESPONSE_BYTES_MAX } from '#ethereum/rpc/server/settings.ts'
+import { BatchRemainder } from './batch-remainder.ts'
 import { compose } from './composite-methods.ts'
 import { createFilterCallHandler } from '#gateway/filters/filter-methods.ts'
 import type { FilterService } from '#gateway/filters/filters.ts'
@@ -120,6 +122,7 @@ export class BatchExecution {
   #head: Promise<HeadContext | undefined> | undefined
   /** The routes of the calls that the body's replica could not serve. Each is removed when its call is settled. */
   #referrals: Promise<Map<Call, CallRoute>> | undefined
+  #remainder: BatchRemainder | undefined
   #rebinds = 0
 
   /** Whether a node (true) or an upstream has served a read. A response that `rebind` has discarded does not count. */
@@ -206,6 +209,7 @@ export class BatchExecution {
     this.#toReplicas = toReplicas
     this.#head = undefined
     this.#referrals = undefined
+    this.#remainder = undefined
 
     this.#beforeBind = { reads: this.#forwardedReads, bytes: this.#budget.bytes }
     this.staleHead = undefined
@@ -255,10 +259,27 @@ export class BatchExecution {
     const item = routed.response.items[this.#toReplicas.indexOf(call)]
     if (item === undefined) return failure(call, NO_REPLICA)
 
+    if (this.#isRemainder(item)) {
+      const { settings, isLowOnMemory } = this.#deps.sources
+      this.#remainder ??= new BatchRemainder(
+        routed.response.items,
+        settings().batchResponseBytesMax,
+        isLowOnMemory,
+      )
+      const settled = await this.#remainder.settle(call, () => this.#route(call, routed, item))
+      return { origin: originOfItem(item), ...settled }
+    }
+
     const settled = await (item.kind === 'forward'
       ? this.#route(call, routed, item)
       : this.#fromItem(call, item, routed.head))
     return { origin: originOfItem(item, routed.isCached), ...settled }
+  }
+
+  /** Returns true if a replica has left out a call for lack of room on its link, and the batch may be larger. */
+  #isRemainder(item: ResponseItem | undefined): item is ForwardItem & { readonly reason: 'batch_size' } {
+    if (item?.kind !== 'forward' || item.reason !== 'batch_size') return false
+    return this.#deps.sources.settings().batchResponseBytesMax > BATCH_RESPONSE_BYTES_MAX
   }
 
   /** Serves a call that `--prefer-node` lists at a node, and falls back to the replicas. */
@@ -294,13 +315,15 @@ export class BatchExecution {
   ): CallRoute {
     const { sources, devNodeOverride, findings, options } = this.#deps
     const { caller, ownCalls } = this.#limits
+    // A call of the remainder is sent as if it had come alone, because `#remainder` counts its response.
+    const isAlone = this.#isRemainder(item)
     const context = {
       routed,
       item,
       limits: { untilMs, caller, ownCalls },
-      budget: this.#budget,
+      budget: isAlone ? new ResponseBudget(sources.isLowOnMemory) : this.#budget,
       hold: this.hold,
-      mayStream: !this.#isBatch,
+      mayStream: isAlone || !this.#isBatch,
       isPassedOn: true,
       mayRevert: devNodeOverride.isActive(),
       differs: findings?.covers(call),

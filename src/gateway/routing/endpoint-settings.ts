@@ -9,6 +9,7 @@ import { type TraceFormat, traceFormatField } from '#ethereum/chain/trace-format
 
 const LIMITS = [
   'batchRequestLimit',
+  'batchResponseBytesMax',
   'callGasMax',
   'callTimeMaxMs',
   'feeHistoryBlocksMax',

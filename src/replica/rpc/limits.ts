@@ -64,7 +64,7 @@ export const replicaRpcLimits = {
   bufferedResponseBytesMax: {
     value: 60 * 1024 * 1024, // less than a link buffers
     unit: 'bytes',
-    what: 'size of a batch response, including the call that exceeds --batch-response-max-size',
+    what: 'size of a batch response, including the call that exceeds --batch-response-max-size; that option is added if it is above 48 MiB',
     over: 'a gateway repeats that call alone and streams its response; a direct caller gets -32003',
   },
   traceBytesMax: {

@@ -9,10 +9,10 @@ import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { TRACE_FORMATS, type TraceFormat, traceFormatField } from '#ethereum/chain/trace-format.ts'
 
 /**
- * The upper bound of `--batch-response-max-size`, which a batch may exceed by its last response. A gateway
- * buffers a whole batch, and a link holds 64 MiB.
+ * The most that a replica collects for a gateway's batch, plus one response, because a link holds 64 MiB. If
+ * `--batch-response-max-size` is higher, the gateway sends the remaining calls one by one.
  */
-const BATCH_RESPONSE_BYTES_MAX = 48 * 1024 * 1024
+export const BATCH_RESPONSE_BYTES_MAX = 48 * 1024 * 1024
 
 /** The default timeout of one EVM call, as in geth. */
 const CALL_TIME_MS = 5_000

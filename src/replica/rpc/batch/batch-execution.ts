@@ -54,7 +54,7 @@ import { BlockNotYetServed, HeadUnavailable, OffloadRequired } from '#replica/rp
 import type { BatchOutcome, ExecutionDeps, RequestContext } from './batch.ts'
 import { type BatchContext, OFFLOAD } from './batch-context.ts'
 import { BatchPermits } from './batch-permits.ts'
-import { BatchResponses, TOO_LARGE } from './batch-responses.ts'
+import { BatchResponses } from './batch-responses.ts'
 import { type CallItem, type Calls, methodNameOf } from './body.ts'
 
 /** A batch yields to the event loop after this time slice. */
@@ -169,7 +169,11 @@ export class BatchExecution {
     this.#mayWait = mayWait
     this.#context = context
     this.#permits = new BatchPermits(request, deps)
-    this.#responses = new BatchResponses(body.batch)
+    this.#responses = new BatchResponses(
+      body.batch,
+      context.settings.batchResponseBytesMax,
+      request.head === undefined ? 'caller' : 'gateway',
+    )
     this.#deps = deps
     this.#sliceEndsMs = context.startMs + SLICE_MS_MAX
   }
@@ -319,7 +323,7 @@ export class BatchExecution {
     const { untilMs = Number.POSITIVE_INFINITY } = this.#request
 
     if (mode === 'compute' && !mayUseTraceCache(item.call, context)) return OFFLOAD
-    if (this.#responses.length > context.settings.batchResponseBytesMax) return failure(item.call, TOO_LARGE)
+    if (this.#responses.isFull) return this.#responses.skip(item.call)
     if (context.startMs >= untilMs) return failure(item.call, TIMED_OUT)
 
     // Once further trials would cost more time than they save, let the call's reads block. Move it to a
@@ -661,7 +665,7 @@ export class BatchExecution {
     const { at, call, handOver } = entry
     const { offload, clock, sharedStatus, isLowOnMemory } = this.#deps
     const { signal, callerKey, untilMs = Number.POSITIVE_INFINITY } = this.#request
-    const { head, settings } = this.#context
+    const { head } = this.#context
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
 
     const startMs = clock.nowMs()
@@ -672,8 +676,8 @@ export class BatchExecution {
 
     // Check the size and the memory before each call, because batches are interleaved on the compute workers,
     // and many of them accumulate results at once.
-    const { length } = this.#responses
-    if (length > settings.batchResponseBytesMax) return this.#responses.set(at, failure(call, TOO_LARGE).item)
+    const { length, isFull } = this.#responses
+    if (isFull) return this.#responses.set(at, this.#responses.skip(call).item)
     if (length > FIRST_SLICE_LENGTH_MAX && isLowOnMemory?.() === true) return BUSY
     signal.throwIfAborted()
 

@@ -2,6 +2,8 @@
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { CODE, errorText, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { ResponseItem, RpcResponse } from '#ethereum/rpc/server/response.ts'
+import { BATCH_RESPONSE_BYTES_MAX } from '#ethereum/rpc/server/settings.ts'
+import { failure } from '#replica/rpc/call/run-call.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { CallItem } from './body.ts'
 
@@ -11,19 +13,40 @@ import type { CallItem } from './body.ts'
  */
 const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
 
-export const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 
 export class BatchResponses {
   /** The total length of the responses that have been set. */
   length = 0
 
   readonly #isBatch: boolean
+  readonly #bytesMax: number
+  /** The length above which no further call runs here. */
+  readonly #fullBytes: number
+  readonly #bufferedBytesMax: number
   readonly #items: ResponseItem[] = []
   /** The functions that return the items' buffers to the pools from which they are borrowed. */
   #releasers: (() => void)[] = []
 
-  constructor(isBatch: boolean) {
+  /** @param bytesMax the value of `--batch-response-max-size` */
+  constructor(isBatch: boolean, bytesMax: number, receiver: 'gateway' | 'caller') {
     this.#isBatch = isBatch
+    this.#bytesMax = bytesMax
+    this.#fullBytes = receiver === 'gateway' ? Math.min(bytesMax, BATCH_RESPONSE_BYTES_MAX) : bytesMax
+    this.#bufferedBytesMax = BUFFERED_BYTES_MAX + (this.#fullBytes > BATCH_RESPONSE_BYTES_MAX ? bytesMax : 0)
+  }
+
+  /** True if the remaining calls must not run, and get the result of `skip` instead. */
+  get isFull(): boolean {
+    return this.length > this.#fullBytes
+  }
+
+  /** Returns the response to a call of a full batch. If only the link is full, the gateway sends that call again. */
+  skip(call: CallItem['call']): ReturnType<typeof failure> {
+    if (this.length > this.#bytesMax || call.notification) return failure(call, TOO_LARGE)
+
+    const otherwise = errorText(call.idText, TOO_LARGE)
+    return { item: { kind: 'forward', reason: 'batch_size', blocks: [], otherwise } }
   }
 
   /**
@@ -48,15 +71,15 @@ export class BatchResponses {
    * @param refusal the call's error, if its result is too large for a batch but could be streamed alone
    */
   setWithinLimit(at: number, item: ResponseItem, of: Pick<CallItem, 'call'>, refusal?: string): undefined {
-    const wasFull = this.length > BUFFERED_BYTES_MAX
+    const wasFull = this.length > this.#bufferedBytesMax
     this.set(at, item)
 
-    const fits = this.length <= BUFFERED_BYTES_MAX && refusal === undefined
+    const fits = this.length <= this.#bufferedBytesMax && refusal === undefined
     if (!this.#isBatch || wasFull || fits) return
 
     const otherwise = refusal ?? errorText(of.call.idText, TOO_LARGE)
     this.#items[at] = { kind: 'forward', reason: 'batch_size', blocks: [], otherwise }
-    this.length = Math.max(this.length, BUFFERED_BYTES_MAX + 1) // as in geth, the remaining calls fail
+    this.length = Math.max(this.length, this.#bufferedBytesMax + 1) // as in geth, the remaining calls fail
   }
 
   /** Records the function that returns an item's buffer to its pool. */
