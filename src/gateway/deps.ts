@@ -1,4 +1,5 @@
 /** What a gateway is started with: its settings, and the I/O of its process, which is real or simulated. */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
@@ -62,6 +63,7 @@ export interface GatewayDeps {
     | undefined
   /** Detects memory pressure. Without it, the gateway assumes that there is none. */
   readonly memory?: MemoryGuard
+  readonly budget?: MemoryBudget
   /**
    * The checksum with which a streamed response is resumed on another replica. Without it, such a response
    * fails when its replica does.

@@ -48,7 +48,7 @@ export const gatewayLimits = {
     value: 1_024,
     unit: 'subscriptions',
     what: 'subscriptions that only the node has, counting equal ones once, and all filters of pendingLogs as one; one caller may open 80 %',
-    over: 'rejected with -32005',
+    over: "rejected with -32000 if the caller's own are too many, or else with -32005",
   },
   clientSubscriptionBytesMax: {
     value: 64 * 1024,

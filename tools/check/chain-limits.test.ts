@@ -49,7 +49,7 @@ const OTHERS = {
   queues: `prefetchedWitnessesMax prefetchedWitnessBytesMax
     scarceHeldBytesMax scarceUnreadBytesMax stalledBytesMax clientCallsQueuedMax
     recentPendingTransactionsMax backlogBytesMax receivedMessagesBytesMax largeBodiesBytesMax
-    callerLargeBodiesBytesMax callerSubscriptionsBytesMax subscriptionsBytesMax computeQueueBytesMax
+    callerLargeBodiesBytesMax subscriptionBytes computeQueueBytesMax
     suspendedBytesMax pausedScanBytesMax waitingBatchBytesMax filterRecordsBytesMax stalledReadsMax
     trackedTransactionsMax trackedTransactionsBytesMax pendingTransactionsMax upstreamCallsMax
     linkCallsMax linkTransactionsMax auditQueueBytesMax links:QUEUED_BYTES_MAX

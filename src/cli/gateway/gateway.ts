@@ -1,6 +1,7 @@
 /** `drover gateway`: runs a gateway, the JSON-RPC load balancer in front of the replicas. */
 import { httpLimits } from '#base/io/node/http/limits.ts'
 import { webSocketLimits } from '#base/io/node/web-socket/limits.ts'
+import { budgetLimits } from '#base/io/memory-budget.ts'
 import { memoryLimits } from '#base/io/memory-guard.ts'
 import { traceLimits } from '#base/telemetry/tracing/tracer.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -46,6 +47,7 @@ export const gatewayCommand = defineCommand({
   options: { ...commandOptions, ...controlOptions, ...embeddedMemberOptions },
   limits: {
     ...httpLimits,
+    ...budgetLimits,
     ...webSocketLimits,
     ...rpcLimits,
     ...gatewayLimits,

@@ -5,6 +5,7 @@ import { httpLimits } from '#base/io/node/http/limits.ts'
 import { kafkaLimits } from '#cluster/feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { webSocketLimits } from '#base/io/node/web-socket/limits.ts'
+import { budgetLimits } from '#base/io/memory-budget.ts'
 import { memoryLimits } from '#base/io/memory-guard.ts'
 import { traceLimits } from '#base/telemetry/tracing/tracer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
@@ -43,6 +44,7 @@ export const replicaCommand = defineCommand({
   limits: {
     ...kafkaLimits,
     ...httpLimits,
+    ...budgetLimits,
     ...webSocketLimits,
     ...rpcLimits,
     ...syncLimits,

@@ -40,7 +40,8 @@ export type FilterRequest =
 
 /**
  * The response to a request: the filter's newest record, or null if there is none. `end` also returns the
- * record. For some minutes after that, the response is `ended`.
+ * record. For some minutes after that, the response is `ended`. A new record that exceeds its caller's own share
+ * of the store gets an error instead.
  */
 export type FilterStatus = FilterRecord | 'ended' | null
 
@@ -49,8 +50,8 @@ export const filterLimits = {
   filterRecordsBytesMax: {
     value: 32 * 1024 * 1024,
     unit: 'bytes',
-    what: "filter records that a replica's RPC thread or a master stores for gateways; one caller may use 80 %",
-    over: 'the gateway tries another member; without one, a new filter is rejected with -32005',
+    what: "filter records that a master or a replica's RPC thread stores for gateways; on a replica, half the memory budget if that is more. One caller may use 80 %",
+    over: "the gateway tries another member; without one, a new filter is rejected with -32000 if the caller's own are too many, or else with -32005",
   },
   filterTimeoutMs: {
     value: 10 * 60_000, // geth removes a filter after 5 to 10 minutes

@@ -4,14 +4,15 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { filterLimits, type FilterRequest, type FilterRecord, type FilterStatus } from './filter-records.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
 import { createFilterStore } from './filter-store.ts'
 
 const UNREAD_MS_MAX = filterLimits.filterTimeoutMs.value
 
-function filterStore() {
+function filterStore(budget?: MemoryBudget) {
   const clock = createVirtualClock()
-  const response = createFilterStore(clock)
-  const request = (requested: FilterRequest, callerKey = 1): FilterStatus | 'overloaded' => {
+  const response = createFilterStore(clock, budget)
+  const request = (requested: FilterRequest, callerKey = 1): FilterStatus | 'overloaded' | 'refused' => {
     const { signal } = new AbortController()
     const responded = response(utf8(JSON.stringify(requested)), {
       head: undefined,
@@ -22,7 +23,8 @@ function filterStore() {
     if (responded instanceof Promise || 'kind' in responded) return 'overloaded'
     const [item] = responded.items
     assert(item?.kind === 'responded')
-    return (JSON.parse(item.json) as { result: FilterStatus }).result
+    const { result } = JSON.parse(item.json) as { result?: FilterStatus }
+    return result === undefined ? 'refused' : result
   }
   return { clock, request }
 }
@@ -63,9 +65,17 @@ test('a gateway cannot revive a filter that was uninstalled through another gate
 test('the filter store enforces its byte limit, and existing filters stay readable', () => {
   const { request } = filterStore()
   const large = 'x'.repeat(filterLimits.filterRecordsBytesMax.value / 2)
-  assert.notEqual(request({ request: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'overloaded')
-  assert.equal(request({ request: 'keep', id: '0xb', record: recordOf(1, 0, large) }), 'overloaded')
-  assert.notEqual(request({ request: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'overloaded')
+  assert.equal(typeof request({ request: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'object')
+  assert.equal(request({ request: 'keep', id: '0xb', record: recordOf(1, 0, large) }), 'refused')
+  assert.equal(request({ request: 'keep', id: '0xb', record: recordOf(1, 0, large) }, 2), 'overloaded')
+  assert.equal(typeof request({ request: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'object')
+})
+
+test('the filter store grows with the memory budget', () => {
+  const { request } = filterStore({ ...FIXED_BUDGET, retainedBytesMax: 2 ** 28 })
+  const record = recordOf(1, 0, 'x'.repeat(filterLimits.filterRecordsBytesMax.value / 2))
+  for (const id of ['0xa', '0xb', '0xc'])
+    assert.equal(typeof request({ request: 'keep', id, record }), 'object')
 })
 
 test('a flood of new filters blocks neither existing filters nor other callers', () => {
@@ -75,7 +85,7 @@ test('a flood of new filters blocks neither existing filters nor other callers',
   let length = filterLimits.filterRecordsBytesMax.value / 8
   for (let n = 0; length >= 1; n++) {
     const record = recordOf(1, 0, 'x'.repeat(length))
-    if (request({ request: 'keep', id: `0xb${n}`, record }) === 'overloaded') length /= 2
+    if (request({ request: 'keep', id: `0xb${n}`, record }) === 'refused') length /= 2
   }
   assert.deepEqual(request({ request: 'keep', id: '0xc', record: recordOf(1) }, 2), recordOf(1))
   // Their positions now need more digits.
@@ -88,5 +98,5 @@ test('uninstalling a filter frees its quota', () => {
   const record = recordOf(1, 0, 'x'.repeat(filterLimits.filterRecordsBytesMax.value / 2))
   request({ request: 'keep', id: '0xa', record })
   request({ request: 'end', id: '0xa' })
-  assert.notEqual(request({ request: 'keep', id: '0xb', record }), 'overloaded')
+  assert.equal(typeof request({ request: 'keep', id: '0xb', record }), 'object')
 })

@@ -5,22 +5,31 @@
  */
 import { equalBytes, fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
-import { Semaphore } from '#base/lib/semaphore.ts'
+import { Quota } from '#base/lib/fairness/quota.ts'
+import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
 import { filterLimits, type FilterRequest, type FilterRecord, type FilterStatus } from './filter-records.ts'
 import type { LinkHandler } from './server-deps.ts'
 import type { Clock } from '#base/io/clock.ts'
-import { resultText } from '#ethereum/rpc/server/errors.ts'
+import { CODE, errorText, resultText } from '#ethereum/rpc/server/errors.ts'
 
 const UNREAD_MS_MAX = filterLimits.filterTimeoutMs.value
-const BYTES_MAX = filterLimits.filterRecordsBytesMax.value
+const FLOOR_BYTES = filterLimits.filterRecordsBytesMax.value
 /** The size that is charged for a record, in addition to the length of its request. */
 const RECORD_BYTES = 500
 /** The start of every `FilterRequest`, which distinguishes it from a JSON-RPC call. */
 const REQUEST_PREFIX = utf8('{"request":')
+const OWN_LIMIT = errorText('1', {
+  code: CODE.server,
+  message:
+    "this caller's filters exceed its share of the replicas' memory: uninstall some, or raise their memory limit (--max-memory)",
+})
 
 interface Entry {
-  /** The filter's record, or undefined once the filter has been uninstalled. */
-  readonly record: FilterRecord | undefined
+  /**
+   * The filter's record, or undefined once the filter has been uninstalled. It is kept as JSON, because parsed
+   * criteria can take many times the memory that is counted for them.
+   */
+  readonly record: { readonly reads: number; readonly json: string } | undefined
   /** When the filter was last polled. */
   readonly polledMs: number
   /** When the entry expires. */
@@ -34,21 +43,21 @@ interface Entry {
  * Creates an empty filter store, and returns the handler for gateways' requests to read, update or uninstall
  * a filter.
  */
-export function createFilterStore(clock: Clock): LinkHandler<undefined> {
+export function createFilterStore(clock: Clock, budget: MemoryBudget = FIXED_BUDGET): LinkHandler<undefined> {
   /** The filters by id, in order of expiry. */
   const filters = new Map<string, Entry>()
-  const quota = new Semaphore(BYTES_MAX, { fairShare: true })
+  const quota = new Quota<CallerKey>(Math.max(FLOOR_BYTES, budget.retainedBytesMax / 2))
 
   const drop = (id: string): void => {
     const entry = filters.get(id)
-    if (entry !== undefined) quota.release(entry.callerKey, entry.bytes)
+    if (entry !== undefined) quota.add(entry.callerKey, -entry.bytes)
     filters.delete(id)
   }
 
   const put = (id: string, entry: Omit<Entry, 'dueMs'>): void => {
     drop(id)
     filters.set(id, { ...entry, dueMs: clock.nowMs() + UNREAD_MS_MAX })
-    quota.forceAcquire(entry.callerKey, entry.bytes)
+    quota.add(entry.callerKey, entry.bytes)
   }
 
   const sweep = (): void => {
@@ -62,27 +71,24 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
     const entry = filters.get(id)
     if (entry === undefined) return null
     if (entry.record === undefined) return 'ended'
-    return { ...entry.record, ageMs: Math.ceil(clock.nowMs() - entry.polledMs) }
+    return {
+      ...(JSON.parse(entry.record.json) as FilterRecord),
+      ageMs: Math.ceil(clock.nowMs() - entry.polledMs),
+    }
   }
 
   /**
    * Stores a record unless the filter has a newer one or was uninstalled, and postpones the expiry in any case.
-   * Returns false if a new filter exceeds the caller's quota. An existing filter is always updated, even if its new
-   * position needs a few more bytes.
    */
-  const keep = (id: string, record: FilterRecord, bytes: number, callerKey: CallerKey): boolean => {
+  const keep = (id: string, record: FilterRecord, bytes: number, callerKey: CallerKey): void => {
     const known = filters.get(id)
-    const fresh = { record, polledMs: clock.nowMs() - record.ageMs, bytes }
-    if (known === undefined) {
-      if (!quota.isAvailable(callerKey, bytes)) return false
-      put(id, { ...fresh, callerKey })
-      return true
-    }
+    const kept = { reads: record.reads, json: JSON.stringify(record) }
+    const fresh = { record: kept, polledMs: clock.nowMs() - record.ageMs, bytes }
+    if (known === undefined) return put(id, { ...fresh, callerKey })
 
     // Compare the records by `reads`, a count that rises with every poll and every response.
     const isNewer = known.record !== undefined && known.record.reads < record.reads
     put(id, isNewer ? { ...fresh, callerKey: known.callerKey } : known)
-    return true
   }
 
   /** Drops a filter's record, but keeps its entry for a while, so that no gateway can store the filter again. */
@@ -97,8 +103,12 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
     const { id } = request
 
     if (request.request === 'keep') {
-      const isKept = keep(id, request.record, RECORD_BYTES + body.length, caller.callerKey)
-      if (!isKept) return { kind: 'overloaded' }
+      // Always update an existing filter, even if its new position needs a few more bytes.
+      const bytes = RECORD_BYTES + body.length
+      const refusal = filters.has(id) ? undefined : quota.refusalOf(caller.callerKey, bytes)
+      if (refusal === 'full') return { kind: 'overloaded' }
+      if (refusal === 'own') return { batch: false, items: [{ kind: 'responded', json: OWN_LIMIT }] }
+      keep(id, request.record, bytes, caller.callerKey)
     }
 
     // Read the status before uninstalling, because `end` returns the last record.

@@ -96,3 +96,25 @@ test('a filter record is not stored on an on-demand replica while there are two 
   for (let id = 0; id < 50; id++) await records.keep(`0x${id}`, record, new AbortController())
   assert.deepEqual(requested, new Set([1, 4]))
 })
+
+test("a new filter gets a final error only if every member finds its caller's own filters too many", async () => {
+  const refused = {
+    kind: 'response',
+    response: { items: [{ kind: 'responded', json: '{"error":{"code":-32000,"message":"too many"}}' }] },
+  }
+  const keep = (...outcomes: readonly object[]) => {
+    const clock = createVirtualClock()
+    const links = outcomes.map((outcome, i) => ({
+      group: `r${i}`,
+      member: { streams: 1 },
+      roundTrip: new RoundTrip(),
+      lastStatus: () => undefined,
+      request: async () => outcome,
+    })) as never[]
+    const times = createStatusTimestamps(clock)
+    const records = createFilterRecords({ clock, times, links: { all: () => links, members: () => [] } })
+    return records.keep('0x1', { reads: 0 } as never, { signal: AbortSignal.abort() })
+  }
+  await assert.rejects(keep(refused, refused), /too many/)
+  assert.equal(await keep(refused, { kind: 'overloaded' }), 'unknown')
+})

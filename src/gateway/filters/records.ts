@@ -12,6 +12,7 @@ import { utf8 } from '#base/lib/bytes.ts'
 import type { FilterRequest, FilterRecord, FilterStatus } from '#cluster/link/filter-records.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { Caller } from '#cluster/link/requests.ts'
+import { type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -46,12 +47,19 @@ export interface FilterRecords {
    * Stores the record on two replicas, or on one if there is no other, and returns the newest record that
    * they have. Returns `ended` if the filter was uninstalled, and `unknown` if no member has stored the
    * record.
+   *
+   * @throws RpcFailure if the filter is new, and its caller's other filters leave no room for it on any member
    */
   keep(id: string, record: FilterRecord, caller: Caller): Promise<FilterRecord | 'ended' | 'unknown'>
   /** Deletes a filter and returns whether it existed, or `unknown` as `find` does. */
   end(id: string, caller: Caller, untilMs?: number): Promise<boolean | 'unknown'>
   /** Returns true while no replica responds at all. */
   isOffline(): boolean
+}
+
+interface Reply {
+  readonly result?: FilterStatus
+  readonly error?: RpcError
 }
 
 export interface FilterRecordsDeps {
@@ -96,18 +104,14 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
     }
   }
 
-  /** Sends one request to a member. Returns undefined if it does not respond. */
-  const query = async (
-    link: Link,
-    request: FilterRequest,
-    caller: Caller,
-  ): Promise<FilterStatus | undefined> => {
+  /** Sends one request to a member. Its reply is empty if it does not respond. */
+  const send = async (link: Link, request: FilterRequest, caller: Caller): Promise<Reply> => {
     const outcome = await link.request(
       { body: utf8(JSON.stringify(request)), deadlineMs: RECORD_TIMEOUT_MS + link.roundTrip.timeoutMs() },
       caller,
     )
     const text = outcome.kind === 'response' ? responseText(outcome.response) : undefined
-    return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterStatus }).result
+    return text === undefined ? {} : (JSON.parse(text) as Reply)
   }
 
   /**
@@ -121,7 +125,7 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
   /** Sends a request to all members, and returns the newest record, or `unknown` if its absence is not certain. */
   const queryAll = async (request: FilterRequest, caller: Caller): Promise<FilterStatus | 'unknown'> => {
     const streams = [...new Set([...alive(), ...responsive('master')])]
-    const replies = await Promise.all(streams.map((link) => query(link, request, caller)))
+    const replies = await Promise.all(streams.map(async (link) => (await send(link, request, caller)).result))
     const newest = newestOf(replies)
     if (newest !== null) return newest
 
@@ -143,20 +147,27 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
     const request: FilterRequest =
       record === 'ended' ? { request: 'end', id } : { request: 'keep', id, record }
     for (const link of rankForFilter(id, responsive('master')).slice(0, COPIES))
-      void query(link, request, { callerKey, signal: new AbortController().signal })
+      void send(link, request, { callerKey, signal: new AbortController().signal })
   }
 
   const keep: FilterRecords['keep'] = async (id, record, caller) => {
     // Go through the members in their order for this filter, until enough of them have responded.
     const untried = rankForFilter(id, alive())
     const replies: FilterStatus[] = []
+    const errors: (RpcError | undefined)[] = []
     while (replies.length < COPIES && untried.length > 0) {
       const targets = untried.splice(0, COPIES - replies.length)
       const results = await Promise.all(
-        targets.map((link) => query(link, { request: 'keep', id, record }, caller)),
+        targets.map((link) => send(link, { request: 'keep', id, record }, caller)),
       )
-      replies.push(...results.filter((reply) => reply !== undefined))
+      for (const { result, error } of results) {
+        if (result !== undefined) replies.push(result)
+        errors.push(error)
+      }
     }
+
+    const [error] = errors
+    if (record.reads === 0 && error !== undefined && !errors.includes(undefined)) throw new RpcFailure(error)
 
     const newest = newestOf(replies)
     if (newest === null) return 'unknown'

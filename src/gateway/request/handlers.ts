@@ -69,6 +69,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
   const admission = new Admission(limits, clock)
   const gate = createGate(options, {
     countRetry: metrics.countRetry,
+    budget: deps.budget,
     isLowOnMemory,
     clock,
     onWait(reason) {
@@ -120,6 +121,7 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
     handle: logErrors(rpcHandler.http, log),
     sockets: {
       ...deps.subscriptions.sockets,
+      budget: deps.budget,
       isCurrent: deps.group && isCurrent,
       handle: rpcHandler.socket,
       settings,

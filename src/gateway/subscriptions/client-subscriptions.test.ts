@@ -213,7 +213,7 @@ test('one caller can neither take all subscriptions nor send parameters that wou
   const count = gatewayLimits.clientSubscriptionsMax.value
   for (let i = 0; i < count; i++) greedy.socket.emitMessage(rpc('eth_subscribe', ['pendingLogs', i]))
   await cluster.clock.advance(200)
-  assert.equal((await greedy.call('eth_subscribe', 'newFlashblocks')).error?.code, -32005)
+  assert.equal((await greedy.call('eth_subscribe', 'newFlashblocks')).error?.code, -32000)
   assert.ok((await other.call('eth_subscribe', 'newFlashblocks')).result)
   assert.ok((await greedy.call('eth_subscribe', 'newFlashblocks')).result, 'joining costs no permit')
   assert.equal((await other.call('eth_subscribe', 'pendingLogs', 'x'.repeat(70_000))).error?.code, -32602)

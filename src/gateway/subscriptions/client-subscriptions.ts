@@ -6,7 +6,8 @@
  *
  * The subscribers of `pendingLogs` share one subscription even if their filters differ (pending-logs.ts).
  */
-import { Semaphore } from '#base/lib/semaphore.ts'
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
+import { Quota } from '#base/lib/fairness/quota.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
@@ -26,6 +27,7 @@ import { ALL_PENDING_LOGS, pendingLogCriteria, PendingLogFilters } from './pendi
 const PARAMS_BYTES_MAX = gatewayLimits.clientSubscriptionBytesMax.value
 const OUTAGE_MS_MAX = gatewayLimits.outageWaitMaxMs.value
 const CHECK_INTERVAL_MS = 500
+const OWN_LIMIT = 'this caller has too many different subscriptions at the node: unsubscribe from some'
 
 interface Deps {
   readonly masters: Pick<
@@ -35,6 +37,7 @@ interface Deps {
   readonly forward: Pick<Forwarder, 'toAllNodes'>
   readonly coverage: Pick<Coverage, 'masterError'>
   readonly forwardLists: ForwardLists
+  readonly budget?: MemoryBudget | undefined
   readonly clock: Clock
 }
 
@@ -46,11 +49,15 @@ interface Reader extends Omit<SubscriptionReader, 'onNotification'> {
 
 /** Creates the relay. Callers that subscribe with the same parameters share one subscription at the node. */
 export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
-  const broadcast = new Broadcast<Reader, undefined>(deps.clock, {
-    queueOf: ({ queue }) => queue,
-    deliver: ({ consumer }, result) => consumer.notify(result),
-    onOverflow: ({ consumer }) => consumer.onLost('slow'),
-  })
+  const broadcast = new Broadcast<Reader, undefined>(
+    deps.clock,
+    {
+      queueOf: ({ queue }) => queue,
+      deliver: ({ consumer }, result) => consumer.notify(result),
+      onOverflow: ({ consumer }) => consumer.onLost('slow'),
+    },
+    deps.budget,
+  )
 
   const logFilters = new PendingLogFilters<Reader>()
   const deliver = (readers: ReadonlySet<Reader>, result: Uint8Array, params: string): void => {
@@ -68,7 +75,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
   }
   const subscribe = shareSubscriptions((params, reader) => subscribeAtMaster(params, reader, deps), deliver)
 
-  const permits = new Semaphore(gatewayLimits.clientSubscriptionsMax.value, { fairShare: true })
+  const quota = new Quota<PendingReader['callerKey']>(gatewayLimits.clientSubscriptionsMax.value)
   /**
    * For each distinct subscription, its number of readers, and the caller whose share of
    * `clientSubscriptionsMax` it uses.
@@ -88,9 +95,13 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
       const criteria = pendingLogCriteria(given)
       const params = criteria === undefined ? text : ALL_PENDING_LOGS
 
-      // Only the first reader of a subscription needs a permit.
-      if (!usage.has(params) && !permits.tryAcquire(consumer.callerKey))
-        throw retryFailure('subscription_limit')
+      // Only the first reader of a subscription counts towards the quota.
+      if (!usage.has(params)) {
+        const refusal = quota.refusalOf(consumer.callerKey, 1)
+        if (refusal === 'full') throw retryFailure('subscription_limit')
+        if (refusal === 'own') throw failed('server', OWN_LIMIT)
+        quota.add(consumer.callerKey, 1)
+      }
       const used = usage.get(params) ?? { readers: 0, callerKey: consumer.callerKey }
       usage.set(params, used)
       used.readers++
@@ -120,7 +131,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
         resolve()
 
         used.readers--
-        if (used.readers === 0 && usage.delete(params)) permits.release(used.callerKey)
+        if (used.readers === 0 && usage.delete(params)) quota.add(used.callerKey, -1)
       }
       return { started, stop }
     },

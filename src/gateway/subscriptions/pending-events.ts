@@ -3,6 +3,7 @@
  * transactions. Transactions are sent in order, as they arrive. Full ones that a master did not supply are
  * fetched first, with bounded concurrency. If too many wait for that, the newest are dropped and counted.
  */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import { Broadcast, type OwnerQueue } from '#ethereum/rpc/subscriptions/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#ethereum/rpc/subscriptions/pending-events.ts'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -26,6 +27,7 @@ interface Reader extends PendingReader {
 export function createPendingEvents(deps: {
   readonly pending: Pick<Pending, 'subscribe' | 'whenStarted'>
   readonly objects: FetchPendingTransactions
+  readonly budget?: MemoryBudget | undefined
   readonly clock: Clock
   readonly metrics: GatewayMetrics
 }): PendingEvents {
@@ -37,11 +39,15 @@ export function createPendingEvents(deps: {
   let isLookingUp = false
   const unsubscribe = { hash: (): void => {}, full: (): void => {} }
 
-  const broadcast = new Broadcast<Reader, number>(clock, {
-    queueOf: ({ queue }) => queue,
-    deliver: ({ notify }, result) => notify(result),
-    onOverflow: ({ onLost }) => onLost('slow'),
-  })
+  const broadcast = new Broadcast<Reader, number>(
+    clock,
+    {
+      queueOf: ({ queue }) => queue,
+      deliver: ({ notify }, result) => notify(result),
+      onOverflow: ({ onLost }) => onLost('slow'),
+    },
+    deps.budget,
+  )
 
   /**
    * Notifies the readers of one form, each only of the transactions announced since it subscribed. Older ones

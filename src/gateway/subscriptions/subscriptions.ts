@@ -2,6 +2,7 @@
  * Assembles the sources of a gateway's events, which subscriptions and filters share: the chain and the
  * nodes' pools.
  */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import { type DecidedHead, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import type { InternalReader } from '#gateway/forward/internal-reads.ts'
@@ -32,6 +33,7 @@ interface Deps {
   readonly times: StatusTimestamps
   readonly reader: InternalReader
   readonly forward: Forwarder
+  readonly budget?: MemoryBudget
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -42,7 +44,7 @@ export type Subscriptions = ReturnType<typeof startSubscriptions>
 
 /** Starts the event sources. Call the result's `headMoved` with each new served head. */
 export function startSubscriptions(deps: Deps, scope: Scope) {
-  const { options, links, masters, coverage, forward, times, clock, log, metrics } = deps
+  const { options, links, masters, coverage, forward, times, budget, clock, log, metrics } = deps
 
   // Blocks are read once on behalf of all subscribers. During an *outage*, a block that cannot be read may still
   // exist: no member is serving, or one has stopped serving within the time after which an unused filter expires.
@@ -56,7 +58,7 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
   let served: DecidedHead | undefined
   const isStateSuspect = (): boolean => served !== undefined && coverage.isSuspect(served)
   const events = createChainEvents(
-    { request, hasOutage, isStateSuspect, clock, log, metrics: eventMetrics },
+    { request, hasOutage, isStateSuspect, budget, clock, log, metrics: eventMetrics },
     scope,
   )
 
@@ -71,13 +73,14 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
     /** The event sources that a WebSocket session subscribes to. */
     sockets: {
       events,
-      pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
+      pending: createPendingEvents({ pending, objects: pendingObjects, budget, clock, metrics }),
       /** Subscriptions that Drover does not serve itself, and relays from a node. */
       clientSubscriptions: createClientSubscriptions({
         masters,
         forward,
         coverage,
         forwardLists: options,
+        budget,
         clock,
       }),
       metrics: eventMetrics,

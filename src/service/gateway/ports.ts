@@ -39,7 +39,11 @@ export async function openPorts(
   const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
   const access = runtime.access ?? (await openAccess(values, gateway, runtime))
   const guard = createGuard(values, { access, gateway }, runtime)
-  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
+  const sockets = createWebSocketServer({
+    messageBytesMax,
+    sender: loadAddon(),
+    budget: gateway.sockets.budget,
+  })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
 
   /** Returns the JSON-RPC handler, extended with `/status/cluster` and `/status/chain`. */

@@ -9,6 +9,7 @@ import type { GatewayDeps } from '#gateway/deps.ts'
 import { type Gateway, startGateway } from '#gateway/gateway.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
+import { createMemoryBudget } from '#base/io/memory-budget.ts'
 import { startMemoryGuard } from '#base/io/memory-guard.ts'
 import type { HttpListener } from '#base/io/net/http.ts'
 import {
@@ -80,6 +81,10 @@ export async function startGatewayIn(
   scope.defer(() => gatewayScope.close())
 
   const guard = startMemoryGuard({ memory, clock, log, meter }, scope)
+  // The workers share every limit but `--max-memory`, of which each has been given its part.
+  const budget = createMemoryBudget(memory.read(), guard, (source) =>
+    source === 'option' ? 1 : values.processes,
+  )
 
   // With a cluster file, options that list methods, such as `--prefer-node`, follow the file's changes
   // without a restart.
@@ -102,6 +107,7 @@ export async function startGatewayIn(
       meter: deps.meter ?? meter,
       outside,
       memory: guard,
+      budget,
       tracer,
       checksum,
       methodLists,

@@ -74,8 +74,8 @@ export interface ServedWebSocket {
   onDraining(handler: () => void): void
   /**
    * Tells the server how much memory the application uses for messages that it has received but not handled
-   * yet. The server counts it towards its limit on the received data of all WebSockets, and stops reading
-   * from this caller while the amount is large.
+   * yet. The server counts it towards its limit on the received data of all WebSockets, and pauses reading
+   * from this caller while the amount is large and the caller keeps up with its responses.
    */
   setBacklog?(bytes: number): void
   /** Stops reading from the caller for this time. A few messages may still arrive. */

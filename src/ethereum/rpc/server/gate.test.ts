@@ -4,7 +4,7 @@ import * as fc from 'fast-check'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { createGate } from './gate.ts'
-import { rpcLimits } from './limits.ts'
+import { FIXED_BUDGET } from '#base/io/memory-budget.ts'
 
 const MIB = 1_024 * 1_024
 const TIMEOUT_MS = 1_000
@@ -172,22 +172,19 @@ test('a body without Content-Length counts with the maximum size once it is larg
   }
 })
 
-test('the gate limits subscriptions per caller and in total', () => {
+test('the gate asks to retry a subscription only if other callers are in its way', () => {
   const { messagesOf } = rig(1).gate
   const open = (n: number) => messagesOf({ method: 'GET', headers: {}, remote: `192.0.2.${n}` })
-  const most = rpcLimits.callerSubscriptionsBytesMax.value - 512
-  const first = open(1)
-  assert.equal(first.subscribe(most), undefined)
-  assert.equal(open(1).subscribe(0)?.code, -32005)
-  first.ended(most)
-  const clients = rpcLimits.subscriptionsBytesMax.value / rpcLimits.callerSubscriptionsBytesMax.value
-  for (let n = 1; n <= clients; n++) assert.equal(open(n).subscribe(most), undefined)
-  assert.equal(open(clients + 1).subscribe(0)?.code, -32005)
-  open(2).ended(most)
-  assert.equal(open(clients + 1).subscribe(most), undefined)
+  const half = FIXED_BUDGET.retainedBytesMax / 2 / 8
+  assert.equal(open(1).subscribe(half), undefined)
+  assert.equal(open(1).subscribe(half)?.code, -32000)
+  assert.equal(open(2).subscribe(half)?.code, -32005)
+  assert.equal(open(3).subscribe(100), undefined)
+  open(1).ended(half)
+  assert.equal(open(2).subscribe(half), undefined)
 })
 
-test('a subscription that is larger than the limit of its caller gets a final error', () => {
+test('a subscription that is larger than the share of its caller gets a final error', () => {
   const messages = rig(1).gate.messagesOf({ method: 'GET', remote: 'a', headers: {} })
-  assert.equal(messages.subscribe(rpcLimits.callerSubscriptionsBytesMax.value)?.code, -32602)
+  assert.equal(messages.subscribe(FIXED_BUDGET.retainedBytesMax / 8)?.code, -32000)
 })

@@ -9,6 +9,8 @@
  * wait behind its slow calls. Operator endpoints, such as `/metrics`, are always admitted.
  */
 import { createCallerResolver } from '#base/lib/fairness/caller-address.ts'
+import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
+import { Quota } from '#base/lib/fairness/quota.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { type CallerKey, toCallerKey } from '#base/lib/fairness/caller-key.ts'
 import { CODE, errorText, type RpcError, TIMED_OUT } from './errors.ts'
@@ -129,10 +131,17 @@ const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
  * ids of the calls are unknown.
  */
 const UNREAD_TIMED_OUT = json(200, errorText('null', TIMED_OUT))
-const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
-const CALLER_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
-/** The memory that a subscription is assumed to take, in addition to the length of its call. */
-const SUBSCRIPTION_BYTES = 512
+const SUBSCRIPTION_BYTES = rpcLimits.subscriptionBytes.value
+/** The memory for each byte of a subscription's call. It is measured with lists of addresses, which take the most. */
+const BYTES_PER_CALL_BYTE = 8
+const SUBSCRIPTION_ERRORS = {
+  full: retryError('subscription_limit'),
+  own: {
+    code: CODE.server,
+    message:
+      "this caller's subscriptions exceed its share of the server's memory: subscribe to less, or raise the memory limit (--max-memory)",
+  },
+}
 
 /**
  * Creates the admission gate of one server. Callers are identified by IP address, or by X-Forwarded-For
@@ -146,7 +155,7 @@ export function createGate(
     /** Default: none. */
     readonly trustedProxies?: readonly string[]
   },
-  deps: SlotDeps & { readonly countRetry?: RetryCounter },
+  deps: SlotDeps & { readonly countRetry?: RetryCounter; readonly budget?: MemoryBudget | undefined },
 ): RpcGate {
   const { trustedProxies = [] } = options
   const nameOf = createCallerResolver(trustedProxies)
@@ -157,7 +166,7 @@ export function createGate(
     )
 
   const slots = new RequestSlots(options, deps)
-  const subscriptions = new SubscriptionQuota()
+  const subscriptions = new Quota<string>((deps.budget ?? FIXED_BUDGET).retainedBytesMax)
   /**
    * The requests that could not enter at once or have a large body, each with all that it holds or waits for.
    * Any other request holds only a slot.
@@ -246,7 +255,7 @@ async function readLate(reservation: Reservation, bytes: number): Wait {
   return hasFreeMemory ? reservation.waitedMs : UNREAD_TIMED_OUT
 }
 
-function messageGate(name: string, slots: RequestSlots, subscriptions: SubscriptionQuota): MessageGate {
+function messageGate(name: string, slots: RequestSlots, subscriptions: Quota<string>): MessageGate {
   const atOnce = { waitedMs: 0, leave: () => slots.leave(name) }
   const enterSpare = (message: Uint8Array, methods?: readonly string[]): GateEntry | undefined => {
     const leave = slots.tryEnterSpare(name, message, methods)
@@ -260,8 +269,12 @@ function messageGate(name: string, slots: RequestSlots, subscriptions: Subscript
         ? atOnce
         : (enterSpare(message) ?? waitToEnter(slots.reserve(name), message.length, signal)),
     enterSpare,
-    subscribe: (callBytes) => subscriptions.add(name, callBytes),
-    ended: (callBytes) => subscriptions.remove(name, callBytes),
+    subscribe(callBytes) {
+      const refusal = subscriptions.refusalOf(name, subscriptionBytes(callBytes))
+      if (refusal === undefined) subscriptions.add(name, subscriptionBytes(callBytes))
+      return refusal && SUBSCRIPTION_ERRORS[refusal]
+    },
+    ended: (callBytes) => subscriptions.add(name, -subscriptionBytes(callBytes)),
   }
 }
 
@@ -280,34 +293,7 @@ async function waitToEnter(
   return undefined
 }
 
-/** Counts the memory of open subscriptions, by caller and in total. */
-class SubscriptionQuota {
-  readonly #bytesByCaller = new Map<string, number>()
-  #bytes = 0
-
-  add(name: string, callBytes: number): RpcError | undefined {
-    const bytes = SUBSCRIPTION_BYTES + callBytes
-    if (bytes > CALLER_SUBSCRIPTIONS_BYTES_MAX)
-      return {
-        code: CODE.invalidParams,
-        message: `subscription too large (max ${CALLER_SUBSCRIPTIONS_BYTES_MAX} bytes)`,
-      }
-
-    const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
-    if (own > CALLER_SUBSCRIPTIONS_BYTES_MAX)
-      return retryError('subscription_limit', 'from this caller, or their filters are too large')
-    if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX) return retryError('subscription_limit')
-
-    this.#bytesByCaller.set(name, own)
-    this.#bytes += bytes
-    return undefined
-  }
-
-  remove(name: string, callBytes: number): void {
-    const bytes = SUBSCRIPTION_BYTES + callBytes
-    const own = (this.#bytesByCaller.get(name) ?? 0) - bytes
-    this.#bytes -= bytes
-    if (own > 0) this.#bytesByCaller.set(name, own)
-    else this.#bytesByCaller.delete(name)
-  }
+/** Estimates the memory of a subscription. */
+function subscriptionBytes(callBytes: number): number {
+  return SUBSCRIPTION_BYTES + BYTES_PER_CALL_BYTE * callBytes
 }

@@ -98,16 +98,10 @@ export const rpcLimits = {
     what: "total size of one caller's request bodies over 64 KiB that are in progress",
     over: 'a further one waits',
   },
-  callerSubscriptionsBytesMax: {
-    value: 16 * 1024 * 1024,
+  subscriptionBytes: {
+    value: 2_048,
     unit: 'bytes',
-    what: "size of one caller's subscriptions: their request texts, with slots at full length, plus 512 bytes each",
-    over: 'a further one is rejected with -32005',
-  },
-  subscriptionsBytesMax: {
-    value: 128 * 1024 * 1024, // subscriptions take about four times their counted size in memory
-    unit: 'bytes',
-    what: 'size of all subscriptions, counted in the same way',
-    over: 'a further one is rejected with -32005',
+    what: "what each subscription takes of the memory budget, plus eight times its request's size; one caller may use 80 %",
+    over: "a further one is rejected with -32000 if the caller's own are too many, or else with -32005",
   },
 } as const satisfies LimitTable

@@ -178,8 +178,8 @@ export const RETRY_REASONS = {
   },
   subscription_limit: {
     message: 'too many subscriptions',
-    cause: 'The connection, the caller or the process has reached its limit of open subscriptions.',
-    remedy: 'Unsubscribe from some, or add gateways.',
+    cause: "Other callers' subscriptions fill the memory budget, or the limit for those at a node.",
+    remedy: 'Add memory or gateways.',
   },
   key_rate: {
     message: 'rate limit exceeded',

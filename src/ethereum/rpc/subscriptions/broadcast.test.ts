@@ -2,11 +2,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { createMemoryBudget, type MemoryBudget } from '#base/io/memory-budget.ts'
 import { Broadcast } from './broadcast.ts'
 import { subscriptionLimits } from './limits.ts'
 
 /** The owner of a consumer is the first letter of its id. */
-function rig() {
+function rig(budget?: MemoryBudget) {
   const clock = createVirtualClock()
   const delivered = new Map<string, string>()
   const order: string[] = []
@@ -14,15 +15,19 @@ function rig() {
   /** Owners that take nothing more until their promise resolves. */
   const stalled = new Map<string, Promise<void>>()
   const owners: Record<string, object> = {}
-  const made: Broadcast<string, number> = new Broadcast(clock, {
-    queueOf: ([owner = '']) => (dropped.has(owner) ? undefined : made.queueOf((owners[owner] ??= {}))),
-    deliver(id, result) {
-      order.push(id)
-      delivered.set(id, (delivered.get(id) ?? '') + fromUtf8(result.subarray(0, 1)))
-      return stalled.get(id.charAt(0))
+  const made: Broadcast<string, number> = new Broadcast(
+    clock,
+    {
+      queueOf: ([owner = '']) => (dropped.has(owner) ? undefined : made.queueOf((owners[owner] ??= {}))),
+      deliver(id, result) {
+        order.push(id)
+        delivered.set(id, (delivered.get(id) ?? '') + fromUtf8(result.subarray(0, 1)))
+        return stalled.get(id.charAt(0))
+      },
+      onOverflow: ([owner]) => void dropped.add(owner as string),
     },
-    onOverflow: ([owner]) => void dropped.add(owner as string),
-  })
+    budget,
+  )
   const broadcast = (ids: readonly string[], result: Uint8Array, count = 1): void =>
     made.publish(
       ids,
@@ -74,16 +79,23 @@ test('Broadcast keeps a large block for thousands of stalled readers, and does n
   assert.deepEqual([delivered.get('x')?.length, dropped.size], [24_000, 0])
 })
 
-test('Broadcast drops only the owner that is too many seconds behind', async () => {
-  const { clock, delivered, dropped, stalled, broadcast } = rig()
+test('Broadcast keeps an owner that is far behind until memory is low', async () => {
+  let isLow = false
+  const uses = [{ source: 'system', usedBytes: 0, limitBytes: 2 ** 34 }] as const
+  const budget = createMemoryBudget(uses, { isLowOnMemory: () => isLow }, () => 1)
+  const { clock, delivered, dropped, stalled, broadcast } = rig(budget)
+  const result = new Uint8Array(subscriptionLimits.queuedNotificationsBytesMax.value / 10)
   stalled.set('x', new Promise(() => {}))
-  for (let block = 0; block <= 10; block++) {
-    broadcast(['x', 'y'], utf8('.'), 2)
-    await clock.advance(subscriptionLimits.notificationLagMaxMs.value / 10)
+  for (let block = 0; block < 10; block++) {
+    broadcast(['x', 'y'], result, 2)
+    await clock.advance(60_000)
   }
   assert.equal(dropped.size, 0)
-  broadcast(['x', 'y'], utf8('.'), 2)
-  assert.deepEqual([[...dropped], delivered.get('y')?.length], [['x'], 24])
+
+  isLow = true
+  broadcast(['x', 'y'], result, 2)
+  await clock.advance(1)
+  assert.deepEqual([[...dropped], delivered.get('y')?.length], [['x'], 22])
 })
 
 test('Broadcast drops the owner that is furthest behind at the memory limit', async () => {

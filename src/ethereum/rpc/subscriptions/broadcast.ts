@@ -6,9 +6,11 @@
  * *batches*, such as the matching logs of a block, which all consumers share. Each owner has a queue of
  * *positions*, each of which is one consumer's progress through one batch. So a slow reader costs a few bytes
  * per block, however large the block is. Queues are served round-robin, so an owner with thousands of
- * subscriptions does not delay the other owners. An owner is dropped only for falling behind.
+ * subscriptions does not delay the other owners. The owner that is furthest behind is dropped only when memory
+ * is short.
  */
 import type { Clock } from '#base/io/clock.ts'
+import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
 import { subscriptionLimits } from './limits.ts'
 
 /** The most notifications that are delivered in one event loop turn. */
@@ -22,8 +24,7 @@ const FIRST_TURN_MAX = 100
 const ENQUEUED_PER_TURN_MAX = 20_000
 /** Notifications delivered to one owner before the next is served. A connection sends them in one write. */
 const SHARE_MAX = 25
-const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
-const QUEUED_BYTES_MAX = subscriptionLimits.queuedNotificationsBytesMax.value
+const QUEUED_FLOOR_BYTES = subscriptionLimits.queuedNotificationsBytesMax.value
 /** Estimated memory of a position, of an event besides its result, and of a reference to an event. */
 const POSITION_BYTES = 64
 const EVENT_BYTES = 256
@@ -81,6 +82,7 @@ interface Position<Id, At> {
 /** Delivers published events to their consumers, fairly among owners and within a budget per turn. */
 export class Broadcast<Id, At> {
   readonly #clock: Clock
+  readonly #memory: MemoryBudget
   readonly #events: BroadcastEvents<Id, At>
   /** Batches that are not yet in the queues of all their consumers. */
   readonly #backlog: Batch<Id, At>[] = []
@@ -98,7 +100,8 @@ export class Broadcast<Id, At> {
   #isSending = false
   #queuedBytes = 0
 
-  constructor(clock: Clock, events: BroadcastEvents<Id, At>) {
+  constructor(clock: Clock, events: BroadcastEvents<Id, At>, memory = FIXED_BUDGET) {
+    this.#memory = memory
     this.#clock = clock
     this.#events = events
   }
@@ -182,7 +185,6 @@ export class Broadcast<Id, At> {
     this.#queuedBytes += POSITION_BYTES
 
     if (queue.state === 'idle') this.#schedule(queue)
-    else if (batch.publishedMs - (queue.first ?? last).batch.publishedMs > LAG_MS_MAX) this.#drop(queue)
   }
 
   #schedule(queue: OwnerQueue<Id, At>): void {
@@ -248,7 +250,7 @@ export class Broadcast<Id, At> {
    * because it scans all queues.
    */
   #shedLoad(): boolean {
-    if (this.#queuedBytes <= QUEUED_BYTES_MAX) return false
+    if (!this.#memory.isExceeded(this.#queuedBytes, QUEUED_FLOOR_BYTES)) return false
 
     let largest: OwnerQueue<Id, At> | undefined
     for (const queues of [this.#due, this.#paused])

@@ -10,6 +10,7 @@
  * and the events that it has missed are then *replayed*. Only a few replays run at once, each with a
  * *permit*.
  */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { compareHeads, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
@@ -47,7 +48,7 @@ import { createHeadPaths, type HeadPaths } from './head-paths.ts'
 import { StateStream } from './state-changes/stream.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
-const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
+const REPLAY_MS_MAX = subscriptionLimits.replayTimeMaxMs.value
 /**
  * The number of blocks after which the subscriptions that want cursors receive a fresh one, even without an
  * event.
@@ -117,6 +118,7 @@ export interface ChainEventsDeps {
   readonly hasOutage?: () => boolean
   /** Returns true if masters differ about a block of the served feed. */
   readonly isStateSuspect?: () => boolean
+  readonly budget?: MemoryBudget | undefined
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: EventMetrics
@@ -216,21 +218,25 @@ class EventSystem implements ChainEvents {
     const onCountChange = (): void => this.#countSubscriptions()
     const request: BodyRequester = (body, signal, callerKey) => deps.request(body, signal, callerKey, 'state')
     const blocks = createBlockReader({ ...deps, request }, scope.signal)
-    const { clock, metrics, isStateSuspect = () => false } = deps
+    const { budget, clock, metrics, isStateSuspect = () => false } = deps
     this.stateChanges = new StateStream(
-      { request, blocks, clock, metrics, isStateSuspect, onCountChange },
+      { request, blocks, budget, clock, metrics, isStateSuspect, onCountChange },
       scope,
     )
 
-    this.#broadcast = new Broadcast<Entry | undefined, Cursor>(deps.clock, {
-      queueOf: (entry) => entry?.queue,
-      deliver: (entry, result, at) => entry?.notify(result, at),
-      onOverflow: (entry) => {
-        const { id, onLost } = entry as Entry
-        this.close(id)
-        onLost('slow')
+    this.#broadcast = new Broadcast<Entry | undefined, Cursor>(
+      deps.clock,
+      {
+        queueOf: (entry) => entry?.queue,
+        deliver: (entry, result, at) => entry?.notify(result, at),
+        onOverflow: (entry) => {
+          const { id, onLost } = entry as Entry
+          this.close(id)
+          onLost('slow')
+        },
       },
-    })
+      budget,
+    )
 
     this.#dispatch = createMachine(
       createSubscriptions(),
@@ -467,7 +473,7 @@ class EventSystem implements ChainEvents {
       const backpressure = notify(result, at)
       const tookMs = clock.nowMs() - startMs
       if (backpressure !== undefined || tookMs >= RESUME_RESPONSE_MS) onWait()
-      if (backpressure === undefined || tookMs < LAG_MS_MAX) return backpressure
+      if (backpressure === undefined || tookMs < REPLAY_MS_MAX) return backpressure
 
       // Close a consumer that is too slow, to free its permit for other replays. It can resume from its new cursor.
       this.close(id)

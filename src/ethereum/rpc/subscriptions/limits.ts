@@ -2,22 +2,16 @@
 import type { LimitTable } from '#base/lib/limit.ts'
 
 export const subscriptionLimits = {
-  traceChainsMax: {
-    value: 1,
-    unit: 'subscriptions',
-    what: 'concurrent traceChain subscriptions per WebSocket',
-    over: 'a further one is rejected with -32005',
-  },
-  notificationLagMaxMs: {
+  replayTimeMaxMs: {
     value: 120_000,
     unit: 'ms',
-    what: 'time that a WebSocket may be behind its newest notification',
-    over: 'it is closed with code 1013',
+    what: 'time that the replay from a cursor may take, if its caller reads slowly',
+    over: 'the WebSocket is closed with code 1013, and can resume from its newest cursor',
   },
   queuedNotificationsBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'block events that wait for slow WebSockets, and likewise pending transactions and state changes; shared bytes count once',
+    what: 'block events that wait for slow WebSockets, and likewise pending transactions and state changes: the memory budget, or this if it is more or memory is low. Shared bytes count once',
     over: 'the WebSocket that is furthest behind is closed with code 1013',
   },
   resumingMax: {

@@ -1,4 +1,5 @@
 /** An RPC thread's end of the link to gateways. It serves their requests, and reports every change of the store. */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -43,6 +44,7 @@ export interface ReplicaLinkDeps {
   readonly log: Logger
   /** If absent, memory pressure is never reported. */
   readonly memory?: MemoryGuard
+  readonly budget?: MemoryBudget
   /** Undefined if request tracing is disabled. */
   readonly tracer?: Tracer | undefined
 }
@@ -123,7 +125,7 @@ export async function openLink(
     {
       ...deps,
       handle: (body, context) => rpcHandler.handle(body, context),
-      forward: createFilterStore(clock),
+      forward: createFilterStore(clock, deps.budget),
       state: createStateResponder(
         { ...createKeyServer(store, sharedStatus), accuse, ...joinPoints },
         deps.serveState,

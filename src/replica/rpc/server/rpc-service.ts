@@ -102,6 +102,7 @@ export async function startRpcService(
   const countRetry = createRetryCounter(deps.meter)
   const gate = createGate(options, {
     countRetry,
+    budget: deps.budget,
     clock: deps.clock,
     isLowOnMemory,
     onWait: (reason) => delayed.add(1, { reason }),

@@ -2,6 +2,7 @@
  * Serves WebSocket connections on a replica's own port. Subscriptions follow the head that this replica
  * serves.
  */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import type { BodyHandler } from '#ethereum/rpc/server/response-texts.ts'
 import { createChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
@@ -28,6 +29,7 @@ export interface WebSocketHandlerDeps {
   readonly sharedStatus: Pick<SharedStatus, 'hasSuspectState'>
   /** Returns the deadline of a request that has already waited this long for admission. */
   readonly deadlineOf: (waitedMs?: number) => number
+  readonly budget?: MemoryBudget
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -41,7 +43,7 @@ export interface WebSocketHandler {
 }
 
 export function createWebSocketHandler(
-  { rpcHandler, gate, sharedStatus, deadlineOf, clock, random, log, meter }: WebSocketHandlerDeps,
+  { rpcHandler, gate, sharedStatus, deadlineOf, budget, clock, random, log, meter }: WebSocketHandlerDeps,
   scope: Scope,
 ): WebSocketHandler {
   const metrics = createEventMetrics(meter)
@@ -75,6 +77,7 @@ export function createWebSocketHandler(
     {
       request: (body, signal, callerKey) => request(body, signal, callerKey),
       isStateSuspect: () => sharedStatus.hasSuspectState(),
+      budget,
       clock,
       log,
       metrics,
@@ -83,7 +86,17 @@ export function createWebSocketHandler(
   )
 
   return {
-    deps: { handle: response, settings: rpcHandler.settings, events, gate, clock, random, log, metrics },
+    deps: {
+      handle: response,
+      settings: rpcHandler.settings,
+      events,
+      gate,
+      budget,
+      clock,
+      random,
+      log,
+      metrics,
+    },
     onHeadChange(store, moves) {
       for (const move of moves) events.addMove(move)
 

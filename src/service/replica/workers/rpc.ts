@@ -23,6 +23,7 @@ import { readShared } from '#base/io/node/memory/shared.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { createWebSocketServer } from '#base/io/node/web-socket/server.ts'
+import { createMemoryBudget } from '#base/io/memory-budget.ts'
 import { startMemoryGuard } from '#base/io/memory-guard.ts'
 import { createThreadMeter } from '#base/telemetry/node/process-meter.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -103,16 +104,8 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
   const clock = createClock()
 
   // Free the EVM's memory under memory pressure, and when the thread is idle.
-  const guard = startMemoryGuard(
-    {
-      memory: joinMemories(createHeapMemory(), { read: () => readShared(memory) }),
-      clock,
-      log,
-      meter,
-      shrink: dropInstances,
-    },
-    scope,
-  )
+  const threadMemory = joinMemories(createHeapMemory(), { read: () => readShared(memory) })
+  const guard = startMemoryGuard({ memory: threadMemory, clock, log, meter, shrink: dropInstances }, scope)
   const release = (): void => {
     dropInstances()
     collectGarbage()
@@ -154,6 +147,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
       log,
       meter,
       memory: guard,
+      budget: createMemoryBudget(threadMemory.read(), guard, () => link.streams),
       tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
       renderMetrics: meter.render,
       nextTurn: setImmediate,
@@ -197,7 +191,11 @@ type Close = HttpListener['close']
 async function listen(service: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax, messageBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
-  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
+  const sockets = createWebSocketServer({
+    messageBytesMax,
+    sender: loadAddon(),
+    budget: service.sockets.budget,
+  })
   const listener = await httpServerFor(options).listen(
     {
       kind: 'replica',

@@ -12,6 +12,8 @@ import { coalesceParts, lengthOf } from '#base/io/node/net/direct/pieces.ts'
 import type { UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 
 const PIECE_BYTES = 32 * 1024
+/** The most that is still written to a caller that is closed for memory, so that a close frame can follow. */
+const REST_BYTES_MAX = 4 * PIECE_BYTES
 const CONTINUATION = 0x00
 const TEXT = 0x01
 const FINAL = 0x80
@@ -31,6 +33,8 @@ type Item =
 export interface SenderEvents {
   /** Called when parts start (1) or stop (-1) waiting in memory. */
   readonly onHeld: (parts: ByteParts, change: 1 | -1) => void
+  /** Called when the socket takes no more until the caller reads. */
+  readonly onBlocked: () => void
   /** Called if a stream fails. Its message cannot be completed, and the sender has stopped. */
   readonly onBroken: () => void
 }
@@ -57,6 +61,11 @@ export class MessageSender {
   constructor(write: UpgradedSocket['write'], events: SenderEvents) {
     this.#write = write
     this.#events = events
+  }
+
+  /** True while the socket takes no more until the caller reads. */
+  get isBlocked(): boolean {
+    return this.#isBlocked
   }
 
   send(messages: readonly ByteParts[]): void {
@@ -107,6 +116,20 @@ export class MessageSender {
     else this.#deferred.push(action)
   }
 
+  /**
+   * Returns the bytes that must be written before another frame can be. Returns undefined if they are too many, or
+   * if the sender has stopped.
+   */
+  restOfFrames(): ByteParts | undefined {
+    const item = this.#queue[0]
+    if (this.#isStopped) return undefined
+    if (this.#deferred === undefined || item?.kind !== 'frames') return []
+
+    // Copy them, because they may be the end of a large buffer.
+    const rest = item.left.map((part, i) => (i === 0 ? part.subarray(item.sentBytes) : part))
+    return lengthOf(rest) > REST_BYTES_MAX ? undefined : [Buffer.concat(rest)]
+  }
+
   onWritable(): void {
     this.#isBlocked = false
     this.#pump()
@@ -133,6 +156,7 @@ export class MessageSender {
   #put(parts: ByteParts, bytes: number): void {
     this.writtenBytes += bytes
     this.#isBlocked = !this.#write(parts)
+    if (this.#isBlocked) this.#events.onBlocked()
   }
 
   /** Writes queued items until the queue is empty, the socket is blocked, or a stream has to be read. */

@@ -25,6 +25,7 @@ export class ReadThrottle {
   readonly #backlog: Uint8Array[] = []
   #pauseTimer: NodeJS.Timeout | undefined
   #isSuspended = false
+  #isClosed = false
   #controlFrames = 0
   #countedSinceMs = 0
 
@@ -76,12 +77,14 @@ export class ReadThrottle {
   }
 
   pauseFor(delayMs: number): void {
+    if (this.#isClosed) return
     this.#socket.pause()
     clearTimeout(this.#pauseTimer)
     this.#pauseTimer = setTimeout(() => this.#deliverBacklog(), delayMs).unref()
   }
 
   close(): void {
+    this.#isClosed = true
     clearTimeout(this.#pauseTimer)
     this.#backlog.length = 0
   }

@@ -24,6 +24,14 @@ const server = createWebSocketServer({ messageBytesMax: 200_000 })
 const client = createWebSocketClient()
 let listener: HttpListener
 
+const budgetOf = (bytesMax: number) => ({ isExceeded: (bytes: number) => bytes > bytesMax })
+
+/** Returns the code of the close frame that these bytes begin with. */
+function closeCodeOf(bytes: Uint8Array | undefined): number {
+  assert.equal(bytes?.[0], 0x88)
+  return Buffer.from(bytes).readUInt16BE(2)
+}
+
 before(async () => {
   listener = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 }, (request) =>
     server.accept(request, (connection) => {
@@ -83,6 +91,88 @@ test('a WebSocket with a large backlog is not read until the backlog has shrunk'
   assert.equal(String((await once(socket, 'message'))[0]), 'two')
 })
 
+/** Connects to a server that holds every message as backlog, and has filled the socket of a caller that does not read. */
+async function openBlocked(t: TestContext, budget: ReturnType<typeof budgetOf>) {
+  const sockets = createWebSocketServer({ messageBytesMax: 200_000, budget })
+  const lost = Promise.withResolvers<void>()
+  const http = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    sockets.accept(request, (served) => {
+      let backlogBytes = 0
+      served.onLost(lost.resolve)
+      served.onMessage(({ length }) => {
+        served.setBacklog?.((backlogBytes += length))
+        while (served.unreadBytes() < 1_000_000 && backlogBytes < 2_000_000)
+          served.send([new Uint8Array(50_000)])
+      })
+    }),
+  )
+  t.after(() => http.close({ graceMs: 0 }))
+
+  const caller = new WebSocket(`ws://127.0.0.1:${http.port}`)
+  await once(caller, 'open')
+  caller.pause()
+  const write = async (bytes: number): Promise<void> => {
+    const message = new Uint8Array(100_000)
+    for (let left = bytes; left > 0; left -= message.length)
+      assert.ifError(await new Promise((written) => caller.send(message, written)))
+  }
+  return { caller, write, lost: lost.promise }
+}
+
+test('a caller that writes far more than the backlog limit before it reads is not blocked', async (t) => {
+  const { caller, write } = await openBlocked(t, budgetOf(200_000_000))
+  await write(40_000_000)
+  assert.equal(caller.readyState, WebSocket.OPEN)
+})
+
+test('such a caller is paused at the memory limit, and then closed with a reason that it can read', async (t) => {
+  // Let ten seconds pass for each one, because the server waits that long for the caller to read.
+  const startMs = performance.now()
+  const now = performance.now.bind(performance)
+  t.mock.method(performance, 'now', () => startMs + 10 * (now() - startMs))
+
+  const { caller, write, lost } = await openBlocked(t, budgetOf(10_000_000))
+  await Promise.all([write(60_000_000), lost])
+  caller.resume()
+  const [code, reason] = await once(caller, 'close')
+  assert.equal(code, 1008)
+  assert.match(String(reason), /--max-memory/)
+})
+
+test('a message may have more fragments than `ws` allows by default, and need not be UTF-8', async (t) => {
+  const sockets = createWebSocketServer({ messageBytesMax: 300_000 })
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    sockets.accept(request, (served) => served.onMessage(({ length }) => served.send([String(length)]))),
+  )
+  t.after(() => own.close({ graceMs: 0 }))
+  const caller = await openExchange(own.port, { headers: UPGRADE })
+  const fragment = (first: number) => Uint8Array.of(first, 0x81, 0, 0, 0, 0, 0xff)
+  caller.send(Buffer.concat([fragment(0x01), ...Array(269_998).fill(fragment(0x00)), fragment(0x80)]))
+  assert.equal(Buffer.from((await caller.read()) ?? []).toString('latin1', 2), '270000')
+})
+
+test('the fragments of one read count towards the memory limit', async (t) => {
+  const small = createWebSocketServer({ messageBytesMax: 200_000, budget: budgetOf(100_000) })
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    small.accept(request, () => {}),
+  )
+  t.after(() => own.close({ graceMs: 0 }))
+  const caller = await openExchange(own.port, { headers: UPGRADE })
+  const fragment = (first: number) => Uint8Array.of(first, 0x81, 0, 0, 0, 0, 0)
+  caller.send(Buffer.concat([fragment(0x01), ...Array(1_000).fill(fragment(0x00))]))
+  assert.equal(closeCodeOf(await caller.read()), 1008)
+})
+
+test('the close frame for an oversized message names the option', async () => {
+  const caller = new WebSocket(`ws://127.0.0.1:${listener.port}`)
+  await once(caller, 'open')
+  caller.send('x'.repeat(200_001))
+  assert.deepEqual((await once(caller, 'close')).map(String), [
+    '1009',
+    'the message exceeds --max-message-size',
+  ])
+})
+
 test('an oversized message closes only its own connection', async () => {
   const url = `ws://127.0.0.1:${listener.port}`
   const greedy = await client.connect(url, limits)
@@ -100,7 +190,7 @@ test('an oversized message closes only its own connection', async () => {
 })
 
 test('the connection with the most incomplete message data is closed at the memory limit', async () => {
-  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 150_000 })
+  const small = createWebSocketServer({ messageBytesMax: 200_000, budget: budgetOf(150_000) })
   const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
@@ -115,7 +205,7 @@ test('the connection with the most incomplete message data is closed at the memo
   }
   for (const bytes of [begin, part(90_000)]) greedy.send(bytes)
   for (const bytes of [begin, part(80_000)]) other.send(bytes)
-  assert.equal(await greedy.read().catch(() => undefined), undefined)
+  assert.equal(closeCodeOf(await greedy.read()), 1008)
   other.send(part(20_000))
   assert.match(Buffer.from((await other.read()) ?? []).toString('latin1'), /whole/)
   other.disconnect()
@@ -124,7 +214,7 @@ test('the connection with the most incomplete message data is closed at the memo
 
 /** Opens connections whose clients read nothing until they are resumed. */
 async function openStalled(t: TestContext, count: number, unsentBytesMax: number) {
-  const own = createWebSocketServer({ messageBytesMax: 1, unsentBytesMax })
+  const own = createWebSocketServer({ messageBytesMax: 1, budget: budgetOf(unsentBytesMax) })
   let served: ServedWebSocket | undefined
   // The HTTP server would close a connection that was handed a whole message at once.
   const http = await createHttpServer({ unreadBytesMax: 500_000 }).listen(
@@ -187,7 +277,7 @@ test('a streamed message is sent in order, and its failure closes the connection
 })
 
 test('a fragmented message is charged the overhead of each fragment', async (t) => {
-  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 2_000 })
+  const small = createWebSocketServer({ messageBytesMax: 200_000, budget: budgetOf(2_000) })
   const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, () => {}),
   )
@@ -204,7 +294,7 @@ test('a fragmented message is charged the overhead of each fragment', async (t) 
 })
 
 test('pings between the fragments of a message do not reduce its charge', async (t) => {
-  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 4_000 })
+  const small = createWebSocketServer({ messageBytesMax: 200_000, budget: budgetOf(4_000) })
   const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
@@ -214,7 +304,7 @@ test('pings between the fragments of a message do not reduce its charge', async 
   client.send(Uint8Array.from([...part(0x02), ...Array(12).fill([0x89, 0x80, 0, 0, 0, 0]).flat()]))
   assert.equal((await client.read())?.[0], 0x8a)
   client.send(Uint8Array.from(part(0x80)))
-  assert.equal(await client.read().catch(() => undefined), undefined)
+  assert.equal(closeCodeOf(await client.read()), 1008)
 })
 
 test('accept selects WebSocket among several offered protocols', async () => {

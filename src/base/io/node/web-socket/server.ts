@@ -2,57 +2,30 @@
  * The WebSocket server (RFC 6455). The HTTP server hands over the upgraded connection, and `ws` parses
  * incoming frames. Messages are buffered up to a limit and never compressed. Outgoing messages are framed
  * by `message-sender.ts`, so that many callers can share the same bytes.
- *
- * The server counts three kinds of memory for each WebSocket. *Unfinished* bytes belong to an incoming
- * message that is not complete yet. The *backlog* is the complete messages that the application has not
- * handled yet. These two share one limit. *Unsent* bytes, which belong to outgoing messages that wait for a
- * slow caller, have another.
+ * `open-sockets.ts` bounds the memory of all messages.
  */
 import { createHash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
-import { WebSocket, WebSocketServer as Framing } from 'ws'
-import type { ByteParts } from '#base/lib/bytes.ts'
-import { createSweeper } from '#base/io/node/clock/sweeper.ts'
-import { keepHeapSmall } from '#base/io/node/memory/memory.ts'
+import { type Server, WebSocket, WebSocketServer as Framing } from 'ws'
+import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
 import { type BatchSender, batchShortWrites } from '#base/io/node/net/direct/short-writes.ts'
 import { type HttpResponse, offersUpgrade, type BufferedBody } from '#base/io/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#base/io/net/web-socket.ts'
-import { webSocketLimits } from './limits.ts'
+import { CLOSE_FRAME, closeForMemory } from './low-memory-close.ts'
 import { MessageSender } from './message-sender.ts'
 import { ReadThrottle } from './read-throttle.ts'
-import { checkIdle, markActive, type MonitoredCaller } from './idle-callers.ts'
-import { everyTick } from '#base/io/node/clock/clock.ts'
+import { markActive } from './idle-callers.ts'
+import { OpenSockets, PIECE_BYTES, type TrackedSocket } from './open-sockets.ts'
 
 /** The GUID that is hashed with a handshake's key (RFC 6455 §1.3). */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const CLOSE_GOING_AWAY = 1001
+const CLOSE_TOO_BIG = 1009
 const CLOSE_INTERNAL_ERROR = 1011
-/**
- * The most fragments in a message. geth's RPC client sends fragments of 1 KiB, so this allows 256 MiB. The
- * default of `ws`, 16,384 fragments, would reject a message above 16 MiB.
- */
-const FRAGMENTS_MAX = 256 * 1024
-/**
- * A part of an unsent message counts only once, however many callers wait for it, if it has at least this
- * size.
- */
-const SHARED_PART_BYTES_MIN = 4_096
-/** The first byte of a close frame. */
-const CLOSE_FRAME = 0x88
-const SWEEP_MS = 1_000
-/**
- * The number of WebSockets from which they take up most of the heap, so that V8 is tuned for a small heap.
- */
-const MANY_SOCKETS = 2_000
 /** The size of an empty frame from a caller: its header and its mask. */
 const FRAME_BYTES = 6
-/**
- * The memory that is counted for each piece of data besides its bytes, for the objects that hold it. It
- * dominates for a message that arrives byte by byte.
- */
-const PIECE_BYTES = 256
 
 /**
  * Creates a WebSocket server. It pings idle callers, and limits the total memory of incomplete and of unsent
@@ -62,22 +35,23 @@ export function createWebSocketServer(options: {
   readonly messageBytesMax: number
   /** Without it, messages to many callers are written one by one. */
   readonly sender?: BatchSender | undefined
-  /** Override the default limits, for tests. */
-  readonly unfinishedBytesMax?: number
-  readonly unsentBytesMax?: number
+  readonly budget?: Pick<MemoryBudget, 'isExceeded'> | undefined
 }): WebSocketServer {
-  const { sender, unfinishedBytesMax = webSocketLimits.receivedMessagesBytesMax.value } = options
-  const { unsentBytesMax = webSocketLimits.unsentMessagesBytesMax.value } = options
+  const { sender, budget = FIXED_BUDGET } = options
 
-  const limits = { maxPayload: options.messageBytesMax, maxFragments: FRAGMENTS_MAX }
   const framing = new Framing({
+    WebSocket: FramedSocket,
     noServer: true,
     clientTracking: false,
-    ...limits,
     perMessageDeflate: false,
     autoPong: false,
+    maxPayload: options.messageBytesMax,
+    // Do not limit the number of pieces of a message, because each one counts towards the memory budget.
+    ...{ maxFragments: 0, maxBufferedChunks: 0 },
+    // Accept text that is not UTF-8, as geth does.
+    skipUTF8Validation: true,
   })
-  const open = new OpenSockets(unfinishedBytesMax, unsentBytesMax)
+  const open = new OpenSockets(budget)
 
   return {
     batchWrites: (run) => (sender === undefined ? run() : batchShortWrites(sender, run)),
@@ -98,128 +72,101 @@ export function createWebSocketServer(options: {
         status: 101,
         headers: { 'sec-websocket-accept': accepted },
         protocol: 'websocket',
-        upgrade: (socket) => frame(socket, key, { framing, open, onConnection }),
+        upgrade: (socket) => serve(socket, key, { framing, open, onConnection }),
       }
     },
   }
 }
 
-/** The open WebSockets of a server. Pings the idle ones, and bounds the memory of their messages. */
-class OpenSockets {
-  readonly #unfinishedBytesMax: number
-  readonly #sockets = new Set<TrackedSocket>()
-  /** The unfinished bytes and the backlogs of all sockets together. */
-  #unfinishedBytes = 0
+/** A socket of `ws` that names the option when a message is too large. */
+class FramedSocket extends WebSocket {
+  declare readonly _receiver: { readonly _fragments: readonly unknown[] }
 
-  readonly #unsentBytesMax: number
-  #unsentBytes = 0
-  /** The number of waiting messages that contain each large part. */
-  readonly #sharedParts = new Map<Uint8Array, number>()
-
-  constructor(unfinishedBytesMax: number, unsentBytesMax: number) {
-    this.#unsentBytesMax = unsentBytesMax
-    this.#unfinishedBytesMax = unfinishedBytesMax
-
-    const sweep = createSweeper(this.#sockets, (tracked) => {
-      // Treat a socket as active while the server has stopped reading it, because its pong would not be read.
-      if (tracked.isSuspended) markActive(tracked, performance.now())
-      checkIdle(tracked, performance.now())
-    })
-    everyTick(SWEEP_MS, sweep)
+  /** The number of fragments that are retained for the incomplete message. `ws` has no event for them. */
+  get fragmentCount(): number {
+    return this._receiver._fragments.length
   }
 
-  add(tracked: TrackedSocket): void {
-    this.#sockets.add(tracked)
-    if (this.#sockets.size === MANY_SOCKETS) keepHeapSmall()
-  }
-
-  /**
-   * Changes the memory that is counted for a socket's incomplete message. Above the limit, the socket that
-   * uses the most is disconnected.
-   */
-  hold(tracked: TrackedSocket, changeBytes: number): void {
-    tracked.unfinishedBytes += changeBytes
-    this.#unfinishedBytes += changeBytes
-    if (changeBytes > 0 && this.#unfinishedBytes > this.#unfinishedBytesMax)
-      largest(this.#sockets, (each) => each.unfinishedBytes + each.backlogBytes)?.cut()
-  }
-
-  /**
-   * Records the size of a socket's backlog, and decides whether the socket is still read. Reading stops while
-   * the backlog exceeds `backlogBytesMax`. If all sockets together use more than half of their limit for
-   * incoming messages, it stops while there is any backlog.
-   */
-  setBacklog(tracked: TrackedSocket, bytes: number): void {
-    if (!this.#sockets.has(tracked)) return
-    this.#unfinishedBytes += bytes - tracked.backlogBytes
-    tracked.backlogBytes = bytes
-
-    const isTight = this.#unfinishedBytes > this.#unfinishedBytesMax / 2
-    tracked.isSuspended = bytes > (isTight ? 0 : webSocketLimits.backlogBytesMax.value)
-  }
-
-  /**
-   * Counts the parts of outgoing messages that start (1) or stop (-1) waiting for a caller. Above the limit,
-   * the callers with the most unsent bytes are disconnected.
-   */
-  holdUnsent(parts: ByteParts, change: 1 | -1): void {
-    for (const part of parts) {
-      // Count a large part only when its first message arrives or its last one leaves, because callers share it.
-      if (typeof part !== 'string' && part.length >= SHARED_PART_BYTES_MIN) {
-        const before = this.#sharedParts.get(part) ?? 0
-        const after = before + change
-        if (after === 0) this.#sharedParts.delete(part)
-        else this.#sharedParts.set(part, after)
-        if (before > 0 && after > 0) continue
-      }
-      this.#unsentBytes += change * (PIECE_BYTES + part.length)
-    }
-
-    // Disconnect them in a microtask, because clearing a sender's queue in the middle of its own write would
-    // corrupt it.
-    if (change > 0 && this.#unsentBytes > this.#unsentBytesMax) queueMicrotask(() => this.#shedUnsent())
-  }
-
-  #shedUnsent(): void {
-    while (this.#unsentBytes > this.#unsentBytesMax) {
-      const slowest = largest(this.#sockets, ({ sender }) => sender.queuedBytes)
-      if (slowest === undefined) return
-      slowest.sender.stop()
-      slowest.cut()
-    }
-  }
-
-  delete(tracked: TrackedSocket): void {
-    this.hold(tracked, -tracked.unfinishedBytes)
-    this.setBacklog(tracked, 0)
-    this.#sockets.delete(tracked)
+  override close(code?: number, reason?: string | Buffer): void {
+    super.close(code, code === CLOSE_TOO_BIG ? 'the message exceeds --max-message-size' : reason)
   }
 }
 
 interface FrameDeps {
-  readonly framing: Framing
+  readonly framing: Server<typeof FramedSocket>
   readonly open: OpenSockets
   readonly onConnection: (connection: ServedWebSocket) => void
 }
 
-/** Runs the WebSocket protocol on an upgraded socket. `key` is the handshake's Sec-WebSocket-Key. */
-function frame(socket: UpgradedSocket, key: string, { framing, open, onConnection }: FrameDeps): SocketOwner {
+/** Returns the owner of an upgraded socket. If the socket is closed for memory, it lets go of all protocol state. */
+function serve(socket: UpgradedSocket, key: string, deps: FrameDeps): SocketOwner {
+  let owner = frame(socket, key, deps, (last) => {
+    owner = last
+  })
+
+  return {
+    onBytes: (bytes) => owner.onBytes(bytes),
+    onWritable: () => owner.onWritable(),
+    onDraining: () => owner.onDraining(),
+    onClosed: () => owner.onClosed(),
+  }
+}
+
+/**
+ * Runs the WebSocket protocol on an upgraded socket.
+ *
+ * @param key the handshake's Sec-WebSocket-Key
+ * @param handOver passes the socket to another owner
+ */
+function frame(
+  socket: UpgradedSocket,
+  key: string,
+  { framing, open, onConnection }: FrameDeps,
+  handOver: (owner: SocketOwner) => void,
+): SocketOwner {
   /** Received bytes that belong to no complete message or control frame yet. */
   let unframedBytes = 0
+  /** The fragments of the incomplete message whose memory has been counted. */
+  let fragmentCount = 0
+  let isHandedOver = false
 
   const throttle = new ReadThrottle(socket, (bytes) => {
-    if (watched !== undefined) {
-      markActive(watched, performance.now())
-      unframedBytes += bytes.length
-      open.hold(watched, PIECE_BYTES + bytes.length)
-    }
-    return stream.push(bytes)
+    if (watched === undefined || framed === undefined) return stream.push(bytes)
+
+    markActive(watched, performance.now())
+    unframedBytes += bytes.length
+    open.hold(watched, PIECE_BYTES + bytes.length)
+    const wantsMore = isHandedOver || stream.push(bytes)
+
+    // Count the new fragments too, because one read may have thousands.
+    const newFragments = framed.fragmentCount - fragmentCount
+    fragmentCount += newFragments
+    if (newFragments > 0) open.hold(watched, newFragments * PIECE_BYTES)
+    return wantsMore || isHandedOver
   })
   const sender = new MessageSender(socket.write, {
     onHeld: (parts, change) => open.holdUnsent(parts, change),
+    onBlocked: () => watched && open.pace(watched),
     onBroken: () => framed?.close(CLOSE_INTERNAL_ERROR, 'a response was interrupted'),
   })
-  const stream: Duplex = streamOver(socket, throttle, sender)
+  const stream: Duplex = streamOver(socket, { throttle, sender, isHandedOver: () => isHandedOver })
+
+  /** Frees all messages, and has `ws` report the loss of the connection. */
+  const stop = (): void => {
+    throttle.close()
+    sender.stop()
+    if (watched !== undefined) open.delete(watched)
+    stream.push(null)
+    stream.destroy()
+  }
+
+  const shed = (): void => {
+    const unwritten = sender.restOfFrames()
+    isHandedOver = true
+    stop()
+    if (unwritten === undefined) socket.cut()
+    else handOver(closeForMemory(socket, unwritten))
+  }
 
   // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
   // is never reported to the caller.
@@ -227,11 +174,11 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
   const request = { method: 'GET', headers } as unknown as IncomingMessage
 
   let leave = (): void => framed?.close(CLOSE_GOING_AWAY)
-  let framed: WebSocket | undefined
+  let framed: FramedSocket | undefined
   let watched: TrackedSocket | undefined
   framing.handleUpgrade(request, stream, Buffer.alloc(0), (webSocket) => {
     framed = webSocket
-    const tracked = createTrackedSocket(webSocket, socket, sender)
+    const tracked = createTrackedSocket(webSocket, { socket, sender, throttle, shed })
 
     watched = tracked
     open.add(tracked)
@@ -239,6 +186,7 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
     // Stop counting the received bytes once they form a complete message.
     const release = (): void => {
       unframedBytes = 0
+      fragmentCount = 0
       open.hold(tracked, -tracked.unfinishedBytes)
     }
     webSocket.on('message', release)
@@ -257,10 +205,7 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
     const served = servedSocket(webSocket, { socket, sender }, (handler) => {
       leave = handler
     })
-    const setBacklog = (bytes: number): void => {
-      open.setBacklog(tracked, bytes)
-      throttle.setSuspended(tracked.isSuspended)
-    }
+    const setBacklog = (bytes: number): void => open.setBacklog(tracked, bytes)
     onConnection({ ...served, setBacklog, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
   })
 
@@ -268,13 +213,7 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
     onBytes: (bytes) => throttle.push(bytes),
     onWritable: () => sender.onWritable(),
     onDraining: () => leave(),
-    onClosed() {
-      throttle.close()
-      sender.stop()
-      if (watched !== undefined) open.delete(watched)
-      stream.push(null)
-      stream.destroy()
-    },
+    onClosed: stop,
   }
 }
 
@@ -291,24 +230,15 @@ function replyToPings(framed: WebSocket): void {
   })
 }
 
-/** The state that the server keeps for each open WebSocket. */
-interface TrackedSocket extends MonitoredCaller {
-  readonly sender: MessageSender
-  /** The memory used by data received since the last complete message. */
-  unfinishedBytes: number
-  /** The memory used by complete messages that wait to be handled. */
-  backlogBytes: number
-  /** True while that backlog keeps the socket from being read. */
-  isSuspended: boolean
-}
-
 function createTrackedSocket(
   framed: WebSocket,
-  socket: UpgradedSocket,
-  sender: MessageSender,
+  parts: Pick<TrackedSocket, 'sender' | 'shed'> & { socket: UpgradedSocket; throttle: ReadThrottle },
 ): TrackedSocket {
+  const { socket, sender, throttle, shed } = parts
   return {
     sender,
+    shed,
+    setSuspended: (isSuspended) => throttle.setSuspended(isSuspended),
     ping() {
       if (framed.readyState === WebSocket.OPEN) framed.ping()
     },
@@ -321,17 +251,6 @@ function createTrackedSocket(
     backlogBytes: 0,
     isSuspended: false,
   }
-}
-
-/** Returns the socket with the most bytes, or undefined if none has any. */
-function largest(
-  open: Iterable<TrackedSocket>,
-  bytesOf: (tracked: TrackedSocket) => number,
-): TrackedSocket | undefined {
-  let found: TrackedSocket | undefined
-  for (const tracked of open)
-    if (bytesOf(tracked) > (found === undefined ? 0 : bytesOf(found))) found = tracked
-  return found
 }
 
 /** Creates the interface through which the owner of a WebSocket sends and receives messages. */
@@ -366,7 +285,14 @@ function servedSocket(
  * Adapts the socket to a Duplex for `ws`, which writes only control frames. Writes complete immediately: the HTTP server counts unread bytes,
  * and closes a connection that has too many.
  */
-function streamOver(socket: UpgradedSocket, throttle: ReadThrottle, sender: MessageSender): Duplex {
+function streamOver(
+  socket: UpgradedSocket,
+  {
+    throttle,
+    sender,
+    isHandedOver,
+  }: { throttle: ReadThrottle; sender: MessageSender; isHandedOver(): boolean },
+): Duplex {
   let begun = false
   const write = (frame: readonly Uint8Array[]): void =>
     sender.betweenFrames(() => {
@@ -392,7 +318,7 @@ function streamOver(socket: UpgradedSocket, throttle: ReadThrottle, sender: Mess
       done()
     },
     destroy(error, done) {
-      socket.cut()
+      if (!isHandedOver()) socket.cut()
       done(error)
     },
   })

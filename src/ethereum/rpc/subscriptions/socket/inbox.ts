@@ -51,7 +51,7 @@ export interface InboxDeps {
   /** Aborted when the connection is lost. */
   readonly signal: AbortSignal
   /**
-   * Handles a message, and resolves to the size of its response. It must not reject.
+   * Handles a message, leaves the gate, and resolves to the size of its response. It must not reject.
    *
    * @param entry undefined if the message has timed out at the gate
    */
@@ -179,7 +179,6 @@ export class Inbox {
   #start(message: Uint8Array, entry: GateEntry | undefined, startMs: number): void {
     this.#inFlight++
     void this.#deps.handle(message, entry).then((responseBytes) => {
-      entry?.leave()
       this.#inFlight--
       this.#respondedMs = this.#deps.clock.nowMs()
 

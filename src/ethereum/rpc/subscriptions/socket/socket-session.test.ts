@@ -10,7 +10,7 @@ import { openScope } from '#base/lib/scope.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { errorText, resultText } from '#ethereum/rpc/server/errors.ts'
 import { createGate } from '#ethereum/rpc/server/gate.ts'
-import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
+import { createMemoryBudget, FIXED_BUDGET } from '#base/io/memory-budget.ts'
 import type { BodyHandler } from '#ethereum/rpc/server/response-texts.ts'
 import { createChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
 import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
@@ -46,7 +46,7 @@ const FRONTIER_HEADER = Object.fromEntries(
     .map((name) => [name, '0x0']),
 )
 
-function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } = {}) {
+function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x', budget = FIXED_BUDGET } = {}) {
   const scope = openScope('test')
   const meter = createMeterRegistry()
   const metrics = createEventMetrics(meter)
@@ -56,6 +56,7 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
   )
   const events = createChainEvents(
     {
+      budget,
       clock,
       log: silent,
       metrics,
@@ -65,7 +66,7 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
   )
   const gate = createGate(
     { callerRequestsMax, bodyBytesMax: 1_000, requestTimeMaxMs: 30_000 },
-    { clock, isLowOnMemory: () => false, onWait() {} },
+    { budget, clock, isLowOnMemory: () => false, onWait() {} },
   )
   const deps = {
     settings: () => DEFAULT_SETTINGS,
@@ -267,8 +268,10 @@ test('SocketSession sends events but no response for eth_subscribe without an id
 
 const LARGE = { extraData: '0'.repeat(HELD_BYTES_MAX / 2) }
 
-test("SocketSession sends events at the caller's pace, and closes one that is too far behind", async () => {
-  const { open, grow, clock, scope, meter } = rig(LARGE)
+test("SocketSession sends events at the caller's pace, and closes one only when memory is short", async () => {
+  let isShort = false
+  const budget = { ...FIXED_BUDGET, isExceeded: (bytes: number) => isShort && bytes > HELD_BYTES_MAX }
+  const { open, grow, clock, scope, meter } = rig({ ...LARGE, budget })
   const slow = open()
   const stuck = open()
   for (const socket of [slow, stuck]) socket.emitMessage(call(1, 'eth_subscribe', 'newHeads'))
@@ -277,9 +280,14 @@ test("SocketSession sends events at the caller's pace, and closes one that is to
   for (let i = 0; i < 10; i++) await grow()
   assert.equal(slow.received.length, 2)
   resume()
-  await clock.advance(subscriptionLimits.notificationLagMaxMs.value + 1)
+  await clock.advance(3_600_000)
   await grow()
-  assert.deepEqual([slow.received.length, slow.closed], [12, []])
+  await clock.advance(1)
+  assert.deepEqual(stuck.closed, [])
+  isShort = true
+  await grow()
+  await clock.advance(1)
+  assert.deepEqual([slow.received.length, slow.closed], [13, []])
   assert.deepEqual(stuck.closed, [[1013, 'notifications are not read fast enough']])
   assert.match(meter.render(), /drover_websocket_disconnects_total\{reason="slow"\} 1/)
   await scope.close()
@@ -488,25 +496,49 @@ test('SocketSession frees the place of a waiting message when its connection is 
   await scope.close()
 })
 
-test("SocketSession counts long criteria towards the caller's quota until it unsubscribes", async () => {
-  const { open, scope } = rig()
-  const topics = [Array.from({ length: 1_000 }, (_, i) => `0x${String(i).padStart(64, '0')}`)]
-  const wide = call(1, 'eth_subscribe', 'logs', { topics })
-  const fitting = Math.floor(
-    rpcLimits.callerSubscriptionsBytesMax.value / (JSON.stringify(wide).length + 512),
-  )
-  const first = open()
-  const second = open()
-  for (let i = 0; i < fitting; i++) first.emitMessage(wide)
+test('SocketSession takes 420 subscriptions of 45 kB if the memory allows, and else names it', async () => {
+  const wide = { ...call(1, 'eth_subscribe', 'logs', {}), padding: 'x'.repeat(45_000) }
+  for (const [limitBytes, fitting] of [
+    [2 ** 30, 420],
+    [2 ** 28, 148],
+  ] as const) {
+    const uses = [{ source: 'option', usedBytes: 0, limitBytes }] as const
+    const { open, scope } = rig({ budget: createMemoryBudget(uses, { isLowOnMemory: () => false }, () => 1) })
+    const first = open()
+    for (let i = 0; i < 420; i++) {
+      first.emitMessage(wide)
+      await settle()
+    }
+    assert.equal(first.received.filter((one) => 'result' in (one as object)).length, fitting)
+    for (const refused of first.received.slice(fitting)) {
+      assert.match(JSON.stringify(refused), /-32000.*--max-memory/)
+      assert.doesNotMatch(JSON.stringify(refused), /try again/)
+    }
+
+    first.disconnect()
+    const second = open()
+    second.emitMessage(wide)
+    await settle()
+    assert.ok('result' in (second.received[0] as object))
+    await scope.close()
+  }
+})
+
+test("SocketSession serves a caller's other connection while it does not read the first", async () => {
+  const { open, scope } = rig({ callerRequestsMax: 4 })
+  const unread = open()
+  const resume = unread.stall()
+  unread.unread = 2 ** 30
+  for (let id = 0; id < 1_000; id++) unread.emitMessage(call(id, 'a'))
   await settle()
-  second.emitMessage(wide)
+
+  const other = open()
+  other.emitMessage(call(1, 'b'))
   await settle()
-  assert.equal(first.received.filter((one) => 'result' in (one as object)).length, fitting)
-  assert.match(JSON.stringify(second.received), /-32005.*too many subscriptions \(from this caller/)
-  first.disconnect()
-  second.emitMessage(wide)
+  assert.deepEqual([other.received, unread.received.length], [[result(1, 'b')], WINDOW_INITIAL])
+  resume()
   await settle()
-  assert.ok('result' in (second.received[1] as object))
+  assert.equal(unread.received.length, 1_000)
   await scope.close()
 })
 
@@ -576,13 +608,12 @@ test('traceChain waits for its reader, and sends the blocks with transactions an
   socket.unread = 1
   socket.emitMessage(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await settle()
-  socket.emitMessage(call(2, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await clock.advance(1_000)
-  assert.match(JSON.stringify(socket.received.at(-1)), /traceChain subscription is already running/)
+  assert.equal(socket.received.length, 1)
   socket.unread = 0
   await clock.advance(1_000)
   assert.deepEqual(
-    socket.received.slice(2).map((one) => (one as { params: { result: unknown } }).params.result),
+    socket.received.slice(1).map((one) => (one as { params: { result: unknown } }).params.result),
     [
       { block: '0x1', hash: '0x1', traces: [] },
       { block: '0x3', hash: '0x3', traces: [{ txHash: 'a', error: 'no state' }, null] },
@@ -594,6 +625,26 @@ test('traceChain waits for its reader, and sends the blocks with transactions an
   socket.emitMessage(call(4, 'debug_unsubscribe', idIn(socket.received)))
   await clock.advance(1_000)
   assert.deepEqual([socket.received.at(-1), socket.closed], [result(4, true), []])
+  await scope.close()
+})
+
+test('the traceChain subscriptions of one connection take turns', async () => {
+  const { open, clock, scope } = rig({ response: tracedChain() })
+  const socket = open()
+  socket.emitMessage([1, 2].map((id) => call(id, 'debug_subscribe', 'traceChain', '0x0', '0x4')))
+  await settle()
+  await clock.advance(1_000)
+
+  const [responses, ...events] = socket.received as [
+    { result: string }[],
+    ...{ params: { subscription: string } }[],
+  ]
+  const ids = responses.map(({ result }) => result)
+  assert.deepEqual(
+    ids.map((id) => notificationsOf(events, id).length),
+    [3, 3],
+  )
+  assert.equal(new Set(events.slice(0, 3).map(({ params }) => params.subscription)).size, 2)
   await scope.close()
 })
 

@@ -5,6 +5,7 @@
  * are processed concurrently, up to the limits on requests in flight (`inbox.ts`). Notifications and long
  * responses are produced at the caller's pace, so that little waits in the socket.
  */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import { type ByteParts, sizeOf } from '#base/lib/bytes.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
@@ -44,8 +45,8 @@ const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
 /** The bytes of notifications that may be written before further ones wait for the socket to be flushed. */
 const NOTIFIED_BYTES_MAX = 32 * 1024
 /**
- * While the caller has more unread bytes than this, a request counts as in flight until its response is
- * written.
+ * While the caller has more unread bytes than this, a request keeps its place in the connection's window until
+ * its response is written.
  */
 const UNREAD_BYTES_MAX = 4 * 1024 * 1024
 const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
@@ -96,6 +97,8 @@ export interface SocketDeps {
    */
   readonly isCurrent?: ((signal: AbortSignal) => Promise<boolean>) | undefined
   readonly gate: RpcGate
+  /** The memory for the messages of all WebSockets. */
+  readonly budget?: MemoryBudget | undefined
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -124,6 +127,16 @@ export function sessionDeps(
 }
 
 type Calls = Extract<Body, { kind: 'calls' }>
+
+/** A response that has been handed to the socket. */
+interface SentResponse {
+  /** Its size, or Infinity if it is streamed. */
+  readonly bytes: number
+  /** Resolves when it is written. Set if it holds memory of `bufferQuota`, or the caller reads slowly. */
+  readonly flushed: Promise<void> | undefined
+  /** Frees that memory. */
+  readonly release: (() => void) | undefined
+}
 
 export class SocketSession {
   readonly #socket: ServedWebSocket
@@ -181,7 +194,8 @@ export class SocketSession {
       gate,
       clock: deps.clock,
       signal: this.#disconnected.signal,
-      handle: (message, entry) => this.#onMessage(message, entry ?? TIMED_OUT),
+      handle: (message, entry) =>
+        this.#onMessage(message, entry ?? TIMED_OUT).then((sent) => finish(sent, entry)),
       onIdle: () => this.#endIfDrained(),
     })
 
@@ -203,10 +217,10 @@ export class SocketSession {
   }
 
   /**
-   * Handles a message, and returns the size of the response. `entry` is the message's admission, or else the
-   * error with which all its calls fail.
+   * Handles a message, and returns the response that its calls have produced, if they ran. `entry` is the
+   * message's admission, or else the error with which all its calls fail.
    */
-  async #onMessage(message: Uint8Array, entry: GateEntry | RpcError): Promise<number> {
+  async #onMessage(message: Uint8Array, entry: GateEntry | RpcError): Promise<SentResponse | undefined> {
     try {
       this.#confirm()
       const bytes = this.#deps.rewrite?.(message) ?? message
@@ -215,11 +229,11 @@ export class SocketSession {
       if (body.kind === 'rejected') {
         this.#send([body.json])
         if (body.json === PARSE_ERROR) this.#close('malformed')
-        return 0
+        return undefined
       }
       if ('code' in entry) {
         this.#send(asMessage(rejectionTexts(body.items, entry), body.batch))
-        return 0
+        return undefined
       }
 
       return await this.#handle(body, bytes, entry)
@@ -229,15 +243,15 @@ export class SocketSession {
         code: faultCode(error),
       })
       this.#close('failed') // otherwise the caller would wait for a response forever
-      return 0
+      return undefined
     }
   }
 
   /**
    * Runs the calls of a message, and sends the response. The session serves calls about subscriptions itself
-   * (`own`), and passes the `others` to the handler. Returns the response's size, or Infinity if it is streamed.
+   * (`own`), and passes the `others` to the handler.
    */
-  async #handle({ batch, items }: Calls, bytes: Uint8Array, { waitedMs }: GateEntry): Promise<number> {
+  async #handle({ batch, items }: Calls, bytes: Uint8Array, { waitedMs }: GateEntry): Promise<SentResponse> {
     const caller = {
       waitedMs,
       signal: this.#disconnected.signal,
@@ -273,12 +287,9 @@ export class SocketSession {
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
 
-    // Keep the request in flight until its response is written, if the response holds memory of `bufferQuota`
-    // or the caller reads slowly.
-    if (flushed !== undefined && (release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX))
-      await flushed
-    release?.()
-    return 'next' in message ? Number.POSITIVE_INFINITY : sizeOf(message)
+    const mustWait = release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX
+    const size = 'next' in message ? Number.POSITIVE_INFINITY : sizeOf(message)
+    return { bytes: size, flushed: mustWait ? flushed : undefined, release }
   }
 
   /**
@@ -393,4 +404,20 @@ export class SocketSession {
     const [code, text] = CLOSE_FRAMES[reason]
     this.#socket.close(code, text)
   }
+}
+
+/**
+ * Leaves the gate, waits until a slow caller has accepted the response, and returns its size. Only a streamed
+ * response keeps its slot meanwhile, because it is still being produced. If the others did, a caller that waits for a
+ * response on another connection before it reads this one would never get it.
+ */
+async function finish(response: SentResponse | undefined, entry: GateEntry | undefined): Promise<number> {
+  const { bytes = 0, flushed, release } = response ?? {}
+  const isStreamed = bytes === Number.POSITIVE_INFINITY
+  if (!isStreamed) entry?.leave()
+
+  if (flushed !== undefined) await flushed
+  release?.()
+  if (isStreamed) entry?.leave()
+  return bytes
 }

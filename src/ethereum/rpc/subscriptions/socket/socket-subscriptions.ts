@@ -5,6 +5,7 @@
  * A caller may ask for a *cursor* in each notification, after which it can later resume the subscription.
  */
 import { type ByteParts, sizeOf, toHex, utf8 } from '#base/lib/bytes.ts'
+import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Random } from '#base/io/random.ts'
 import type { SubscriptionFilter } from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
 import { splitCursorOption } from '#ethereum/rpc/decode/cursor-option.ts'
@@ -30,7 +31,6 @@ import {
   unknownCursor,
 } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import type { StateConsumer } from '#ethereum/rpc/subscriptions/state-changes/stream.ts'
-import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { ClientSubscriptions, PendingEvents } from '#ethereum/rpc/subscriptions/pending-events.ts'
 import {
@@ -49,7 +49,6 @@ import { asMessage } from '#ethereum/rpc/server/response-texts.ts'
  * wait in their queue.
  */
 export const HELD_BYTES_MAX = 1024 * 1024
-const TRACE_CHAINS_MAX = subscriptionLimits.traceChainsMax.value
 const ID_BYTES = 16
 /** The bytes with which every notification begins, up to its subscription id. */
 const START = utf8(startOf('eth_subscription', '').slice(0, -1))
@@ -105,7 +104,7 @@ export interface SocketSubscriptionsDeps {
   readonly send: (notification: ByteParts) => Backpressure
   readonly onLost: Consumer['onLost']
   /** Used by `traceChain`, whose notifications are as large as responses. */
-  readonly traces: Omit<TraceChainDeps, 'signal'> & TraceReader
+  readonly traces: Omit<TraceChainDeps, 'signal' | 'turn'> & TraceReader
 }
 
 /** The open subscriptions of one WebSocket. */
@@ -114,8 +113,8 @@ export class SocketSubscriptions {
   /** The function that ends each subscription, by id. */
   readonly #open = new Map<string, () => void>()
   readonly #held = new HeldNotifications()
-  /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
-  readonly #tracing = new Set<string>()
+  /** Held by the `traceChain` subscription that is tracing a block. */
+  #traceTurn: Semaphore | undefined
   #isClosed = false
 
   constructor(deps: SocketSubscriptionsDeps) {
@@ -247,7 +246,7 @@ export class SocketSubscriptions {
 
   /**
    * Rejects a subscription whose cursor is more blocks behind the head than the caller's API key may read,
-   * unless it is for headers only. Also rejects a `traceChain` beyond the limit for one connection.
+   * unless it is for headers only.
    */
   #checkLimits(request: SubscriptionRequest | TraceChainRequest, cursor: Cursor | undefined): void {
     const blocksMax = this.#deps.rangeBlocks?.() ?? 0
@@ -255,12 +254,6 @@ export class SocketSubscriptions {
     const from = cursor === undefined ? Infinity : oldestBlockOf(cursor)
     if (request.kind !== 'newHeads' && exceeds(this.#deps.events.headNumber() - from, blocksMax))
       throw tooManyBlocks(blocksMax, from + 1)
-
-    if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)
-      throw retryFailure(
-        'subscription_limit',
-        'a traceChain subscription is already running on this connection',
-      )
   }
 
   /**
@@ -299,16 +292,15 @@ export class SocketSubscriptions {
   async #traceChain(id: string, request: TraceChainRequest, callBytes: number): Promise<SubscriptionResult> {
     const { gate, traces, onLost } = this.#deps
     const ended = new AbortController()
-    this.#tracing.add(id)
+    this.#traceTurn ??= new Semaphore(1)
     this.#open.set(id, () => {
       ended.abort()
-      this.#tracing.delete(id)
       gate.ended(callBytes)
     })
 
     const sendAll = await openTraceChain(
       request,
-      { ...traces, signal: ended.signal },
+      { ...traces, turn: this.#traceTurn, signal: ended.signal },
       this.#deps.rangeBlocks?.(),
     ).catch((error: unknown) => {
       this.#end(id)
@@ -319,12 +311,9 @@ export class SocketSubscriptions {
       isReady: () => !this.#held.has(id) && traces.isReady(),
       notify: (result) =>
         traces.notify(asMessage([[startOf('debug_subscription', id), ',"result":'], result, [END]], false)),
-    }).then(
-      () => this.#tracing.delete(id),
-      () => {
-        if (!ended.signal.aborted) onLost('unreadable')
-      },
-    )
+    }).catch(() => {
+      if (!ended.signal.aborted) onLost('unreadable')
+    })
     return { result: JSON.stringify(id), newId: id }
   }
 

@@ -9,7 +9,7 @@ import { openScope } from '#base/lib/scope.ts'
 import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
 import { CODE, errorText, resultText, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
-import { BLOCK_READ_TIMEOUT_MS, subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
+import { BLOCK_READ_TIMEOUT_MS } from '#ethereum/rpc/subscriptions/limits.ts'
 import { type Cursor, cursorAt, cursorText, parseCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import { StateStream } from './stream.ts'
 
@@ -115,8 +115,7 @@ test('a caller that stops reading pauses even if its events are small', async ()
   await using stream = rig()
   const reading = Promise.withResolvers<void>()
   const got = stream.subscribe({}, { stalled: () => reading.promise })
-  for (let number = 1; number <= 8; number++)
-    await stream.serve(number, subscriptionLimits.notificationLagMaxMs.value / 3)
+  for (let number = 1; number <= 8; number++) await stream.serve(number, 40_000)
   reading.resolve()
   await stream.clock.advance(0)
   assert.deepEqual(got, [1, 2, 3, 4, 5, 6, 7, 8])

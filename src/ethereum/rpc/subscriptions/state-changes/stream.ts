@@ -11,6 +11,7 @@
  * Invariant: a subscriber gets the events of consecutive pages, each of which starts at the block of its last
  * event. Once the replicas' state is *suspect*, because masters differ about a block, every subscription ends with an error.
  */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
@@ -36,11 +37,8 @@ import { type Cursor, cursorAt, cursorText, parseCursor } from '#ethereum/rpc/su
 import { matcherOf, narrow, type StateChange, type StateMatcher, type StatePage } from './change.ts'
 
 const BACKLOG_BYTES_MAX = subscriptionLimits.stateBacklogBytesMax.value
-/**
- * The age of a connection's oldest unsent event at which its subscriptions pause. It is half of the age at
- * which they would be closed for being too slow.
- */
-const BACKLOG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value / 2
+/** The age of a connection's oldest unsent event at which its subscriptions pause. */
+const BACKLOG_MS_MAX = 60_000
 /**
  * The most events in a page. It bounds the time to encode a page for one filter, which is done without
  * yielding.
@@ -86,6 +84,7 @@ export interface StateStreamDeps {
   readonly request: BodyRequester
   readonly blocks: Pick<BlockReader, 'parentOf'>
   readonly clock: Clock
+  readonly budget?: MemoryBudget | undefined
   readonly metrics: Pick<EventMetrics, 'notifications'>
   /** Returns true if masters differ about a block of the served feed. */
   readonly isStateSuspect: () => boolean
@@ -153,18 +152,22 @@ export class StateStream {
   constructor(deps: StateStreamDeps, scope: Scope) {
     this.#deps = deps
     this.#scope = scope
-    this.#broadcast = new Broadcast(deps.clock, {
-      queueOf: ({ queue }) => queue,
-      deliver: (subscriber, result, at) => {
-        // `at` is undefined for a `waiting` notice, a cursor for an event, or the error that ends the subscription.
-        if (at === undefined) return subscriber.notifyWaiting?.(result)
-        if (!('code' in at)) return subscriber.notify(result, at)
-        this.close(subscriber.id)
-        subscriber.onError(at)
-        return undefined
+    this.#broadcast = new Broadcast(
+      deps.clock,
+      {
+        queueOf: ({ queue }) => queue,
+        deliver: (subscriber, result, at) => {
+          // `at` is undefined for a `waiting` notice, a cursor for an event, or the error that ends the subscription.
+          if (at === undefined) return subscriber.notifyWaiting?.(result)
+          if (!('code' in at)) return subscriber.notify(result, at)
+          this.close(subscriber.id)
+          subscriber.onError(at)
+          return undefined
+        },
+        onOverflow: (subscriber) => this.#lose(subscriber, 'slow'),
       },
-      onOverflow: (subscriber) => this.#lose(subscriber, 'slow'),
-    })
+      deps.budget,
+    )
   }
 
   /** The number of open subscriptions. */

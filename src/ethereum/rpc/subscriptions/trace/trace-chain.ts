@@ -4,10 +4,11 @@
  *
  * It sends ordinary JSON-RPC requests, so each block may be traced by a different replica. The next block is
  * requested only after the caller has read the previous one, so a slow reader buffers the traces of just one
- * block.
+ * block. The subscriptions of one connection take turns, block by block.
  */
 import { BLOCK_READ_TIMEOUT_MS } from '#ethereum/rpc/subscriptions/limits.ts'
 import { fromUtf8, joinParts } from '#base/lib/bytes.ts'
+import type { Semaphore } from '#base/lib/semaphore.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { NumberSelector } from '#ethereum/rpc/decode/params.ts'
 import type { TraceChainRequest } from '#ethereum/rpc/decode/subscription.ts'
@@ -31,6 +32,8 @@ export interface TraceChainDeps {
   /** Executes a call within the subscriber's own request limits and returns its response. */
   readonly request: (call: Call, signal: AbortSignal) => Promise<MessageText>
   readonly clock: Clock
+  /** Has one permit, for which the subscriptions of a connection wait before each block. */
+  readonly turn: Semaphore
   /** Aborted when the subscription ends. */
   readonly signal: AbortSignal
 }
@@ -70,26 +73,43 @@ export async function openTraceChain(
     )
   if (exceeds(to - from, blocksMax)) throw tooManyBlocks(blocksMax, from + 1)
 
-  return async ({ isReady, notify }) => {
+  return async (reader) => {
+    const { turn, signal } = deps
     let parent: Block | undefined
     for (let number = from + 1; number <= to; number++) {
-      // Yield even after a block without transactions, so that other requests can run.
-      do await deps.clock.sleep(isReady() ? 0 : UNREAD_PAUSE_MS, deps.signal)
-      while (!isReady())
-
-      const block = await withRetry(() => blockAt({ kind: 'number', number }, deps), deps)
-      if (parent !== undefined && block.parentHash !== parent.hash)
-        throw failed('server', `block #${number - 1} is no longer canonical`)
-      parent = block
-
-      // As in geth, the last block is always sent, which signals that the range is complete.
-      if (block.transactions.length === 0 && number < to) continue
-      const traces = await tracesOf(block, config, deps)
-      if (deps.signal.aborted && 'next' in traces) traces.cancel()
-      deps.signal.throwIfAborted()
-      notify(asMessage([[`{"block":"${block.number}","hash":"${block.hash}","traces":`], traces], false))
+      if ((await turn.acquire({ signal })) !== 'acquired') signal.throwIfAborted()
+      const step = { number, parent, isLast: number === to, config }
+      parent = await sendBlock(step, reader, deps).finally(() => turn.release())
     }
   }
+}
+
+/** Sends the traces of one block once the reader is ready, and returns the block. */
+async function sendBlock(
+  {
+    number,
+    parent,
+    isLast,
+    config,
+  }: { number: number; parent: Block | undefined; isLast: boolean; config: unknown },
+  { isReady, notify }: TraceReader,
+  deps: TraceChainDeps,
+): Promise<Block> {
+  // Yield even after a block without transactions, so that other requests can run.
+  do await deps.clock.sleep(isReady() ? 0 : UNREAD_PAUSE_MS, deps.signal)
+  while (!isReady())
+
+  const block = await withRetry(() => blockAt({ kind: 'number', number }, deps), deps)
+  if (parent !== undefined && block.parentHash !== parent.hash)
+    throw failed('server', `block #${number - 1} is no longer canonical`)
+
+  // As in geth, the last block is always sent, which signals that the range is complete.
+  if (block.transactions.length === 0 && !isLast) return block
+  const traces = await tracesOf(block, config, deps)
+  if (deps.signal.aborted && 'next' in traces) traces.cancel()
+  deps.signal.throwIfAborted()
+  notify(asMessage([[`{"block":"${block.number}","hash":"${block.hash}","traces":`], traces], false))
+  return block
 }
 
 async function blockAt(selector: NumberSelector, deps: TraceChainDeps): Promise<Block> {
