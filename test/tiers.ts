@@ -84,6 +84,8 @@ export const LONG_FILES: readonly string[] = [
   // These wait for a scrub, or for hundreds of blocks.
   'test/e2e/geth/attached/outrun.e2e.test.ts',
   'test/e2e/control/damage.e2e.test.ts',
+  // It runs a cluster on a secured broker, and waits for tokens to expire.
+  'test/e2e/kafka/access.e2e.test.ts',
   // It throttles a cluster for two minutes.
   'test/e2e/kafka/quota.e2e.test.ts',
   // It fuzzes for minutes.

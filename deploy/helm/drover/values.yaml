@@ -28,6 +28,9 @@ config:
     # Required, such as [kafka-0.kafka:9092, kafka-1.kafka:9092, kafka-2.kafka:9092].
     # A topic that you create yourself needs flush.messages=1, or a power cut loses acknowledged records.
     kafka: []
+    # docs/reference/kafka.md covers credentials. For a client certificate, mount its Secret with extraVolumes, and set:
+    # kafkaTls: true
+    # kafkaCa: [/run/kafka/ca.crt, /run/kafka/tls.crt, /run/kafka/tls.key]
   control:
     # Required for more than one gateway, such as [http://etcd-0.etcd:2379, http://etcd-1.etcd:2379, http://etcd-2.etcd:2379].
     etcd: []
