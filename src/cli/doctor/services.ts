@@ -1,7 +1,7 @@
 /** Checks the services that a cluster file names: each Kafka broker and the topic, each etcd member, and the snapshot storage. */
 import { existsSync } from 'node:fs'
 import type { ClusterFile, Machine } from '#service/cluster-file/cluster-file.ts'
-import { parseControl, readEtcdTls } from '#service/control/open.ts'
+import { openEtcdGateway, parseControl, readEtcdTls } from '#service/control/open.ts'
 import { controlOptions } from '#service/options/roles/control.ts'
 import { securityOf } from '#service/runtime/credentials/kafka.ts'
 import { feedOptions } from '#service/runtime/feed.ts'
@@ -9,7 +9,6 @@ import { locationKind } from '#service/options/roles/snapshot.ts'
 import { openLocation } from '#service/snapshot/locations.ts'
 import { checkEtcd, type EtcdMemberCheck } from '#cluster/control/etcd/check.ts'
 import { COMPACTION_REMEDY } from '#cluster/control/etcd/compaction.ts'
-import { createEtcdGateway } from '#cluster/control/etcd/node/gateway.ts'
 import { parseKafkaAddress, topicOf } from '#cluster/feed/kafka/address.ts'
 import type { KafkaCheck } from '#cluster/feed/kafka/check.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
@@ -117,7 +116,7 @@ export async function checkControlStore({ control }: ClusterFile, valuesOf: Valu
 
   const values = valuesOf(controlOptions)
   const { scheme, ...target } = parseControl(values.control ?? '')
-  const gateway = createEtcdGateway(readEtcdTls(values, scheme))
+  const gateway = openEtcdGateway(readEtcdTls(values, scheme))
   const checking = checkEtcd(target, { clock: createClock(), gateway })
   return etcdFindings(await inTime('etcd', checking).finally(() => gateway.close()))
 }
@@ -130,7 +129,9 @@ export function etcdFindings(members: readonly EtcdMemberCheck[]): Finding[] {
       return { topic: 'etcd', status: 'ok', text: `${member.address} completes a quorum read${note}` }
     }
 
-    const remedy = dnsRemedy(member.error) ?? 'start the member, open its port, or correct control.etcd'
+    const remedy = member.hasResponded
+      ? undefined
+      : (dnsRemedy(member.error) ?? 'start the member, open its port, or correct control.etcd')
     return { topic: 'etcd', status: 'limited', text: `${member.address}: ${member.error}`, remedy }
   })
 
@@ -143,8 +144,8 @@ export function etcdFindings(members: readonly EtcdMemberCheck[]): Finding[] {
   if (healthy.length === 0)
     return found(
       'failed',
-      'no member of etcd completes a read, so no gateway can start',
-      'restore a majority of them',
+      'no member of etcd is usable, so no gateway can start',
+      'correct the errors above, for a majority of them',
     )
   if (new Set(healthy.map(({ clusterId }) => clusterId)).size > 1)
     return found(
@@ -214,11 +215,14 @@ export async function checkSnapshots(machine: Machine | undefined, valuesOf: Val
   const isRootInFolder = isFolder && process.geteuid?.() === 0
   if (job && !isRootInFolder) await inTime(store.address, probeWrites(store, createRandom()))
 
+  const warnings = store.audit ? await inTime(store.address, store.audit(job ? 'write' : 'read')) : []
+
   return [
     {
       topic,
       status: 'ok',
       text: `${store.address} is ${job ? 'writable' : 'readable'}; snapshots: ${count}`,
     },
+    ...warnings.map((warning) => ({ topic, status: 'limited', ...warning }) as const),
   ]
 }
