@@ -192,6 +192,39 @@ test('a node that lacks an unbounded method says so, and one that ignores `limit
   assert.ok((await stage.post(TRACE)).json.result)
 })
 
+test("the node's reason replaces a replica's advice to its direct callers", async () => {
+  const missing = { error: { code: -32601, message: 'the method does not exist/is not available' } }
+  const calls = [rpc('eth_callMany', [[{ transactions: [{}] }]]), rpc('trace_block', ['0x5'])]
+  const node: Node = (method) => (calls.some((call) => call.method === method) ? missing : undefined)
+
+  for (const [reason, code] of [
+    ['no_rules', -32601],
+    ['call_no_code', -32601],
+    ['client_only', -32601],
+    ['no_trie', -32601],
+    ['old_state', -32000],
+  ] as const) {
+    await using stage = await open({ node, reason })
+    for (const call of calls) assert.equal((await stage.post(call)).json.error.code, code, reason)
+  }
+})
+
+test('an unbounded call at a pruned block gets the error of the node, which does not receive that call', async () => {
+  const message = 'historical state is not available'
+  const node: Node = (_, params) =>
+    JSON.stringify(params).includes('"0x5"') && params[1] !== false ? { error: { code: -32000, message } } : undefined
+  await using stage = await open({ node })
+
+  for (const call of [
+    rpc('trace_call', [{ to: RECIPIENT }, ['vmTrace'], '0x5']),
+    rpc('debug_traceCall', [{ to: RECIPIENT }, '0x5', { tracer: 'erc7562Tracer' }]),
+    rpc('eth_callBundle', [{ txs: [RECIPIENT], stateBlockNumber: '0x5' }]),
+    simulation(overriding(address(1), { code: '0x00' }), { calls: [{ to: RECIPIENT }] }),
+  ])
+    assert.match((await stage.post(call)).json.error.message, new RegExp(message), call.method)
+  assert.ok(!JSON.stringify(stage.received).includes(RECIPIENT))
+})
+
 test("struct logs that the gate's limit has cut are an error, and those that the caller's has cut are not", async () => {
   const node: Node = (method) =>
     ({
@@ -534,6 +567,7 @@ test('an upstream gets the same limits', async () => {
     assert.match((await stage.post(call)).json.error.message, /unboundedCalls/)
   assert.ok((await stage.post(simulation(overriding(RECIPIENT, { code: '0x00' })))).json.result)
   assert.equal(received.filter(({ method }) => method === 'eth_simulateV1').length, 1)
+  assert.ok(!JSON.stringify(received.splice(0)).includes('callTracer'))
   assert.ok((await stage.post(rpc('debug_traceCall', [{}, '0x5', { Timeout: '1m' }]))).json.result)
   const traces = received.filter(({ method }) => method === 'debug_traceCall')
   assert.deepEqual(

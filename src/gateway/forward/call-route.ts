@@ -80,10 +80,17 @@ import { headId, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { EarlierHead } from './earlier-head.ts'
 
 /**
- * The forward reasons for which a replica's own error states only that the call needs a node, so the node's
- * error is more useful.
+ * The forward reasons for which a replica's own error is the true cause at a gateway too, and so more useful than a
+ * node's "method not found". For any other reason, that error only sends a direct caller to a node or a gateway.
  */
-const CLIENT_ONLY: readonly ForwardReason[] = ['old_block', 'client_only', 'pending', 'unknown_transaction']
+const EXPLAINED_BY_REPLICA: readonly (ForwardReason | undefined)[] = [
+  'old_state',
+  'missing_state',
+  'unknown_block',
+  'low_memory',
+  'batch_size',
+  'node_lost',
+]
 /**
  * A placeholder for the nodes and upstreams. It answers at once with no value, which ends the planner's run
  * at the point where the call would leave the replicas.
@@ -316,6 +323,24 @@ export class CallRoute {
   }
 
   /**
+   * Serves a further call whose result will be appended to `first`, the result that this route has got. Together they
+   * count as one response, which may be streamed if this route's may.
+   *
+   * @param read serves the call on its route
+   */
+  readRest(call: Call, first: ForwardResponse, read: (route: CallRoute) => Promise<Served>): Promise<Served> {
+    const { routed, limits, hold, isPassedOn = false } = this.#context
+    return this.#context.budget.forRest(first.streamed ? Infinity : first.json.length, async (budget) => {
+      const rest = new CallRoute(call, { routed, limits, budget, hold, isPassedOn }, this.#deps)
+      const served = await read(rest)
+
+      // If a source has left the chain of the request's head, that concerns the whole response.
+      this.isStale ||= rest.isStale
+      return served
+    })
+  }
+
+  /**
    * The call, with its parameters read in the cluster's variant of the trace_* API. That variant is looked up
    * each time, because it may become known while the call waits.
    */
@@ -429,7 +454,7 @@ export class CallRoute {
     const { item, free, hasSearched } = (await this.#deps.earlier?.read(this.call, this.head, limits)) ?? {}
     if (item !== undefined) {
       if (mayStream) return item
-      return (await budget.collect(textOf(item)).finally(free)).value
+      return (await budget.collect(textOf(item), this.#context).finally(free)).value
     }
 
     // Leave a lookup to the nodes if the replicas have searched in vain. The remaining blocks are recent, so
@@ -558,7 +583,7 @@ export class CallRoute {
       if (item.kind === 'streamed' && route.#needsOwnRequest && isPassedOn)
         return { kind: 'answer', value: budget.admit(item.stream) ? item : TOO_LARGE }
       if (item.kind !== 'forward')
-        return mayStream ? { kind: 'answer', value: item } : budget.collect(textOf(item))
+        return mayStream ? { kind: 'answer', value: item } : budget.collect(textOf(item), this.#context)
 
       // Record that this replica has passed the call on too.
       if (item.reason === 'batch_size') route.#needsOwnRequest = true
@@ -757,7 +782,7 @@ export class CallRoute {
   #conclude(end: End<Served>): Served {
     if (end.kind !== 'respond' && this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY) return OUT_OF_MEMORY
 
-    const refusal = this.#unboundedRefusal(end)
+    const refusal = this.#unboundedRefusal()
     if (this.#awaitsSuspectState(end, refusal)) return gatewayError(retryError('suspect_state'))
     if (refusal !== undefined && end.kind !== 'respond' && !this.#isOptional())
       return this.#temporaryError() ?? refusal
@@ -782,14 +807,10 @@ export class CallRoute {
 
   /**
    * Returns the error with which a source has refused the call because it cannot limit its time or output, if
-   * one has.
+   * one has. A source refuses only a call whose data it may have, so allowing that call would help.
    */
-  #unboundedRefusal(end: End<Served>): Served | undefined {
-    // Ignore the refusals of upstreams if a node has reported missing data, because that report is the
-    // answer.
-    const hasReport = end.kind === 'missing' && isMissingData(bestReport(this.#attempts)?.errorKind)
+  #unboundedRefusal(): Served | undefined {
     return this.#attempts
-      .filter(({ source }) => source.tier !== 'upstream' || !hasReport)
       .map(({ outcome }) => outcome.value)
       .find((value) => value?.kind === 'error' && value.errorKind === 'unbounded')
   }
@@ -881,24 +902,32 @@ export class CallRoute {
 
     // Without a node's report, fail a lookup. A replica searches only its own blocks, so it cannot confirm
     // that a transaction does not exist.
-    if (report === undefined)
-      return hasTrait(call.method, 'lookup') ? gatewayError(this.#deps.coverage.masterError()) : fallback
+    const needsNode = hasTrait(call.method, 'lookup') || this.#advisesGateway()
+    if (report === undefined) return needsNode ? gatewayError(this.#deps.coverage.masterError()) : fallback
 
     const { errorKind } = report
     const replicaResponse = { ...fallback, ...(errorKind && { errorKind }) }
 
     // Hide the node's "unknown block" if the call names a served block (`held`), which is known to exist.
-    if (this.pinned.held && errorKind === 'unknownBlock') return replicaResponse
+    if (this.pinned.held && errorKind === 'unknownBlock')
+      return this.#advisesGateway() ? gatewayError(retryError('client_on_other_chain')) : replicaResponse
 
     // Ask the caller to retry, as the replica does, only if a retry may succeed.
     if (fallback.isRetryable) return this.#maySucceedLater(lack, errorKind) ? replicaResponse : report
 
-    // Hide the node's "method not found" or its refusal for a method that replicas usually serve, because
-    // callers have seen it work.
-    const hasNodeDeclined = errorKind === 'unsupported' || errorKind === 'unbounded'
-    const isReplicaMethod =
-      call.method === 'eth_callMany' || this.#isOptional() || !CLIENT_ONLY.includes(lack.reason)
-    return hasNodeDeclined && isReplicaMethod ? replicaResponse : report
+    // Hide the node's "method not found" if replicas serve the method, and only lack the data of this call.
+    const isExplained =
+      this.#isOptional() ||
+      EXPLAINED_BY_REPLICA.includes(lack.reason) ||
+      (call.method === 'eth_callMany' && lack.reason === 'old_block')
+    return errorKind === 'unsupported' && isExplained ? replicaResponse : report
+  }
+
+  /** Returns true if the replica's error is for its direct callers, whom it tells to use a gateway. */
+  #advisesGateway(): boolean {
+    const { call, lack, fallback } = this
+    const isFinalError = fallback?.kind === 'error' && !fallback.isRetryable
+    return isFinalError && isForLackOfRules(lack?.reason) && methodOf(call.method)?.forwarded === true
   }
 
   /**

@@ -28,7 +28,12 @@ import {
 } from './master-request.ts'
 import { concatStreams } from '#base/lib/byte-stream.ts'
 import { sizeOf } from '#base/lib/bytes.ts'
-import { extractResult, type SizeLimits, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
+import {
+  countLogs,
+  extractResult,
+  type SizeLimits,
+  withinLimits,
+} from '#ethereum/rpc/client/large-responses.ts'
 
 /** The error codes with which providers report that a quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
@@ -110,7 +115,7 @@ export class Endpoint {
 
       const forwarded =
         pieces.length > 0
-          ? toStreamed(pieces)
+          ? toStreamed(pieces, method)
           : toForwardResponse(parseResponse(response, { method, params }))
       this.#problem.resolved()
       if (forwarded.kind === 'error') return { ...forwarded, json: this.#withoutKeys(forwarded.json) }
@@ -163,10 +168,11 @@ export class Endpoint {
 }
 
 /** Wraps the pieces of a large result in a streamed response, and empties `pieces`. */
-function toStreamed(pieces: Uint8Array[]): ForwardResponse {
+function toStreamed(pieces: Uint8Array[], method: string): ForwardResponse {
   const bytes = sizeOf(pieces)
+  const logs = method === 'eth_getLogs' ? pieces.reduce((sum, piece) => sum + countLogs(piece), 0) : undefined
   const stream = concatStreams([...pieces.splice(0), '}'].map((piece) => [piece]))
-  return { kind: 'result', json: '', streamed: { stream, bytes } }
+  return { kind: 'result', json: '', streamed: { stream, bytes, logs } }
 }
 
 /**

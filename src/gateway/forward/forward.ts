@@ -406,7 +406,9 @@ export class Forwarder {
     const floor = this.#floorOf(link, call)
     const history = historyOf(call)
     const finalized = history && finalizedFor(link, history)
-    const body = encodeCall(method, params, { ...call, finalized, cause: causeAt(link, call, limits) })
+    const countsLogs = method === 'eth_getLogs' || undefined
+    const cause = causeAt(link, call, limits)
+    const body = encodeCall(method, params, { ...call, finalized, countsLogs, cause })
     const { kind, value: response } = await requestMaster(link, body, {
       ...limits,
       mayStream,

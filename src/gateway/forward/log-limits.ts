@@ -15,7 +15,7 @@ const LOG_CHARACTERS_MIN = 256
 /**
  * Returns the response to a forwarded call, or the error that a replica would return for more than `logsMax`
  * logs. That error suggests a shorter range: up to the last block whose logs all fit, or the first half if
- * the logs cannot be counted. The limit applies only to an `eth_getLogs` over several blocks.
+ * the result is streamed. The limit applies only to an `eth_getLogs` over several blocks.
  */
 export function withinLogLimits(
   request: ForwardRequest,
@@ -27,11 +27,14 @@ export function withinLogLimits(
   if (range === undefined || range.from >= range.to) return response
   const { from, to } = range
 
-  // Reject a streamed result that is large enough to exceed the limit, because its logs cannot be counted.
-  const mayExceed = exceeds((response.streamed?.bytes ?? 0) / LOG_CHARACTERS_MIN, logsMax)
+  // Reject a streamed result with too many logs. If its master has not counted them, judge by its size.
+  const { bytes = 0, logs = bytes / LOG_CHARACTERS_MIN } = response.streamed ?? {}
+  const mayExceed = exceeds(logs, logsMax)
   if (mayExceed) response.streamed?.stream.cancel()
-  if (response.errorKind === 'tooLarge' || mayExceed)
-    return toForwardResponse({ error: logsTooLarge({ from, to: Math.floor((from + to) / 2) }).error })
+
+  const firstHalf = { from, to: Math.floor((from + to) / 2) }
+  if (mayExceed) return toForwardResponse({ error: tooManyLogs(logsMax, firstHalf).error })
+  if (response.errorKind === 'tooLarge') return toForwardResponse({ error: logsTooLarge(firstHalf).error })
 
   if (response.kind !== 'result' || !exceeds(response.json.length / LOG_CHARACTERS_MIN, logsMax))
     return response

@@ -100,7 +100,14 @@ export interface ForwardResponse {
    * A large result, followed by the brace that closes its response. `json` is then empty. The stream has one
    * reader, and is cancelled if reading does not begin in time.
    */
-  readonly streamed?: { readonly stream: ByteStream; readonly bytes: number }
+  readonly streamed?:
+    | {
+        readonly stream: ByteStream
+        readonly bytes: number
+        /** The number of logs in the result of `eth_getLogs`, if they have been counted. */
+        readonly logs?: number | undefined
+      }
+    | undefined
   /** The class of the error, if a node or an upstream has returned one. */
   readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */
@@ -174,12 +181,12 @@ export async function requestMaster(
 }
 
 /**
- * Reads a master's streamed response up to its result. The result stays a stream if `mayStream` is set, and is
+ * Reads the streamed response of a master or replica up to its result. The result stays a stream if `mayStream` is set, and is
  * otherwise read into memory.
  *
  * @param guard wraps a stream that is passed on
  */
-async function readStream(
+export async function readStream(
   stream: ByteStream,
   { clientHead, mayStream }: Pick<ForwardResponse, 'clientHead'> & Pick<ForwardRequest, 'mayStream'>,
   guard: (rest: ByteStream) => ByteStream,
@@ -187,7 +194,8 @@ async function readStream(
   try {
     const { start, rest } = await readThrough(stream, '"result":', PREFIX_BYTES_MAX)
     if (mayStream) {
-      const streamed = { stream: guard(rest), bytes: readMasterResponse(start)?.bytes ?? Infinity }
+      const { bytes = Infinity, logs } = readMasterResponse(start) ?? {}
+      const streamed = { stream: guard(rest), bytes, logs }
       return { kind: 'answer', value: { ...readResponse(start), streamed, clientHead } }
     }
 
@@ -250,6 +258,8 @@ export function encodeCall(
     'at' | 'reportHeadFrom' | 'blockNumber' | 'isTrusted' | 'hasRun' | 'traceFormat' | 'cause'
   > & {
     readonly finalized?: number | undefined
+    /** Asks for the number of logs in a streamed result. */
+    readonly countsLogs?: true | undefined
     readonly transaction?: SentTransaction | undefined
   } = {},
 ): Uint8Array {
@@ -266,6 +276,7 @@ export function encodeCall(
     blockNumber,
     transaction,
     cause: forMaster.cause,
+    countsLogs: forMaster.countsLogs,
     isTrusted,
     hasRun,
     traceFormat,

@@ -11,7 +11,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
 import { collectBody } from '#base/io/net/http.ts'
-import { fromUtf8 } from '#base/lib/bytes.ts'
+import { fromUtf8, joinParts, sizeOf } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { ResponseItem, ResponseText } from '#ethereum/rpc/server/response.ts'
@@ -19,7 +19,7 @@ import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { type Ask, type ForwardResponse, gatewayError, HEAVY_CALL_LOST, TOO_LARGE } from './master-request.ts'
 import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
 import { anySignal } from '#base/lib/abort.ts'
-import type { ByteStream } from '#base/lib/byte-stream.ts'
+import { type ByteStream, concatStreams } from '#base/lib/byte-stream.ts'
 import { STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 
 const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
@@ -109,14 +109,48 @@ export class ResponseBudget {
     return this.bytes > BYTES_MAX
   }
 
-  /** Reads a replica's response into memory, and counts it against the budget. */
-  async collect(text: ResponseText): Promise<Reply<ForwardResponse | ResponseItem>> {
+  /**
+   * Runs `read` with a budget of its own, for the rest of a response of which `firstBytes` have been counted here.
+   * The whole then counts as one response, for at most as much as a stream.
+   */
+  async forRest<T>(firstBytes: number, read: (budget: ResponseBudget) => Promise<T>): Promise<T> {
+    const rest = new ResponseBudget(this.#isLowOnMemory)
+    rest.hasLostNode = this.hasLostNode
+
+    const value = await read(rest)
+    this.hasLostNode ||= rest.hasLostNode
+    this.bytes += Math.max(0, Math.min(rest.bytes, STREAMED_BYTES_MIN - firstBytes))
+    this.#stopIfSpent()
+    return value
+  }
+
+  /**
+   * Reads a replica's response into memory, and counts it against the budget.
+   *
+   * @param isPassedOn set if the gateway does not read the response. One that is as large as a node's streamed ones
+   * then stays a stream.
+   */
+  async collect(
+    text: ResponseText,
+    { isPassedOn }: { readonly isPassedOn?: boolean | undefined },
+  ): Promise<Reply<ForwardResponse | ResponseItem>> {
     try {
-      const bytes = await collectBody({ body: text }, Math.max(0, BYTES_MAX - this.bytes))
-      this.bytes += bytes.length
+      const isStream = typeof text !== 'string' && 'next' in text
+      const bytesLeft = Math.max(0, BYTES_MAX - this.bytes)
+      const { pieces, rest } =
+        isStream && isPassedOn
+          ? await readUpTo(text, Math.min(bytesLeft, STREAMED_BYTES_MIN))
+          : { pieces: [await collectBody({ body: text }, bytesLeft)] }
+
+      if (rest !== undefined) {
+        const stream = concatStreams([...pieces.map((piece) => [piece]), rest])
+        return { kind: 'answer', value: this.admit(stream) ? { kind: 'streamed', stream } : TOO_LARGE }
+      }
+
+      this.bytes += sizeOf(pieces)
       return {
         kind: 'answer',
-        value: this.isSpent() ? TOO_LARGE : { kind: 'responded', json: fromUtf8(bytes) },
+        value: this.isSpent() ? TOO_LARGE : { kind: 'responded', json: fromUtf8(joinParts(pieces)) },
       }
     } catch (error) {
       if (faultCode(error) === undefined) throw error
@@ -124,4 +158,21 @@ export class ResponseBudget {
       return { kind: 'lost' }
     }
   }
+}
+
+/** Reads a stream to its end, or else until it has more than `bytesMax`, and then returns the rest too. */
+async function readUpTo(
+  stream: ByteStream,
+  bytesMax: number,
+): Promise<{ readonly pieces: Uint8Array[]; readonly rest?: ByteStream }> {
+  const pieces: Uint8Array[] = []
+  for (let bytes = 0; bytes <= bytesMax;) {
+    const parts = await stream.next()
+    if (parts === undefined) return { pieces }
+
+    const piece = joinParts(parts)
+    pieces.push(piece)
+    bytes += piece.length
+  }
+  return { pieces, rest: stream }
 }

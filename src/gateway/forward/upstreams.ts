@@ -22,12 +22,15 @@ import type { Source } from '#gateway/routing/plan.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
 import type { Endpoint } from './endpoint.ts'
 import { SKEW_BLOCKS } from '#cluster/link/client-data.ts'
-import { boundOf, refusal, withStructLogLimit } from '#ethereum/rpc/node-load/bounds.ts'
+import { type Bound, boundOf, refusal, withStructLogLimit } from '#ethereum/rpc/node-load/bounds.ts'
+import { measureTrace } from '#ethereum/rpc/node-load/measure-trace.ts'
+import { missingDataOutcome } from '#ethereum/rpc/node-load/missing-data.ts'
+import type { NodeRequest } from '#ethereum/rpc/node-load/workload.ts'
 import { withTraceOptions } from '#ethereum/rpc/node-load/trace-options.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { hasTraceFormat, probeTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
-import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import { type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
@@ -36,6 +39,8 @@ const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** The timeout of a call at an upstream that is not the last one. */
 const FAILOVER_MS = routingLimits.upstreamTimeoutMs.value
 const PROBE_TIMEOUT_MS = 3_000
+/** The gas cap that an upstream is assumed to have. */
+const GAS_CAP = DEFAULT_SETTINGS.callGasMax
 /** How long a measurement of an upstream's lag is reused. */
 const LAG_TTL_MS = 5_000
 
@@ -71,31 +76,6 @@ interface Deps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: GatewayMetrics
-}
-
-/**
- * Limits the work of a call as a master does for its node, because an upstream may be the operator's own
- * archive node. It adds a size limit to an opcode trace (struct logs). Returns the parameters to send, or a
- * description of what cannot be limited. A call is left unchanged if the operator lets its caller send
- * unlimited work (`isTrusted`).
- */
-function boundedParams(call: ForwardRequest): Pick<ForwardRequest, 'params' | 'mayStream'> | string {
-  const bound = boundOf(
-    { ...call, blockNumber: call.blockNumber ?? call.head?.head.number },
-    DEFAULT_SETTINGS.callGasMax,
-  )
-
-  if (call.isTrusted || bound.kind === 'bounded') return call
-  if (bound.kind === 'unbounded') return bound.what
-  if (bound.of === 'block') return 'the struct logs of a whole block'
-
-  // Limit the struct logs to the largest response that is accepted. Do not stream them, so that a truncated
-  // trace is rejected as too large.
-  return {
-    mayStream: false,
-    params:
-      withStructLogLimit(call, routingLimits.upstreamResponseBytesMax.value) ?? withTraceOptions(call, {}),
-  }
 }
 
 export class Upstream {
@@ -134,16 +114,10 @@ export class Upstream {
     { untilMs, caller }: CallLimits,
     order: Order,
   ): Promise<Reply<ForwardResponse>> {
-    const params = boundedParams(call)
-    if (typeof params === 'string')
-      return { kind: 'lacks', value: { ...toForwardResponse({ error: refusal(params) }), isOwn: true } }
-
     const ownMs = order === 'last' ? Infinity : this.#deps.clock.nowMs() + FAILOVER_MS
-    const response = await this.#request(
-      { ...call, ...params },
-      { untilMs: Math.min(untilMs, ownMs), caller },
-      order,
-    )
+    const response = await this.#request(call, { untilMs: Math.min(untilMs, ownMs), caller }, order)
+    if (typeof response !== 'string' && response.errorKind === 'unbounded')
+      return { kind: 'lacks', value: response }
 
     const hasFailed = typeof response === 'string'
     caller.explain?.(`${this.endpoint.name}: ${hasFailed ? response : 'responded'}`)
@@ -157,7 +131,7 @@ export class Upstream {
    * checks that the block `at` is canonical there.
    */
   async #request(call: ForwardRequest, limits: CallLimits, order: Order): Promise<ForwardResponse | Failure> {
-    const { method, params, at, reportHeadFrom: from, mayStream } = call
+    const { method, params, at, reportHeadFrom: from } = call
     const info = await this.#probe(limits)
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'
@@ -170,8 +144,9 @@ export class Upstream {
 
     const response = await (method === 'eth_getAccountInfo'
       ? this.#accountInfo(params, limits)
-      : this.#call(method, params, { ...limits, mayStream }))
+      : this.#callWithinBounds(call, limits))
     if (response === undefined) return 'no response'
+    if (response.errorKind === 'unbounded') return response
     if (response.errorKind === 'unsupported') return this.#noteRefusal(method, info, limits)
 
     // Treat null as missing data. It does not prove that an object is absent, because a pruned node returns
@@ -186,6 +161,53 @@ export class Upstream {
     // response until it serves that block (hold.ts).
     if (from === undefined) return response
     return (await this.endpoint.withHead({ method, params, from }, response, limits)) ?? 'no response'
+  }
+
+  /**
+   * Sends a call, and limits its work as a master does for its node, because an upstream may be the operator's own
+   * archive node. A call is left unchanged if the operator lets its caller send unlimited work (`isTrusted`).
+   */
+  #callWithinBounds(call: ForwardRequest, limits: CallLimits): Promise<ForwardResponse | undefined> {
+    const { method, params, mayStream } = call
+    const bound = boundOf({ ...call, blockNumber: call.blockNumber ?? call.head?.head.number }, GAS_CAP)
+
+    if (call.isTrusted || bound.kind === 'bounded')
+      return this.#call(method, params, { ...limits, mayStream })
+    if (bound.kind === 'unbounded') return this.#callIfSmall(call, bound, limits)
+    if (bound.of === 'block')
+      return this.#callIfSmall(call, { what: 'the struct logs of a whole block' }, limits)
+
+    // Limit the struct logs to the largest response that is accepted. Do not stream them, so that a truncated
+    // trace is rejected as too large.
+    const limited = withStructLogLimit(call, routingLimits.upstreamResponseBytesMax.value)
+    return this.#call(method, limited ?? withTraceOptions(call, {}), limits)
+  }
+
+  /**
+   * Sends an unbounded call if its trace turns out to be small. Otherwise refuses it, unless the upstream lacks its
+   * data anyway.
+   */
+  async #callIfSmall(
+    call: ForwardRequest,
+    { what, needsRun }: Omit<Bound & { kind: 'unbounded' }, 'kind'>,
+    limits: CallLimits,
+  ): Promise<ForwardResponse | undefined> {
+    let hasResponded = true
+    const request: NodeRequest = async (method, params) => {
+      const response = hasResponded ? await this.#call(method, params, limits) : undefined
+      hasResponded = response !== undefined
+      return response ? { [response.kind]: JSON.parse(response.json) } : { error: TIMED_OUT }
+    }
+
+    const measured = needsRun && (await measureTrace(call, GAS_CAP, request))
+    if (measured !== undefined && 'params' in measured)
+      return this.#call(call.method, measured.params, { ...limits, mayStream: call.mayStream })
+
+    const outcome = measured ?? (await missingDataOutcome(call, request))
+    if (!hasResponded) return undefined
+    return outcome
+      ? toForwardResponse(outcome)
+      : { ...toForwardResponse({ error: refusal(what) }), isOwn: true }
   }
 
   /**

@@ -157,6 +157,8 @@ interface Body {
   readonly isTrusted?: unknown
   /** True if a replica has run this traced call at the block that it names by hash, and has found the trace to be small. */
   readonly hasRun?: unknown
+  /** True if the gateway needs the number of logs in a result that is streamed. */
+  readonly countsLogs?: unknown
   /** Whose format of trace_* the caller needs: reth's or geth's. */
   readonly traceFormat?: unknown
   /** Set if the node would not get the call without Drover. See `ACCOUNTING`. */
@@ -324,6 +326,7 @@ class Forwarder {
     const { throttle, beforeSending, release } = this.#memory.reserve()
     context.holdPermit(release)
     const spool = this.#spoolFor(method, callerKey, release)
+    if (spool !== undefined) spool.countsLogs = given.countsLogs === true
 
     try {
       const gated = this.#gate.classify(method, params, {
@@ -585,7 +588,7 @@ class Forwarder {
     }
 
     // Charge every request after the first to the budget for checks. There are several if a method that the node
-    // lacks is derived from others, or if the call is repeated after a reorg.
+    // lacks is derived from others, if the gate examines the call, or if the call is repeated after a reorg.
     let hasRequested = call.isSent
     const checker = this.#checkerFor(call, signal)
     const request: ExecutionClient['request'] = (name, values) => {
@@ -595,9 +598,9 @@ class Forwarder {
     }
 
     const hasProofs = !this.#isUnofferedProof(method)
-    const raw = await this.#gate.pass(call, (limited) => {
-      call.isSent = true
-      return this.#requestAdapted(request, this.#deps.profile?.(), [method, limited])
+    const raw = await this.#gate.pass(call, (limited, name = method) => {
+      call.isSent ||= name === method
+      return this.#requestAdapted(request, this.#deps.profile?.(), [name, limited])
     })
 
     // Unless the call is a trace in geth's format, let `diagnoseError` find out whether an unknown error

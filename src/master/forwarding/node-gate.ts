@@ -5,7 +5,7 @@
  *
  * It refuses an *unbounded* call, one whose time or output the node cannot limit
  * (ethereum/rpc/node-load/bounds.ts). The exception is a *trusted* caller, whom the operator has allowed such
- * calls.
+ * calls. Before it refuses one, it tries to measure the trace, and checks whether the node could serve the call at all.
  *
  * A result that the size limit has truncated is never returned, because it looks like a complete one.
  */
@@ -25,13 +25,15 @@ import {
 } from '#ethereum/rpc/node-load/bounds.ts'
 import { weightOfSize } from '#ethereum/rpc/node-load/forms.ts'
 import { nodeLimits } from '#ethereum/rpc/node-load/limits.ts'
+import { measureTrace } from '#ethereum/rpc/node-load/measure-trace.ts'
+import { missingDataOutcome } from '#ethereum/rpc/node-load/missing-data.ts'
 import {
   timeoutMsOf,
   timeoutText,
   traceOptionsOf,
   withTraceOptions,
 } from '#ethereum/rpc/node-load/trace-options.ts'
-import { WEIGHTS, workloadOf } from '#ethereum/rpc/node-load/workload.ts'
+import { type NodeRequest, WEIGHTS, workloadOf } from '#ethereum/rpc/node-load/workload.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
@@ -81,6 +83,9 @@ export interface GatedCall {
   readonly weight: number
 }
 
+/** Sends the call with these parameters, or a call of another method that prepares it. */
+type Send = (params: readonly unknown[], method?: string) => Promise<RpcOutcome>
+
 export interface GateDeps {
   readonly client: Pick<ExecutionClient, 'request'>
   /** The node's own gas cap, if it is known. 0 means none. */
@@ -125,38 +130,40 @@ export class NodeGate {
     // replica has run the call and found its trace small (`hasRun`).
     const blockNumber =
       typeof caller.blockNumber === 'number' ? caller.blockNumber : this.#deps.polledHead?.()?.number
-    const byForm = boundOf(
-      { method, params, blockNumber, nodeTraceFormat: traceFormat },
-      this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax,
-    )
+    const byForm = boundOf({ method, params, blockNumber, nodeTraceFormat: traceFormat }, this.#gasCap())
     const isBoundedByRun = byForm.kind === 'unbounded' && byForm.needsRun && caller.hasRun === true
     const bound: Bound = isBoundedByRun ? { kind: 'bounded' } : byForm
 
-    // A call that `pass` will refuse has no weight.
+    // The size of an unbounded call does not count if the node will not get that call, or only with a small trace.
+    const isChecked = bound.kind === 'unbounded' && !isTrusted
     const weight =
       bound.kind === 'structLogs'
         ? STRUCT_LOGS_WEIGHT
         : Math.max(WEIGHTS[workload], weightOfSize({ method, params }))
-    const willBeRefused = bound.kind === 'unbounded' && !isTrusted
-    return { method, params, bound, isTrusted, traceFormat, weight: willBeRefused ? 0 : weight }
+    return { method, params, bound, isTrusted, traceFormat, weight: isChecked ? WEIGHTS[workload] : weight }
+  }
+
+  #gasCap(): number {
+    return this.#deps.gasCap?.() ?? DEFAULT_SETTINGS.callGasMax
   }
 
   /**
    * Makes a call within its limits. The call must already be counted against the limit on concurrent calls.
    *
-   * A bounded call is sent as it is. An unbounded one is sent only for a trusted caller. A call with struct
+   * A bounded call is sent as it is. An unbounded one is sent only for a trusted caller, or if its
+   * trace turns out to be small. A call with struct
    * logs is sent with a size limit, and for an untrusted caller it fails if its output may have reached that
    * limit.
    *
    * @throws RpcFailure if the call is refused, or its output is over the limit; and the errors of the node
    */
-  async pass(
-    call: GatedCall,
-    send: (params: readonly unknown[]) => Promise<RpcOutcome>,
-  ): Promise<RpcOutcome> {
-    const { method, params, bound, isTrusted } = call
-    if (bound.kind === 'unbounded' && !isTrusted)
-      return (await this.#ifUnknownTransaction(call)) ?? this.#refuse(method, bound.what)
+  async pass(call: GatedCall, send: Send): Promise<RpcOutcome> {
+    const { params, bound, isTrusted } = call
+    if (bound.kind === 'unbounded' && !isTrusted) {
+      const measured = bound.needsRun && (await measureTrace(call, this.#gasCap(), requestWith(send)))
+      if (measured === undefined) return this.#refuse(call, bound.what, send)
+      return 'error' in measured ? measured : send(measured.params)
+    }
     if (bound.kind !== 'structLogs') return send(params)
 
     // Limit a trusted caller's struct logs only to the largest response. A result truncated there is too
@@ -166,7 +173,7 @@ export class NodeGate {
 
     // Refuse struct logs unless the node can limit them in bytes.
     const probe = await this.#probe('debug_traceCall', LIMIT_PROBE)
-    if (structLogsIn(probe)[0]?.length !== 1) return this.#refuse(method, 'the size of its struct logs')
+    if (structLogsIn(probe)[0]?.length !== 1) return this.#refuse(call, 'the size of its struct logs', send)
 
     // The limit applies to each transaction, so divide it among those of a block.
     const transactions = bound.of === 'block' ? await this.#transactionCount(call) : 1
@@ -185,33 +192,18 @@ export class NodeGate {
   }
 
   /**
-   * Returns the node's own response to `trace_replayTransaction` if it does not know the transaction, which
-   * takes no work. Returns undefined for any other call.
+   * Refuses a call with an RpcFailure. If the node lacks the method or the data, returns the node's response
+   * instead, because no setting would help then.
    */
-  async #ifUnknownTransaction({
-    method,
-    params: [hash],
-    traceFormat,
-  }: GatedCall): Promise<RpcOutcome | undefined> {
-    if (method !== 'trace_replayTransaction' || traceFormat !== 'geth') return undefined
-
-    const { client } = this.#deps
-    const receipt = await client.request('eth_getTransactionReceipt', [hash])
-    if (!('result' in receipt) || receipt.result !== null) return undefined
-
-    const outcome = await client.request(method, [hash, []])
-    return 'error' in outcome || outcome.result === null ? outcome : undefined
-  }
-
-  /**
-   * Refuses a call with an RpcFailure. If the node lacks the method, returns the node's error instead,
-   * because no setting would help then.
-   */
-  async #refuse(method: string, what: string): Promise<RpcOutcome> {
+  async #refuse(call: GatedCall, what: string, send: Send): Promise<RpcOutcome> {
+    const { method } = call
     const isStandard = method.startsWith('debug_') && Object.hasOwn(METHODS, method)
     const probe = await (isStandard ? this.#probe('debug_traceCall', LIMIT_PROBE) : this.#probe(method, []))
     if ('error' in probe && classifyError(probe.error) === 'unsupported') return probe
-    throw new RpcFailure(refusal(what))
+
+    const missing = await missingDataOutcome(call, requestWith(send))
+    if (missing === undefined) throw new RpcFailure(refusal(what))
+    return missing as RpcOutcome
   }
 
   /**
@@ -242,6 +234,10 @@ export class NodeGate {
       ? Math.max(1, Number(count))
       : FULL_BLOCK_TRANSACTIONS
   }
+}
+
+function requestWith(send: Send): NodeRequest {
+  return (method, params) => send(params, method)
 }
 
 /** Gives a trace an explicit timeout, and removes an untrusted caller's `reexec` unless it is within the limit. */

@@ -13,7 +13,7 @@ import { concatStreams } from '#base/lib/byte-stream.ts'
 import { joinParts } from '#base/lib/bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { type HistoryMark, writeMasterResponse } from '#cluster/link/codec/master-status.ts'
-import { extractResult, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
+import { countLogs, extractResult, withinLimits } from '#ethereum/rpc/client/large-responses.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { retryFailure } from '#ethereum/rpc/server/retry-reasons.ts'
 
@@ -25,6 +25,7 @@ interface SpoolFile {
   readonly spool: Spool
   readonly pieces: Uint8Array[]
   heldBytes: number
+  logs: number
   /** Set while pieces are being written. It never rejects. */
   writing?: Promise<void> | undefined
   failure?: unknown
@@ -36,6 +37,8 @@ export class ResponseSpool {
   readonly #callerKey: CallerKey
   readonly #onWritten: () => void
   #file: SpoolFile | undefined
+  /** Set this before the call if its result is a list of logs, whose number the gateway needs. */
+  countsLogs = false
 
   /** @param onWritten called whenever the disk has caught up, so that the response takes almost no memory */
   constructor(spools: Spools, callerKey: CallerKey, onWritten: () => void) {
@@ -47,7 +50,7 @@ export class ResponseSpool {
   /** Creates the file, and returns the sink that writes the node's result to it (`PooledCall.overflow`). */
   readonly open = (onResult: (result: unknown) => void): MessageSink => {
     this.drop() // the call may be repeated
-    const file: SpoolFile = { spool: this.#spools.create(this.#callerKey), pieces: [], heldBytes: 0 }
+    const file: SpoolFile = { spool: this.#spools.create(this.#callerKey), pieces: [], heldBytes: 0, logs: 0 }
     this.#file = file
 
     const write = (piece: Uint8Array): void => {
@@ -55,6 +58,7 @@ export class ResponseSpool {
 
       file.pieces.push(piece)
       file.heldBytes += piece.length
+      if (this.countsLogs) file.logs += countLogs(piece)
       if (file.heldBytes >= WRITE_BYTES) {
         file.writing ??= this.#write(file, WRITE_BYTES).finally(() => {
           file.writing = undefined
@@ -89,11 +93,13 @@ export class ResponseSpool {
    * @param history tells the gateway whether the result is about finalized blocks, or may lack pruned data
    */
   toResponse(history: HistoryMark | undefined): RpcResponse {
-    const { spool } = this.#file as SpoolFile
+    const file = this.#file as SpoolFile
+    const { spool } = file
+    const logs = this.countsLogs ? file.logs : undefined
     this.#file = undefined
 
     // Splice the file into the JSON object of a response with an empty result, before its closing brace.
-    const start = writeMasterResponse({ kind: 'result', json: '', history, bytes: spool.length })
+    const start = writeMasterResponse({ kind: 'result', json: '', history, bytes: spool.length, logs })
     const stream = concatStreams([[start.slice(0, -1)], this.#spools.read(spool), ['}']])
     return { batch: false, items: [{ kind: 'streamed', stream }] }
   }

@@ -20,7 +20,7 @@ const PRUNED_DEPTH = 140
 const USER = new Wallet('portable requests')
 const TOKEN = addressOf('token')
 const PREDEPLOY: Hex = '0x4200000000000000000000000000000000000006'
-/** It passes 100,000 bytes to a subcall 100 times. */
+/** It passes 100,000 bytes to a subcall 200 times. */
 const VERBOSE = addressOf('verbose')
 const READS_NUMBER = addressOf('number')
 
@@ -29,7 +29,7 @@ const ALLOC = {
   ...fund(USER),
   [TOKEN]: deployed(contract('Token').runtime),
   [PREDEPLOY]: deployed(contract('Token').runtime),
-  [VERBOSE]: deployed(assemble('100 :loop 0 0 100000 0 0 4 GAS CALL POP 1 SWAP1 SUB DUP1 @loop JUMPI')),
+  [VERBOSE]: deployed(assemble('200 :loop 0 0 100000 0 0 4 GAS CALL POP 1 SWAP1 SUB DUP1 @loop JUMPI')),
   [READS_NUMBER]: deployed(assemble('NUMBER 0 MSTORE 32 0 RETURN')),
 }
 
@@ -109,7 +109,7 @@ test('requests that need a portable call work without rules', {
     }
 
     const traces: [string, unknown[]][] = [
-      ['debug_traceCall', [call, 'latest', { tracer: 'callTracer', BlockOverrides: block }]],
+      ['debug_traceCall', [call, 'latest', { tracer: 'erc7562Tracer', BlockOverrides: block }]],
       ['trace_call', [call, ['trace'], 'latest', {}, block]],
       ['trace_callMany', [[[call, ['trace']]], 'latest', {}, block]],
     ]
@@ -117,6 +117,13 @@ test('requests that need a portable call work without rules', {
       const { error } = await send(method, params)
       assert.match(String(error?.message), /--forward-methods unboundedCalls/, method)
     }
+  })
+
+  await t.test("a method that the node lacks gets the node's error", async () => {
+    const params = [[{ transactions: [MINT] }], { blockNumber: 'latest' }]
+    const { error } = await rpcCall(geth.http, 'eth_callMany', params)
+    assert.equal(error?.code, -32601)
+    assert.deepEqual((await send('eth_callMany', params)).error, error)
   })
 
   await t.test("a filled transaction and an estimate equal the node's, and stay off it", async () => {

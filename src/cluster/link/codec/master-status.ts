@@ -328,11 +328,13 @@ export interface MasterResponse {
   readonly isDuplicate?: true | undefined
   /** The length of a result that is streamed. */
   readonly bytes?: number | undefined
+  /** The number of logs in a result that is streamed. It is sent only on request, so that every gateway can read it. */
+  readonly logs?: number | undefined
 }
 
 /** Matches the text of a master's response up to the value of `result` or `error`. */
 const RESPONSE_PREFIX =
-  /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?("isDuplicate":true,)?(?:"bytes":(\d+),)?"(result|error)":/
+  /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?("isDuplicate":true,)?(?:"bytes":(\d+),)?(?:"logs":(\d+),)?"(result|error)":/
 
 /**
  * Writes a master's JSON-RPC response. Its fields have a fixed order, so that a gateway need not parse the
@@ -345,14 +347,15 @@ export function writeMasterResponse({
   errorKind,
   isDuplicate,
   bytes,
+  logs,
 }: MasterResponse): string {
-  const envelope = JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind, isDuplicate, bytes })
+  const envelope = JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind, isDuplicate, bytes, logs })
   return `${envelope.slice(0, -1)},"${kind}":${json}}`
 }
 
 /** Reads what `writeMasterResponse` has written. Returns undefined for any other text. */
 export function readMasterResponse(text: string): MasterResponse | undefined {
-  const [prefix, history, errorKind, duplicate, bytes, kind] = RESPONSE_PREFIX.exec(text) ?? []
+  const [prefix, history, errorKind, duplicate, bytes, logs, kind] = RESPONSE_PREFIX.exec(text) ?? []
   if (prefix === undefined) return undefined
 
   const response = {
@@ -363,5 +366,6 @@ export function readMasterResponse(text: string): MasterResponse | undefined {
   } as Mutable<MasterResponse>
   if (duplicate) response.isDuplicate = true
   if (bytes) response.bytes = Number(bytes)
+  if (logs) response.logs = Number(logs)
   return response
 }

@@ -127,6 +127,13 @@ export function extractResult(result: MessageSink): MessageSink {
   })
 }
 
+/** Counts the logs that begin in a piece of a list of logs. A log has no other object in it, and only hex strings. */
+export function countLogs(piece: Uint8Array): number {
+  let count = 0
+  for (let at = piece.indexOf(OPEN_OBJECT); at !== -1; at = piece.indexOf(OPEN_OBJECT, at + 1)) count++
+  return count
+}
+
 /**
  * Splits JSON at the brackets, commas and colons of the containers up to `depthMax`. Each of those goes to
  * `out.punctuation`, and the bytes between them to `out.write`. At depth 1, `{"a":[1,2]}` has the punctuation

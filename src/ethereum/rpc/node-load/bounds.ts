@@ -3,8 +3,8 @@
  *
  * A node builds a whole trace in memory before it responds, so a limit on the response comes too late. Only
  * the struct logger has a parameter for its size. The output of a few other tracers grows at most linearly
- * with the gas. All remaining tracers may run only on mined transactions, because their gas has cost somebody
- * money.
+ * with the gas. All remaining tracers may run on mined transactions, because their gas has cost somebody
+ * money, and on a caller's own call only once its trace has been measured.
  */
 import { fieldNames, isPlainObject, structFields } from '#ethereum/rpc/decode/go-struct.ts'
 import { withKind } from '#ethereum/rpc/dialect/client-errors.ts'
@@ -24,8 +24,9 @@ export type Bound =
   /** The call becomes bounded once its options have a `limit`, which applies to each transaction. */
   | { readonly kind: 'structLogs'; readonly of: 'transaction' | 'block' }
   /**
-   * `what` completes the sentence "the node cannot limit …". With `needsRun`, the call is bounded once a replica has run
-   * it at the same block, and has found its trace to be small (ethereum/evm/portable/trace-size.ts).
+   * `what` completes the sentence "the node cannot limit …". With `needsRun`, the call is bounded once a run at the
+   * same block has found its trace to be small: at a replica (ethereum/evm/portable/trace-size.ts), or at the node
+   * (measure-trace.ts).
    */
   | { readonly kind: 'unbounded'; readonly what: string; readonly needsRun?: true }
 
@@ -38,6 +39,7 @@ const unboundedUntilRun = (what: string): Bound => ({ kind: 'unbounded', what, n
 const CONFIG_CHARACTERS_MAX = 4_096
 const VM_TRACE = fieldNames('vmTrace')
 const DISABLE_CODE = fieldNames('disableCode')
+const WITH_LOG = fieldNames('withLog')
 
 /** The most JSON that one unit of gas can add to each tracer's output. */
 const BYTES_PER_GAS: Readonly<Record<string, number>> = {
@@ -58,6 +60,8 @@ const BYTES_PER_GAS: Readonly<Record<string, number>> = {
  * entry for each cold account or slot.
  */
 const KEYS_BYTES_PER_GAS = 0.1
+/** The most JSON that one unit of gas adds to the logs in a call trace. */
+const LOG_BYTES_PER_GAS = 0.5
 
 /**
  * The most gas with which a node may run `prestateTracer` without code to list the keys that a call reads.
@@ -187,8 +191,32 @@ function traceBound(call: NodeCall, traced: 'mined' | 'pending' | { readonly gas
   if (traced === 'pending') return bytesPerGas < Infinity ? BOUNDED : unbounded(what)
   if (bytesPerGas * traced.gas <= nodeLimits.nodeTraceBytesMax.value) return BOUNDED
 
-  // The estimate is a worst case. For a built-in tracer, a replica can run the call to find the real size.
+  // The estimate is a worst case. For a built-in tracer, a run of the call can find the real size.
   return isBuiltIn ? unboundedUntilRun(what) : unbounded(what)
+}
+
+/** What a run of a call has shown. */
+export interface MeasuredRun {
+  /** The most JSON that a tracer writes for its call frames. */
+  readonly frameBytes: number
+  readonly gasUsed: number
+}
+
+/** Returns the most JSON that a call's tracers write for a run. That is Infinity if the run does not tell. */
+export function traceBytesOf(call: NodeCall, { frameBytes, gasUsed }: MeasuredRun): number {
+  const bytesOf = (options: TraceOptions): number => {
+    if (options.tracer === 'callTracer' || options.tracer === 'flatCallTracer')
+      return frameBytes + (mayHaveLogs(options) ? LOG_BYTES_PER_GAS * gasUsed : 0)
+
+    const bytesPerGas = bytesPerGasOf(options)
+    return bytesPerGas === Infinity ? Infinity : bytesPerGas * gasUsed
+  }
+  return tracersIn(traceOptionsOf(call) ?? {}).reduce((sum, one) => sum + bytesOf(one), 0)
+}
+
+function mayHaveLogs({ tracerConfig }: TraceOptions): boolean {
+  if (!isPlainObject(tracerConfig)) return tracerConfig != null
+  return structFields(tracerConfig, WITH_LOG).some(([, value]) => value === true)
 }
 
 /** Lists a tracer, and those at any depth of a `muxTracer`. */

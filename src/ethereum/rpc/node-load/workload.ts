@@ -14,6 +14,15 @@ export interface NodeCall {
   readonly params?: unknown
 }
 
+/** A node's response to a call: a result or an error. */
+export interface NodeOutcome {
+  readonly result?: unknown
+  readonly error?: RpcError
+}
+
+/** Sends a call to a node or an upstream. */
+export type NodeRequest = (method: string, params: readonly unknown[]) => Promise<NodeOutcome>
+
 /**
  * The weight of each workload. A call with a weight above 0 is *heavy*. A master limits its concurrent heavy
  * calls with a semaphore, from which each takes this many permits.

@@ -5,6 +5,8 @@ import { writeFileSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import test from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
+import { METER } from '#ethereum/rpc/node-load/measure-trace.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
@@ -110,6 +112,14 @@ test('callers cannot make geth exceed the limits', {
   }
   const old = await blockAt(2)
   const head = await blockAt(HISTORY + 1)
+  /** Returns true if geth has run the same call at the same block hash with the tracer that measures its frames. */
+  const wasMeasured = ({ params: [call, block] }: ReceivedCall): boolean =>
+    /0x[\da-f]{64}/.test(JSON.stringify(block)) &&
+    received.some(
+      ({ params }) =>
+        isDeepStrictEqual(params.slice(0, 2), [call, block]) &&
+        (params[2] as { readonly tracer?: unknown } | undefined)?.tracer === METER,
+    )
   const drawAll = async (seed: string): Promise<void> => {
     const random = createPrng(seed)
     let traces = 0
@@ -122,8 +132,12 @@ test('callers cannot make geth exceed the limits', {
         const params = drawParams(method, random.pick([old, head]), random)
         received.length = 0
         if (methodOf(method)?.forwarded) await rpcCall(url, method, params)
-        for (const call of received)
-          assert.equal(violationOf(call, LIMITS), undefined, JSON.stringify({ method, params, call }))
+        for (const call of received) {
+          const violation = violationOf(call, LIMITS)
+          const isAllowed =
+            violation === undefined || (violation === 'unlimited call frames' && wasMeasured(call))
+          assert.ok(isAllowed, JSON.stringify({ violation, method, params, call }))
+        }
         traces += received.filter((call) => call.method.startsWith('debug_trace')).length
       }
     assert.ok(traces > 20, `only ${traces} traces have reached geth`)
@@ -140,7 +154,7 @@ test('callers cannot make geth exceed the limits', {
       )
     }
     for (const [method, ...params] of [
-      ['debug_traceCall', { data: '0x00', gas: '0x80000' }, toHex(old.number), CALL_TRACER],
+      ['debug_traceCall', { data: '0x00', gas: '0x80000' }, toHex(old.number), { tracer: 'erc7562Tracer' }],
       ['debug_traceBlock', old.rlp, CALL_TRACER],
     ] as const) {
       assert.match((await rpcCall(url, method, params)).error?.message ?? '', /unboundedCalls/)
