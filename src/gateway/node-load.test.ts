@@ -212,7 +212,9 @@ test("the node's reason replaces a replica's advice to its direct callers", asyn
 test('an unbounded call at a pruned block gets the error of the node, which does not receive that call', async () => {
   const message = 'historical state is not available'
   const node: Node = (_, params) =>
-    JSON.stringify(params).includes('"0x5"') && params[1] !== false ? { error: { code: -32000, message } } : undefined
+    JSON.stringify(params).includes('"0x5"') && params[1] !== false
+      ? { error: { code: -32000, message } }
+      : undefined
   await using stage = await open({ node })
 
   for (const call of [

@@ -49,7 +49,7 @@ export async function checkPortableCalls(
 
   const topic = 'calls'
   const when = trust.isTrusted ? 'After an unknown fork' : 'Without trusted rules'
-  const allAtNode = `${when}, the node serves every eth_call and estimate, and most traces of calls are refused unless --forward-methods has unboundedCalls`
+  const allAtNode = `${when}, the node serves every eth_call and estimate, and trace_call is refused unless --forward-methods has unboundedCalls`
   const mode = modeOf(cluster?.file)
   if (mode === 'off') return [{ topic, status: 'ok', text: `portable calls are off. ${allAtNode}` }]
 

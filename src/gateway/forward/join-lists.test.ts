@@ -14,7 +14,13 @@ const inPieces = fc.record({
   pieceLength: fc.integer({ min: 1, max: 40 }),
 })
 
-function responseOf({ list, pieceLength }: { list: unknown[]; pieceLength: number | undefined }): ForwardResponse {
+function responseOf({
+  list,
+  pieceLength,
+}: {
+  list: unknown[]
+  pieceLength: number | undefined
+}): ForwardResponse {
   const json = JSON.stringify(list)
   if (pieceLength === undefined) return { kind: 'result', json }
 

@@ -8,7 +8,11 @@ const SMALL = { result: { frameBytes: 1_000, gasUsed: 50_000 } }
 const CALL_TRACER = { tracer: 'callTracer' }
 
 /** Measures a call at a node that has one outcome for each tracer. */
-async function measure(options: object, outcomes: Record<string, NodeOutcome> = {}, { block = '0x5', gasCap = 50e6 } = {}) {
+async function measure(
+  options: object,
+  outcomes: Record<string, NodeOutcome> = {},
+  { block = '0x5', gasCap = 50e6 } = {},
+) {
   const runs: unknown[][] = []
   const call = { method: 'debug_traceCall', params: [{}, block, options] }
 
@@ -40,7 +44,9 @@ test('measureTrace runs nothing for the pending block, or for a tracer whose out
 })
 
 test('measureTrace runs no JavaScript for a call with huge inputs', async () => {
-  const { measured, runs } = await measure(CALL_TRACER, { '4byteTracer': { result: { '0x00000000-1000000': 20 } } })
+  const { measured, runs } = await measure(CALL_TRACER, {
+    '4byteTracer': { result: { '0x00000000-1000000': 20 } },
+  })
   assert.deepEqual([measured, runs.length], [undefined, 1])
 })
 
@@ -57,9 +63,13 @@ test('measureTrace counts the gas for logs and for the prestate', async () => {
 
 test("measureTrace returns the call's error, but none about its own tracers", async () => {
   const failed = (message: string) => ({ error: { code: -32000, message } })
-  const outcomeOf = async (outcomes: Record<string, NodeOutcome>) => (await measure(CALL_TRACER, outcomes)).measured
+  const outcomeOf = async (outcomes: Record<string, NodeOutcome>) =>
+    (await measure(CALL_TRACER, outcomes)).measured
 
-  assert.deepEqual(await outcomeOf({ '4byteTracer': failed('insufficient funds') }), failed('insufficient funds'))
+  assert.deepEqual(
+    await outcomeOf({ '4byteTracer': failed('insufficient funds') }),
+    failed('insufficient funds'),
+  )
   assert.equal(await outcomeOf({ '4byteTracer': failed('Tracer not found') }), undefined)
   assert.equal(await outcomeOf({ [METER]: failed('too large') }), undefined)
   assert.equal(await outcomeOf({ [METER]: { result: { structLogs: [] } } }), undefined)
