@@ -95,7 +95,7 @@ export const gatewayLimits = {
   forwardedBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'responses from masters, upstreams and further replicas for one request body, and as much for its filter changes',
+    what: 'responses from masters, upstreams and further replicas for one request body (or 40 MiB more than a higher --batch-response-max-size), and as much for its filter changes',
     over: 'the remaining such calls are rejected with -32003. A streamed response counts as 40 MiB, whatever its size',
   },
   txPoolSearchesMax: {

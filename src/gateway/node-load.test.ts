@@ -325,6 +325,19 @@ test('the waiting calls of a batch are cancelled once its responses are too larg
   assert.equal(json.filter(({ error }: { error?: { code: number } }) => error?.code === -32003).length, 11)
 })
 
+test('the responses of nodes to a batch may be as large as --batch-response-max-size', async () => {
+  const result = 'x'.repeat(24 * 2 ** 20)
+  await using stage = await open({ node: (method) => (method === 'txpool_content' ? { result } : undefined) })
+  for (const replica of stage.replicas) replica.settings = 'batchResponseBytesMax=100000000'
+  await stage.clock.advance(200)
+
+  const { json } = await stage.post(Array(3).fill(rpc('txpool_content')))
+  assert.deepEqual(
+    json.map(({ error }: { error?: RpcError }) => error),
+    Array(3).fill(undefined),
+  )
+})
+
 const WITH_OVERRIDES = [
   (state: object, header?: object) => rpc('eth_call', [{}, 'pending', state, header]),
   (state: object, header?: object) => rpc('eth_estimateGas', [{}, 'pending', state, header]),

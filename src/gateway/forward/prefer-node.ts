@@ -44,7 +44,7 @@ export function entryFor(call: NodeCall): string {
 
 /**
  * Returns true if a node cannot limit the work of calls like this one. Such calls are forwarded only with
- * `--forward-methods unboundedCalls`, unless they have a low gas limit.
+ * `--forward-methods unboundedCalls`, unless they have a low gas limit or a small trace.
  */
 export function mayBeUnbounded({ method, params }: NodeCall): boolean {
   // Blank the traced call, so that its own gas limit cannot make it bounded. The 0 stands for a node without

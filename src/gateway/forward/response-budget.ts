@@ -17,12 +17,12 @@ import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { ResponseItem, ResponseText } from '#ethereum/rpc/server/response.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { type Ask, type ForwardResponse, gatewayError, HEAVY_CALL_LOST, TOO_LARGE } from './master-request.ts'
+import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
 import { anySignal } from '#base/lib/abort.ts'
 import { type ByteStream, concatStreams } from '#base/lib/byte-stream.ts'
 import { STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 
-const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /**
  * The most bytes that a body may hold while it waits under memory pressure. A body with more fails, which
  * frees them.
@@ -41,8 +41,17 @@ export class ResponseBudget {
   /** Aborts the heavy calls in flight when the budget is spent. */
   #spent: AbortController | undefined
   readonly #isLowOnMemory: MemoryGuard['isLowOnMemory']
+  readonly #bytesMax: number
 
-  constructor(isLowOnMemory: MemoryGuard['isLowOnMemory']) {
+  /** @param batchBytesMax `--batch-response-max-size`, or 0 for none. The budget has room for one stream beyond it. */
+  constructor(
+    isLowOnMemory: MemoryGuard['isLowOnMemory'],
+    batchBytesMax = DEFAULT_SETTINGS.batchResponseBytesMax,
+  ) {
+    this.#bytesMax = Math.max(
+      gatewayLimits.forwardedBytesMax.value,
+      (batchBytesMax || Infinity) + STREAMED_BYTES_MIN,
+    )
     this.#isLowOnMemory = isLowOnMemory
   }
 
@@ -77,7 +86,7 @@ export class ResponseBudget {
   }
 
   /**
-   * Counts a streamed response as 40 MiB, whatever its size, so that only one fits the budget of 64 MiB. If
+   * Counts a streamed response as 40 MiB, whatever its size, so that only one fits the default budget of 64 MiB. If
    * the budget is exceeded, cancels the stream and returns false.
    */
   admit(stream: ByteStream): boolean {
@@ -106,7 +115,7 @@ export class ResponseBudget {
   }
 
   isSpent(): boolean {
-    return this.bytes > BYTES_MAX
+    return this.bytes > this.#bytesMax
   }
 
   /**
@@ -136,7 +145,7 @@ export class ResponseBudget {
   ): Promise<Reply<ForwardResponse | ResponseItem>> {
     try {
       const isStream = typeof text !== 'string' && 'next' in text
-      const bytesLeft = Math.max(0, BYTES_MAX - this.bytes)
+      const bytesLeft = Math.max(0, this.#bytesMax - this.bytes)
       const { pieces, rest } =
         isStream && isPassedOn
           ? await readUpTo(text, Math.min(bytesLeft, STREAMED_BYTES_MIN))

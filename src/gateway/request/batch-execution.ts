@@ -145,7 +145,10 @@ export class BatchExecution {
   constructor({ batch }: Pick<Calls, 'batch'>, limits: RequestLimits, deps: BatchDeps) {
     this.hold = deps.openHold(limits)
     this.#isBatch = batch
-    this.#budget = new ResponseBudget(deps.sources.isLowOnMemory)
+    this.#budget = new ResponseBudget(
+      deps.sources.isLowOnMemory,
+      deps.sources.settings().batchResponseBytesMax,
+    )
     this.#deps = deps
     this.#limits = limits
   }
