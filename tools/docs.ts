@@ -66,6 +66,9 @@ At a limit on capacity a request waits, and fails with \`-32002\` if \`--request
 is too large is rejected. The process keeps running in both cases. Limits that list an option are
 configurable, and \`drover config show COMMAND\` prints their effective values.
 
+HTTP has no limit on pipelined or cancelled requests, chunks, pings or settings. Node ends an HTTP/2 connection that exceeds
+its streams, or sends some 10,000 frames without effect in a burst.
+
 ${sections.join('\n')}`
 }
 

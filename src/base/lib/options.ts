@@ -44,6 +44,11 @@ export interface OptionSpec {
   readonly form?: { readonly pattern: RegExp; readonly expected: string }
   readonly min?: number
   readonly max?: number
+  /**
+   * The values that zero and `max` stand for, in an option that mirrors a node's flag. `max` is reth's word for the
+   * highest 64-bit number, and covers every number that is too large to represent.
+   */
+  readonly aliases?: { readonly 0?: number; readonly max?: number }
   /** Set for a duration after which data is deleted. It refuses minutes, which may be meant as months. */
   readonly isRetention?: true
   /** The help text, which begins with a capital and has no final period. The default is appended to it. */

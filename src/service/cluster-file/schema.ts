@@ -42,7 +42,7 @@ function mapping(keys: Keys, sections: object = {}): object {
   const entries = Object.entries(keys)
   const properties = entries.map(([key, spec]) => [
     key,
-    { description: spec.help, anyOf: [...formsOf(spec), VARIABLE] },
+    { description: spec.help, anyOf: [...formsOf(spec), ...aliasesOf(spec), VARIABLE] },
   ])
   const required = entries.filter(([, spec]) => spec.required).map(([key]) => key)
 
@@ -52,6 +52,13 @@ function mapping(keys: Keys, sections: object = {}): object {
     ...(required.length > 0 && { required }),
     additionalProperties: false,
   }
+}
+
+/** Returns the schemas of the further values that a node's flag has. */
+function aliasesOf({ type, aliases }: OptionSpec): object[] {
+  if (aliases === undefined) return []
+  if (type === 'duration') return [{ const: 0 }, { type: 'string', pattern: `^(0|(${DURATION})+)$` }]
+  return aliases.max === undefined ? [{ const: 0 }] : [{ const: 'max' }, { type: 'integer', minimum: 0 }]
 }
 
 /** Returns the schemas of the forms in which an option's value may be written. */

@@ -8,6 +8,7 @@ export function formatValue(spec: OptionSpec, value: unknown): string {
   if (value === undefined) return ''
   if (spec.secret === 'value') return REDACTED
   if (Array.isArray(value)) return value.map((one) => formatText(spec, String(one))).join(',')
+  if (value === Number.MAX_SAFE_INTEGER && value === spec.aliases?.max) return 'max'
   if (spec.type === 'bytes') return formatQuantity(Number(value), 'bytes')
   if (spec.type === 'duration') return formatQuantity(Number(value), 'ms')
   if (spec.type === 'horizon') return formatHorizon(value as Horizon)

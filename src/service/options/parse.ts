@@ -135,6 +135,10 @@ export function parseValue(
   const formatBound = (value: number): string =>
     spec.type === 'horizon' ? String(value) : formatValue(spec, value).replace(' ', '')
   const checkRange = (value: number | undefined, expected: string): number => {
+    const isHighest = text === 'max' || (value ?? 0) > Number.MAX_SAFE_INTEGER
+    if (isHighest && spec.aliases?.max !== undefined) return spec.aliases.max
+    if (value === 0 && spec.aliases?.[0] !== undefined) return spec.aliases[0]
+
     if (value === undefined || !Number.isSafeInteger(value)) throw invalid(expected)
     if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${formatBound(spec.min)}`)
     if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${formatBound(spec.max)}`)
@@ -164,7 +168,7 @@ export function parseValue(
       // Strip the brackets from a host, so that an IPv6 address can be written as in `--listen`.
       return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : normalize(text)
     case 'integer':
-      return checkRange(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
+      return checkRange(/^\d+$/.test(text) ? Number(text) : undefined, 'a whole number')
     case 'duration':
       if (spec.isRetention && /^\d\d? ?m$/.test(text))
         throw invalid('written in seconds, hours or days, because "m" means minutes and not months')

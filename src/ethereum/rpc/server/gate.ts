@@ -25,6 +25,7 @@ import {
 } from './request-slots.ts'
 import { retryError } from './retry-reasons.ts'
 import type { RetryCounter } from './retry-metrics.ts'
+import { TIMEOUT_MS_MAX } from './settings.ts'
 
 type Head = Pick<RpcHttpRequest, 'method' | 'headers'> & { readonly remote: string }
 
@@ -35,6 +36,7 @@ export const gateOptions = {
     type: 'bytes',
     default: '5MiB',
     min: 1_024,
+    aliases: { 0: 5 * 1024 * 1024, max: Number.MAX_SAFE_INTEGER }, // geth reads 0 as its default
     group: 'Limits',
     help: 'Maximum size of an HTTP request body',
     over: 'the request is rejected with HTTP 413',
@@ -54,7 +56,8 @@ export const gateOptions = {
     type: 'duration',
     default: '30s',
     min: 100,
-    max: 300_000,
+    max: TIMEOUT_MS_MAX,
+    aliases: { 0: 30_000 }, // geth reads 0 as its default
     group: 'Limits',
     help: 'Timeout of a request, including the time that it waits in queues',
     over: 'unfinished calls fail with -32002',

@@ -13,11 +13,20 @@ import { TRACE_FORMATS, type TraceFormat, traceFormatField } from '#ethereum/cha
  * `--batch-response-max-size` is higher, the gateway sends the remaining calls one by one.
  */
 export const BATCH_RESPONSE_BYTES_MAX = 48 * 1024 * 1024
+/** The longest timeout, which also stands for none. Timers and links count milliseconds in 32 bits. */
+export const TIMEOUT_MS_MAX = 7 * 86_400_000
+const { MAX_SAFE_INTEGER } = Number
 
 /** The default timeout of one EVM call, as in geth. */
 const CALL_TIME_MS = 5_000
 
-const LIMIT = { type: 'integer', min: 0, max: Number.MAX_SAFE_INTEGER, group: 'Limits' } as const
+const LIMIT = {
+  type: 'integer',
+  min: 0,
+  max: MAX_SAFE_INTEGER,
+  aliases: { max: 0 },
+  group: 'Limits',
+} as const
 
 export const rpcSettingsOptions = {
   callGasMax: {
@@ -34,10 +43,11 @@ export const rpcSettingsOptions = {
     flag: 'rpc-evm-timeout',
     type: 'duration',
     default: `${CALL_TIME_MS / 1_000}s`,
-    min: 10,
-    max: 300_000,
+    min: 1,
+    max: TIMEOUT_MS_MAX,
+    aliases: { 0: TIMEOUT_MS_MAX },
     group: 'JSON-RPC',
-    help: 'Timeout of one EVM call',
+    help: 'Timeout of one EVM call; 0 for none',
     over: 'the call fails with -32002',
   },
   batchRequestLimit: {
@@ -52,10 +62,9 @@ export const rpcSettingsOptions = {
     flag: 'batch-response-max-size',
     type: 'bytes',
     default: '25000000',
-    min: 1_024,
-    max: BATCH_RESPONSE_BYTES_MAX,
+    aliases: { 0: MAX_SAFE_INTEGER, max: MAX_SAFE_INTEGER },
     group: 'Limits',
-    help: 'Maximum size of the responses to a batch',
+    help: 'Maximum size of the responses to a batch; 0 for none',
     over: 'the remaining calls are rejected with -32003',
   },
   logQueryLimit: {
@@ -85,6 +94,7 @@ export const rpcSettingsOptions = {
   traceFilterBlocksMax: {
     ...LIMIT,
     flag: 'max-trace-filter-blocks',
+    aliases: { max: MAX_SAFE_INTEGER },
     default: '0',
     help: 'Maximum distance from fromBlock to toBlock in trace_filter; 0 for that of the trace format, which is 999 for geth and none for reth',
     over: 'rejected with -32602',
@@ -103,7 +113,7 @@ export const rpcSettingsOptions = {
     flag: 'max-fee-history-blocks',
     default: '1024',
     min: 1,
-    max: 65_536,
+    aliases: { 0: 1, max: MAX_SAFE_INTEGER },
     help: 'Maximum number of blocks in eth_feeHistory',
     over: 'only the newest blocks are returned',
     unit: 'blocks',
