@@ -124,6 +124,8 @@ const JUSTIFIED = {
     'outageWaitMaxMs',
     'leaseWaitMaxMs',
     'blockWaitMaxMs',
+    'blockReadTimeoutMs',
+    'headerReadsMax',
     'stalledReadsMax',
     'traceStateFetchTimeoutMs',
   ],

@@ -33,7 +33,7 @@ const ON_CHAIN_DATA = {
   'forwarded transaction or receipt by hash': 'response:COLLECTED_BYTES_MAX',
   'notifications that wait': 'queuedNotificationsBytesMax unsentMessagesBytesMax',
   reorg: 'reorgDepthMax',
-  'replay from a cursor': 'replayBlocksMax removedBlocksMax',
+  'replay from a cursor': 'replayBlocksMax removedBlocksMax headerReadsMax',
   'response that `drover compare` reads, or snapshot object from a peer':
     'endpoint:RESPONSE_BYTES_MAX peer:OBJECT_BYTES_MAX',
 }

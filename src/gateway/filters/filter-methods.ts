@@ -8,11 +8,9 @@ import { CODE, resultText, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { type Call, failure, isSettled, ownCall, type Settled } from '#gateway/calls/calls.ts'
 import type { FilterLimits, FilterService, Poll } from './filters.ts'
 
-/** Total length of the filter criteria in one batch; further calls are rejected with -32003. */
-const CRITERIA_CHARACTERS_MAX = 1024 * 1024
 const TOO_LARGE = {
   code: CODE.tooLarge,
-  message: 'batch too large: its filters have too many criteria',
+  message: 'batch too large: the criteria of its filters exceed --max-request-size',
 }
 
 /** Total size of the filter changes in the responses to one body. Further polls are rejected with -32003. */
@@ -37,11 +35,13 @@ export function readsFilterLogs(item: Call | Settled): item is Call {
 /**
  * Returns a function that rewrites each `eth_getFilterLogs` of one body as an `eth_getLogs` with the filter's
  * criteria, so that these calls share the body's head and limits. Call it with every item, in order.
+ *
+ * @param bodyBytesMax the size of the rewritten calls after which further ones are rejected with -32003
  */
-export function createFilterLogsRewriter({
-  filters,
-  ...limits
-}: Omit<Deps, 'bound'>): (item: Call | Settled) => Promise<Call | Settled> {
+export function createFilterLogsRewriter(
+  { filters, ...limits }: Omit<Deps, 'bound'>,
+  bodyBytesMax: number,
+): (item: Call | Settled) => Promise<Call | Settled> {
   let characters = 0
   const uninstalled = new Set<string | undefined>()
 
@@ -55,7 +55,7 @@ export function createFilterLogsRewriter({
 
     try {
       const params = [await filters.criteria(call.params, limits)]
-      if (characters > CRITERIA_CHARACTERS_MAX) return failure(call, TOO_LARGE)
+      if (characters > bodyBytesMax) return failure(call, TOO_LARGE)
 
       const rewritten = ownCall('eth_getLogs', params, call.idText)
       characters += rewritten.requestText.length

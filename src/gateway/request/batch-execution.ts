@@ -90,7 +90,10 @@ export interface BatchDeps {
   /** The calls that are known to differ from the node's. Undefined without a self-check. */
   readonly findings: Pick<Findings, 'covers' | 'mayCover'> | undefined
   readonly syncStatus: () => SyncStatus | undefined
-  readonly options: ForwardLists & { readonly preconfirmations?: boolean | undefined }
+  readonly options: ForwardLists & {
+    readonly bodyBytesMax: number
+    readonly preconfirmations?: boolean | undefined
+  }
   readonly clock: Clock
 }
 

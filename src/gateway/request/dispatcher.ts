@@ -233,11 +233,11 @@ async function routeCalls(
 
 /** Replaces each `eth_getFilterLogs` of a body with an `eth_getLogs` that has the filter's criteria. */
 async function withLogCalls(
-  { filters }: DispatcherDeps,
+  { filters, options }: DispatcherDeps,
   calls: Calls,
   limits: RequestLimits,
 ): Promise<Calls> {
-  const logCallOf = createFilterLogsRewriter({ ...limits, filters })
+  const logCallOf = createFilterLogsRewriter({ ...limits, filters }, options.bodyBytesMax)
   const items = await mapInChunks(calls.items, logCallOf)
   const open = items.filter((item): item is Call => !isSettled(item))
   return { ...calls, items, body: open.length === 0 ? calls.body : bodyOf(open, calls.batch) }

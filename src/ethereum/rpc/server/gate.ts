@@ -39,7 +39,7 @@ export const gateOptions = {
     aliases: { 0: 5 * 1024 * 1024, max: Number.MAX_SAFE_INTEGER }, // geth reads 0 as its default
     group: 'Limits',
     help: 'Maximum size of an HTTP request body',
-    over: 'the request is rejected with HTTP 413',
+    over: 'the request is rejected with HTTP 413. In a batch of eth_getFilterLogs whose criteria are larger, the remaining calls get -32003',
   },
   messageBytesMax: {
     flag: 'max-message-size',
@@ -135,7 +135,7 @@ const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
  */
 const UNREAD_TIMED_OUT = json(200, errorText('null', TIMED_OUT))
 const SUBSCRIPTION_BYTES = rpcLimits.subscriptionBytes.value
-/** The memory for each byte of a subscription's call. It is measured with lists of addresses, which take the most. */
+/** The memory for each byte of a subscription's call. A list of distinct addresses takes about six. */
 const BYTES_PER_CALL_BYTE = 8
 const SUBSCRIPTION_ERRORS = {
   full: retryError('subscription_limit'),

@@ -12,12 +12,9 @@ import type { HeadChange, HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { createLineage } from '#ethereum/rpc/subscriptions/machine/lineage.ts'
 import type { ServedMove, ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
 import type { BlockReader } from './read-block.ts'
+import { subscriptionLimits } from './limits.ts'
 
-/**
- * The most headers that are read to connect two heads. If more are needed, subscribers are disconnected with
- * code 1013.
- */
-const HEADER_READS_MAX = 1_024
+const HEADER_READS_MAX = subscriptionLimits.headerReadsMax.value
 /** Recent blocks whose parent hashes are cached, to find the blocks between two heads. */
 const LINEAGE_BLOCKS_MAX = 8_192
 

@@ -14,6 +14,18 @@ export const subscriptionLimits = {
     what: 'block events that wait for slow WebSockets, and likewise pending transactions and state changes: the memory budget, or this if it is more or memory is low. Shared bytes count once',
     over: 'the WebSocket that is furthest behind is closed with code 1013',
   },
+  blockReadTimeoutMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'time for which no replica or node returns a block that a subscription needs',
+    over: 'its WebSocket is closed with code 1013, because it would miss events',
+  },
+  headerReadsMax: {
+    value: 1_024,
+    unit: 'blocks',
+    what: 'blocks that the served head skips at once, unless replicas have reported them',
+    over: 'WebSockets with subscriptions are closed with code 1013',
+  },
   resumingMax: {
     value: 20,
     unit: 'subscriptions',
@@ -40,5 +52,4 @@ export const subscriptionLimits = {
  */
 export const RESUME_RESPONSE_MS = 5_000
 
-/** Time to read a block for subscribers; the WebSockets waiting for it are then closed with code 1013. */
-export const BLOCK_READ_TIMEOUT_MS = 30_000
+export const BLOCK_READ_TIMEOUT_MS = subscriptionLimits.blockReadTimeoutMs.value
