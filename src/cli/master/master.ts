@@ -14,8 +14,8 @@ export const masterCommand = defineCommand({
   description:
     'Follows an unmodified node, proves each block against its header, and publishes the block with its state changes to the feed. It executes the block if it can, and otherwise takes the changes from the node. Also forwards the requests that only the node can serve.',
   examples: [
-    'drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --chain mainnet \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
-    'drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
+    'drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --chain mainnet \\\n    --feed 127.0.0.1:8650 --join 127.0.0.1:8650 --datadir ./m1',
+    'drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json \\\n    --feed 127.0.0.1:8650 --join 127.0.0.1:8650 --datadir ./m1',
   ],
   featured: [
     'id',
