@@ -16,7 +16,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
 import { errorText, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { createGate } from '#ethereum/rpc/server/gate.ts'
-import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
+import { FIXED_BUDGET } from '#base/io/memory-budget.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import { createChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
@@ -502,10 +502,10 @@ test("a filter counts towards its caller's limit with the full length of its key
   await replica.serve()
   const { send, messages } = replica.connect()
   const slots = Array.from({ length: 1_000 }, (_, i) => `0x${i.toString(16)}`)
-  const fitting = Math.floor(rpcLimits.callerSubscriptionsBytesMax.value / (66 * slots.length))
+  const fitting = Math.floor(FIXED_BUDGET.retainedBytesMax / (8 * 66 * slots.length))
   for (let i = 0; i <= fitting; i++) send({ slots })
   await replica.clock.advance(0)
-  assert.match(messages.find(({ error }) => error)?.error?.message ?? '', /their filters are too large/)
+  assert.match(messages.find(({ error }) => error)?.error?.message ?? '', /exceed its share of the server's memory/)
 })
 
 test('a block with too many keys ends only the subscriptions that select them', async () => {
