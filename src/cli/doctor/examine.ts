@@ -154,9 +154,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const needsChangeSource = genesis === undefined && lacksOnlyExecutionState(profile)
     const checksSources = isReady && (options.isThorough || needsChangeSource)
 
-    // The probes and the proof share one devp2p connection to the node, which stays open until `peerUse` is aborted.
-    const peerUse = new AbortController()
-    const sharedPeer = createReadOnlyPeer(client, { url, clock }, anySignal(peerUse.signal, scope.signal))
+    // The probes and the proof share one devp2p connection to the node, whose outcome also decides on state sync.
+    const sharedPeer = createReadOnlyPeer(client, { url, clock }, scope.signal)
     const proving = { heavy, profile: profiles, sharedPeer, clock, log: silent }
     const sources = checksSources ? await probeChangeSources(client, proving) : undefined
     const hasChangeSource = sources !== undefined && sources.proving.length > 0
@@ -174,9 +173,6 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const proof: Finding[] = []
     if (mayProve && subject)
       proof.push(await checkBlockProof(client, { ...proving, chain: subject.chain, feed: subject.feed }))
-
-    // Disconnect, because `checkStateSync` needs one of the node's peer slots for a connection of its own.
-    peerUse.abort()
 
     // Run the remaining checks, and list all findings in the order in which they are printed.
     const genesisHash = isAcceptedRealChain ? (await fetchGenesisHeader(client)).hash : undefined
@@ -206,7 +202,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const checksStateSync = options.isThorough && genesis === undefined && !profile.isDev
     if (checksStateSync) {
       if (genesisHash) findings.push(describeLocalProving(genesisHash, profile, { hasRules }))
-      findings.push(await checkStateSync(client, { url, profile, clock, file, genesisHash }, scope.signal))
+      const syncing = { url, profile, clock, file, genesisHash, earlierDial: sharedPeer.firstDial }
+      findings.push(await checkStateSync(client, syncing, scope.signal))
     }
 
     return { profile, findings }

@@ -1,4 +1,4 @@
-/** Checks whether replicas can sync the state from a node, by reading the Hello message of its P2P port. */
+/** Checks whether replicas can sync the state from a node, by the Hello message of its P2P port. */
 import { randomBytes } from 'node:crypto'
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { clientHostOf } from '#service/runtime/client-address.ts'
@@ -10,8 +10,8 @@ import type { Finding } from '#master/profile/findings.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { remedyFor } from '#master/profile/remedies.ts'
 import { createPeerDialer } from '#ethereum/devp2p/rlpx/dialer.ts'
-import { dialCandidates, parseEnode } from '#ethereum/devp2p/enode.ts'
-import { readPeerHello } from '#ethereum/devp2p/peer.ts'
+import { CHECK_FILTERS, dialClient, refusalIn } from '#ethereum/devp2p/dial-client.ts'
+import { requireSnap } from '#ethereum/devp2p/peer.ts'
 
 const topic = 'state sync'
 const OTHER_SOURCES =
@@ -22,6 +22,8 @@ export interface PeerPortDeps {
   readonly profile: ClientProfile
   readonly clock: Clock
   readonly file: ClusterFile | undefined
+  /** An earlier check's dial. Its outcome is used, because a node may refuse a second one from this address. */
+  readonly earlierDial?: Promise<unknown> | undefined
 }
 
 /**
@@ -30,7 +32,7 @@ export interface PeerPortDeps {
  */
 export async function checkPeerPort(
   client: ExecutionClient,
-  { url, profile, clock, file }: PeerPortDeps,
+  { url, profile, clock, file, earlierDial }: PeerPortDeps,
   signal: AbortSignal,
 ): Promise<Finding> {
   const processes = file?.machines.flatMap((machine) => machine.processes)
@@ -55,28 +57,26 @@ export async function checkPeerPort(
       return onDemand('the node serves no admin_nodeInfo, which has its P2P address', enableAdmin)
     }
 
-    // Dial the host of the node's RPC endpoint first, and then the address that the node advertises.
-    const [nearest, advertised] = dialCandidates(parseEnode(enode), clientHostOf(url))
-    const greet = (address: typeof nearest) =>
-      readPeerHello(address as NonNullable<typeof nearest>, { dialer, clock }, signal)
-    const { servesState, capabilities } = await greet(nearest).catch((error: unknown) => {
-      if (advertised === undefined || !(error instanceof Fault) || error.code !== 'peer/lost') throw error
-      return greet(advertised)
-    })
-
-    if (servesState) return { topic, status: 'ok', text: "from the node's P2P port (snap/1)" }
-    return onDemand(
-      `the node's P2P port offers ${capabilities.join(', ') || 'nothing'} but no snap/1`,
-      enableSnap,
-    )
+    await (earlierDial ??
+      dialClient(enode, clientHostOf(url), {
+        dial: (address) => requireSnap(address, { dialer, clock }, signal),
+        admit: () => Promise.reject(new Fault('peer/full', 'only a master adds a trusted peer')),
+      }))
+    return { topic, status: 'ok', text: "from the node's P2P port (snap/1)" }
   } catch (error) {
     if (!(error instanceof Fault)) throw error
-    if (error.code === 'peer/full')
-      return {
-        topic,
-        status: 'unknown',
-        text: 'not checked, because the node has no free peer slot; a master asks it to admit a replica',
-      }
-    return onDemand(error.code === 'peer/address' ? 'the node has no open P2P port' : error.message)
+    if (error.code === 'peer/no-snap')
+      return onDemand(
+        `the node's P2P port offers ${error.detail['capabilities'] || 'nothing'} but no snap/1`,
+        enableSnap,
+      )
+
+    const refusal = refusalIn(error)
+    if (refusal === undefined)
+      return onDemand(error.code === 'peer/address' ? 'the node has no open P2P port' : error.message)
+
+    const why = refusal.isFull ? 'has no free peer slot' : 'has closed the connection'
+    const text = `not checked, because the node ${why}; a master asks it to admit a replica`
+    return { topic, status: 'unknown', text, ...(!refusal.isFull && { remedy: CHECK_FILTERS }) }
   }
 }

@@ -13,7 +13,8 @@ import { ClientPeer } from '#master/client/client-peer.ts'
 const NOT_SENT = { error: { code: CODE.server, message: 'only a master makes this call' } }
 
 /**
- * Creates the peer connection that a master would use, but without calling `admin_addTrustedPeer`.
+ * Creates the peer connection that a master would use, but without calling `admin_addTrustedPeer`. It does
+ * not repeat a failed dial, because Nethermind accepts only one connection from an address in five minutes.
  *
  * @param signal closes the connection
  */
@@ -31,7 +32,7 @@ export function createReadOnlyPeer(
   const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
   return new ClientPeer(
     readOnly,
-    { clock, log: silent, peer: { dialer, clientHost: clientHostOf(url) } },
+    { clock, log: silent, peer: { dialer, clientHost: clientHostOf(url), dialsOnce: true } },
     signal,
   )
 }

@@ -90,8 +90,8 @@ export interface LinkServerDeps {
    * position of a polling filter for a gateway.
    */
   readonly forward?: LinkHandler<undefined>
-  /** Serves the `state` service (cluster/link/codec/state-sync.ts). */
-  readonly state?: Exchange | undefined
+  /** Serves the `state` service (cluster/link/codec/state-sync.ts). `peer` is the caller's address. */
+  readonly state?: ((request: Uint8Array, peer: string) => ReturnType<Exchange>) | undefined
   /** Returns the current status, or undefined while there is nothing to serve. */
   readonly status: () => Unsent<ReplicaStatus> | Unsent<MasterStatus> | undefined
   /** Calls back after each change of status, until the returned function is called. */

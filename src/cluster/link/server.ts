@@ -111,10 +111,11 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
   /** The connections to the `state` service. */
   const exchanges = new Set<Connection>()
   const serveState = (connection: Connection): void => {
-    if (deps.state === undefined || exchanges.size >= STATE_CONNECTIONS_MAX) return connection.close()
+    const { state } = deps
+    if (state === undefined || exchanges.size >= STATE_CONNECTIONS_MAX) return connection.close()
     exchanges.add(connection)
     connection.onLost(() => exchanges.delete(connection))
-    serveExchange(connection, deps.state)
+    serveExchange(connection, (request) => state(request, connection.peer))
   }
 
   /** Serves a connection that has completed its handshake. */

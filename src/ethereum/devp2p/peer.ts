@@ -58,13 +58,11 @@ const REASONS: Readonly<Record<number, string>> = {
 }
 
 /** What a node reports about itself in its Hello message. */
-export interface PeerHello {
+interface PeerHello {
   /** For example `Geth/v1.17.8-stable/linux-amd64/go1.25`. */
   readonly clientId: string
   /** For example `eth/69` and `snap/1`. */
   readonly capabilities: readonly string[]
-  /** Whether it offers snap/1 and a supported version of eth, so that state can be synced from it. */
-  readonly servesState: boolean
 }
 
 /**
@@ -99,14 +97,7 @@ export async function dialSnap(
   signal: AbortSignal,
 ): Promise<SnapRequester> {
   const { connection, hello, withTimeout, failed } = await connect(address, deps, signal)
-  const eth = sharedEth(hello.capabilities)
-  if (eth === undefined || !hello.servesState) {
-    send(connection, DISCONNECT, [rlpOf(REQUESTED)])
-    throw new Fault(
-      'peer/no-snap',
-      `${hello.clientId} does not serve state: it offers ${hello.capabilities.join(', ') || 'no protocol'}, but Drover needs snap/1 and one of eth/68 to eth/72`,
-    )
-  }
+  const eth = ethBesideSnap(hello, connection)
 
   // Wait for the peer's Status first, because ours is derived from it.
   send(connection, STATUS, ownStatus(await withTimeout(expect(connection, STATUS)), chain))
@@ -150,19 +141,32 @@ export async function dialSnap(
 }
 
 /**
- * Connects to a node's P2P port, reads its Hello, and disconnects.
- * @throws Fault peer/full if the node rejects the connection before its Hello; peer/lost, peer/protocol,
- *   chain/rlp, chain/malformed
+ * Connects to a node's P2P port, checks that its Hello offers snap/1, and disconnects.
+ * @throws Fault peer/no-snap; peer/full if the node rejects the connection before its Hello; peer/lost,
+ *   peer/protocol, chain/rlp, chain/malformed
  */
-export async function readPeerHello(
-  address: PeerAddress,
-  deps: DialDeps,
-  signal: AbortSignal,
-): Promise<PeerHello> {
+export async function requireSnap(address: PeerAddress, deps: DialDeps, signal: AbortSignal): Promise<void> {
   const { connection, hello, failed } = await connect(address, deps, signal)
+  ethBesideSnap(hello, connection)
   send(connection, DISCONNECT, [rlpOf(REQUESTED)])
   failed.abort()
-  return hello
+}
+
+/**
+ * Returns the highest version of eth that both sides support, which is the one they use.
+ * @throws Fault peer/no-snap, after a Disconnect message, if there is none or the peer lacks snap/1
+ */
+function ethBesideSnap({ clientId, capabilities }: PeerHello, connection: PeerConnection): EthVersion {
+  const eth = ETH_VERSIONS.find(({ version }) => capabilities.includes(`eth/${version}`))
+  if (eth !== undefined && capabilities.includes('snap/1')) return eth
+
+  send(connection, DISCONNECT, [rlpOf(REQUESTED)])
+  const offered = capabilities.join(', ')
+  throw new Fault(
+    'peer/no-snap',
+    `${clientId} does not serve state: it offers ${offered || 'no protocol'}, but Drover needs snap/1 and one of eth/68 to eth/72`,
+    { capabilities: offered },
+  )
 }
 
 /** Opens a connection and exchanges Hello messages. Aborting `failed` closes the connection. */
@@ -203,16 +207,7 @@ function decodeHello([, name, offered]: readonly RlpItem[]): PeerHello {
       return `${text(protocol)}/${rlpNumber(version, 'its version')}`
     })
 
-  const servesState = capabilities.includes('snap/1') && sharedEth(capabilities) !== undefined
-  return { clientId: text(name) || 'the peer', capabilities, servesState }
-}
-
-/**
- * Returns the highest version of eth that both sides support, which is the one they use. Undefined if there
- * is none.
- */
-function sharedEth(capabilities: readonly string[]): EthVersion | undefined {
-  return ETH_VERSIONS.find(({ version }) => capabilities.includes(`eth/${version}`))
+  return { clientId: text(name) || 'the peer', capabilities }
 }
 
 /**
@@ -287,7 +282,7 @@ async function expect(connection: PeerConnection, wanted: number): Promise<reado
 async function receive(connection: PeerConnection): Promise<PeerMessage> {
   for (;;) {
     const message = await connection.receive()
-    if (message.code === DISCONNECT) throw disconnected(message.data.at(-1) ?? 0)
+    if (message.code === DISCONNECT) throw disconnected(message.data.at(-1) ?? 0, connection)
     if (message.code !== PING) return message
     send(connection, PONG, [])
   }
@@ -302,8 +297,9 @@ function send(connection: PeerConnection, code: number, item: RlpItem): void {
  * it is the last byte in both cases. The mask turns the RLP of zero (0x80) and of an empty list (0xc0) into
  * reason 0.
  */
-function disconnected(lastByte: number): Fault {
+function disconnected(lastByte: number, { localHost }: PeerConnection): Fault {
   const reason = lastByte & 0x3f
   const message = `peer disconnected: ${REASONS[reason] ?? `reason ${reason}`}`
-  return new Fault(reason === TOO_MANY_PEERS ? 'peer/full' : 'peer/lost', message, { reason })
+  if (reason !== TOO_MANY_PEERS) return new Fault('peer/lost', message, { reason })
+  return new Fault('peer/full', message, { reason, ...(localHost && { localHost }) })
 }

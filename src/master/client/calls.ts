@@ -138,7 +138,7 @@ export function rejectionFault(method: string, error: RpcError): Fault {
   return new Fault(
     isOverloaded(error) ? 'master/client-busy' : 'master/client-error',
     `the node rejected ${method}: ${error.message}`,
-    { method, code: error.code, kind: classifyError(error) },
+    { method, code: error.code, kind: classifyError(error, method) },
   )
 }
 

@@ -4,17 +4,18 @@
  * peer slot and receives the node's transaction broadcasts.
  */
 import type { RlpItem } from '#ethereum/chain/codec/rlp.ts'
-import { dialClient } from '#ethereum/devp2p/dial-client.ts'
+import { CHECK_FILTERS, dialClient, refusalIn } from '#ethereum/devp2p/dial-client.ts'
+import { ownEnode } from '#ethereum/devp2p/enode.ts'
 import { dialSnap, type OwnChain, type SnapRequester } from '#ethereum/devp2p/peer.ts'
 import { anySignal } from '#base/lib/abort.ts'
 import { Backoff } from '#base/lib/backoff.ts'
-import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { PeerDialer } from '#base/io/net/peer.ts'
 import type { ExecutionClient } from './client.ts'
+import { trustPeer } from './trust-peer.ts'
 
 /** The connection closes after this time without a request. */
 const IDLE_MS = 120_000
@@ -30,13 +31,16 @@ const REMEDIES: Readonly<Partial<Record<FaultCode, string>>> = {
   'peer/full': 'Free a peer slot, or let the master call admin_addTrustedPeer',
   'peer/no-snap': "Enable the node's snap server, if it has one",
 }
-const OPEN_THE_PORT =
-  "Let the master reach that port: check the firewall, published ports, and filters such as geth's --netrestrict"
+const OPEN_THE_PORT = 'Let the master reach that port: check the firewall and published ports'
+/** The advice if the node has closed the connection during the handshake. */
+const STOP_FILTERING = `Let the master call admin_addTrustedPeer, or ${CHECK_FILTERS}`
 
 export interface ClientPeerOptions {
   readonly dialer: PeerDialer
   /** The host at which the master reaches the node. It is tried before the host that the node advertises. */
   readonly clientHost: string
+  /** Makes a failed dial final. */
+  readonly dialsOnce?: boolean
 }
 
 interface ClientPeerDeps {
@@ -60,6 +64,7 @@ export class ClientPeer {
   readonly #backoff = new Backoff(REDIAL)
 
   #connection: Connection | undefined
+  #firstDial: Promise<unknown> | undefined
   /** The last failure, which requests throw again until `untilMs`. */
   #failure: { readonly fault: Fault; readonly untilMs: number } | undefined
   #idle: Timer | undefined
@@ -68,6 +73,11 @@ export class ClientPeer {
     this.#client = client
     this.#deps = deps
     this.#lifetime = lifetime
+  }
+
+  /** The outcome of the first dial, with the errors of `dialSnap`. It is undefined before the first request. */
+  get firstDial(): Promise<unknown> | undefined {
+    return this.#firstDial
   }
 
   /**
@@ -99,7 +109,10 @@ export class ClientPeer {
 
         // Remember the failure, so that further requests do not dial until the backoff has passed.
         const fault = withRemedy(error)
-        if (isCurrent) this.#failure = { fault, untilMs: this.#deps.clock.nowMs() + this.#backoff.nextMs() }
+        if (isCurrent) {
+          const pauseMs = this.#deps.peer?.dialsOnce ? Number.POSITIVE_INFINITY : this.#backoff.nextMs()
+          this.#failure = { fault, untilMs: this.#deps.clock.nowMs() + pauseMs }
+        }
         throw fault
       }
     }
@@ -117,6 +130,7 @@ export class ClientPeer {
       const signal = anySignal(this.#lifetime, closed.signal)
       signal.addEventListener('abort', () => this.#idle?.cancel())
       this.#connection = { opened: this.#dial(header, signal), closed, hasWorked: false }
+      this.#firstDial ??= this.#connection.opened
     }
 
     this.#idle?.cancel()
@@ -147,18 +161,13 @@ export class ClientPeer {
         log.info('connected to P2P port of node', { address: `${address.host}:${address.port}` })
         return sendRequest
       },
-      admit: async () => {
-        const own = `enode://${toHex(peer.dialer.id).slice(2)}`
-        const outcome = await this.#client.request('admin_addTrustedPeer', [own])
-        if ('error' in outcome)
-          throw new Fault(
-            'peer/full',
-            `it has no free peer slot, and rejects admin_addTrustedPeer (${outcome.error.message})`,
-          )
+      admit: async ({ localHost }) => {
+        const own = ownEnode(peer.dialer.id, localHost)
+        const rejected = await trustPeer(this.#client, own)
+        if (rejected !== undefined)
+          throw new Fault('peer/full', `it has no free peer slot, and rejects ${rejected}`)
 
-        log.info('node has no free peer slot; added this master as a trusted peer', {
-          enode: own,
-        })
+        log.info('node has refused a P2P connection; added this master as a trusted peer', { enode: own })
       },
     })
   }
@@ -167,6 +176,7 @@ export class ClientPeer {
 /** Wraps a fault in a `peer/` fault whose message says what the operator should do. */
 function withRemedy(cause: Fault): Fault {
   const code: FaultCode = cause.code.startsWith('peer/') ? cause.code : 'peer/protocol'
-  const message = `the node's P2P port is not available: ${cause.message}. ${REMEDIES[code] ?? OPEN_THE_PORT}`
+  const remedy = REMEDIES[code] ?? (refusalIn(cause) ? STOP_FILTERING : OPEN_THE_PORT)
+  const message = `the node's P2P port is not available: ${cause.message}. ${remedy}`
   return new Fault(code, message, cause.detail, { cause })
 }

@@ -13,8 +13,12 @@ import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { isResponseTooLarge, type RpcError } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
-/** The methods that return a witness. Some nodes accept a block hash only with the second one. */
-export const WITNESS_METHODS = ['debug_executionWitness', 'debug_executionWitnessByBlockHash'] as const
+/** The methods that return a witness. Base's node accepts a block hash only with the second, and bor with the third. */
+export const WITNESS_METHODS = [
+  'debug_executionWitness',
+  'debug_executionWitnessByBlockHash',
+  'debug_executionWitnessByHash',
+] as const
 export type WitnessMethod = (typeof WITNESS_METHODS)[number]
 
 const ADDRESS = /^0x[\da-f]{40}$/
@@ -40,10 +44,12 @@ export function fetchWitness(
 export interface WitnessNodes {
   readonly nodes: readonly Uint8Array[]
   /**
-   * The accounts and slots that the block has used. geth lists none, and reth omits accounts that do not
+   * The accounts and slots that the block has used. geth lists none, and some nodes omit accounts that do not
    * exist after the block.
    */
   readonly keys: StateKeys
+  /** True if `keys` has only the accounts, because the witness does not show whose its slots are. */
+  readonly lacksSlots: boolean
 }
 
 /** Like {@link fetchWitness}, but decodes only the trie nodes and the keys. */
@@ -54,27 +60,31 @@ export function fetchWitnessNodes(
 ): Promise<WitnessOutcome<WitnessNodes>> {
   const decode = (json: unknown): WitnessNodes => ({
     nodes: jsonList(jsonObject(json, 'a witness')['state'], 'state').map((node) => jsonBytes(node, 'state')),
-    keys: keysOfWitness(json),
+    ...keysOfWitness(json),
   })
   return requestWitness(client, hash, { method, decode })
 }
 
-/** Reads the keys of a witness, in which each address is followed by its slots. It ignores anything in another form. */
-export function keysOfWitness(json: unknown): StateKeys {
-  const { keys: listed } = jsonObject(json, 'a witness')
-  const keys = new KeySet()
+/**
+ * Reads the keys of a witness, and ignores any that is neither an address nor a slot. reth lists each address
+ * before its slots. Erigon sorts addresses and slots together, and lists a slot once for all accounts.
+ */
+export function keysOfWitness(json: unknown): Pick<WitnessNodes, 'keys' | 'lacksSlots'> {
+  const { keys: items } = jsonObject(json, 'a witness')
+  const listed = (Array.isArray(items) ? items : []).map((item) => String(item).toLowerCase() as Hex)
+  const isSorted = listed.every((key, i) => key > (listed[i - 1] ?? ''))
 
+  const keys = new KeySet()
   let address: Hex | undefined
-  for (const item of Array.isArray(listed) ? listed : []) {
-    const key = String(item).toLowerCase() as Hex
+  for (const key of listed) {
     if (ADDRESS.test(key)) {
       address = key
       keys.add(address)
-    } else if (SLOT.test(key) && address !== undefined) {
+    } else if (!isSorted && SLOT.test(key) && address !== undefined) {
       keys.add(address, [key])
     }
   }
-  return keys
+  return { keys, lacksSlots: isSorted && listed.some((key) => SLOT.test(key)) }
 }
 
 async function requestWitness<T>(

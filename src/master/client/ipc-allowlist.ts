@@ -21,12 +21,13 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'debug_setHead',
   'admin_nodeInfo',
   'debug_chainConfig',
-  // Only if the node has no free peer slot for a replica that syncs its state, or for the master itself,
-  // which reads trie nodes over the P2P port.
+  // If the node refuses the P2P connection of a replica that syncs its state, or of the master itself, which
+  // reads trie nodes.
   'admin_addTrustedPeer',
+  // For that too if the node has no trusted peers, and with --peer-clients.
+  'admin_addPeer',
   // With --peer-clients only.
   'admin_peers',
-  'admin_addPeer',
   'admin_removePeer',
 ])
 

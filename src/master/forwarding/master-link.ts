@@ -21,9 +21,10 @@ import type { ConnectionPool } from '#master/client/connection-pool.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { jsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { Exchange } from '#cluster/net/exchange.ts'
-import { toHex } from '#base/lib/bytes.ts'
+import { hostOfLink, ownEnode } from '#ethereum/devp2p/enode.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import { trustPeer } from '#master/client/trust-peer.ts'
 import { createStateResponder } from '#cluster/link/codec/state-sync.ts'
 import { trackClientAge } from './client-age.ts'
 import { createForwarder } from './forwarder.ts'
@@ -132,7 +133,7 @@ export function startMasterLink(
         ...deps,
         // Also store the records of callers' polling filters, which gateways keep on masters and replicas.
         forward: withFilterStore(deps.clock, forwarderOf(options, deps, permits, portable)),
-        state: serveClientEnode(client, deps.log),
+        state: (request, peer) => serveClientEnode(client, peer, deps.log)(request),
         status,
         clientAgeMs,
         onChange: statusSource.onChange,
@@ -270,17 +271,11 @@ async function callForPortable(
 /**
  * Serves the enode of this master's node to a replica that runs state sync, and adds that replica
  * as a trusted peer on request.
+ *
+ * @param replica the address from which the replica has connected. The node sees the same host, because the
+ *   replica dials it at this master's.
  */
-function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger): Exchange {
-  const call = async (method: string, ...params: string[]): Promise<unknown> => {
-    const outcome = await client.request(method, params)
-    if ('result' in outcome) return outcome.result
-    throw new Fault(
-      'master/client-error',
-      `the node rejected ${method} (${outcome.error.message}): free a peer slot on it, or start the replica with the --state-sync-enode of another node`,
-    )
-  }
-
+function serveClientEnode(client: Pick<ExecutionClient, 'request'>, replica: string, log: Logger): Exchange {
   return createStateResponder({
     async enode() {
       const outcome = await client.request('admin_nodeInfo', [])
@@ -289,10 +284,16 @@ function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger)
       }
     },
     async admit({ id }) {
-      const enode = `enode://${toHex(id).slice(2)}`
-      await call('admin_addTrustedPeer', enode)
+      const enode = ownEnode(id, hostOfLink(replica))
+      const rejected = await trustPeer(client, enode)
+      if (rejected !== undefined)
+        throw new Fault(
+          'master/client-error',
+          `the node rejected ${rejected}: free a peer slot on it, or start the replica with the --state-sync-enode of another node`,
+        )
+
       log.info(
-        'node has no free peer slot; added the syncing replica as a trusted peer until the node restarts',
+        'node has refused a P2P connection; added the syncing replica as a trusted peer until the node restarts',
         {
           enode,
         },

@@ -288,7 +288,10 @@ test('explainNoState names the flag of each execution client, and both likely fl
     ['reth/v2.5.1', /--http\.api eth,net,web3,debug.*--rpc\.eth-proof-window 256$/],
     ['op-reth/v1', /--rpc\.eth-proof-window 256$/],
     ['Nethermind/v1.36', /--JsonRpc\.EnabledModules/],
-    ['erigon/3.3.0', /--prune\.include-commitment-history/],
+    [
+      'erigon/3.9.1',
+      /--witness\.cache\.head-capture --witness\.cache\.blocks 96.*--prune\.include-commitment-history/,
+    ],
     ['besu/v26.8', /--bonsai-historical-block-limit/],
     [undefined, /--prune\.include-commitment-history.*--rpc\.eth-proof-window/],
   ] as const
@@ -316,6 +319,11 @@ test('ProfileTracker does not take a single refusal for a permanent one', async 
   const opening = ProfileTracker.open(fake.client, { heavy: fake.client, clock, log: silent })
   await clock.advance(2_000)
   assert.equal(stateSourceOf((await opening).now()), 'witness')
+})
+
+test("probeClient finds each name of the witness method, including bor's", async () => {
+  for (const method of ['debug_executionWitnessByBlockHash', 'debug_executionWitnessByHash'])
+    assert.deepEqual((await fakeClient({ witness: method }).probe()).witness, { kind: 'offered', method })
 })
 
 test('ProfileTracker returns to witnesses by itself, and follows a node that reconnects with other flags', async () => {

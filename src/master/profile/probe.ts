@@ -444,7 +444,7 @@ async function probeWitness(
     const found = await atHead(client, head, ({ hash, parentHash }) =>
       attempt(heavy, [method, [hash]], (json) => {
         const isOfBlock = witnessFromJson(json).headers.some((rlp) => toHex(keccak256(rlp)) === parentHash)
-        return isOfBlock && (keysOfWitness(json).size > 0 ? ({ hasKeys: true } as const) : {})
+        return isOfBlock && (keysOfWitness(json).keys.size > 0 ? ({ hasKeys: true } as const) : {})
       }),
     )
     if (found.kind === 'offered') return { kind: 'offered', method, ...found.value }
@@ -527,7 +527,7 @@ async function attempt<T>(
     return {
       ...refusal(String(outcome.error.message)),
       code: outcome.error.code,
-      error: classifyError(outcome.error),
+      error: classifyError(outcome.error, method),
     }
   if (outcome.result === null || outcome.result === undefined) return refusal('it returned null')
 

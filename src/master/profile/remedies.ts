@@ -16,6 +16,9 @@ type Feature = 'witness' | 'debug' | 'proofs' | 'state' | 'subscription' | 'admi
 /** An instruction for each feature, or undefined if no setting of that node provides it. */
 type Remedies = Readonly<Record<Feature, string | undefined>>
 
+/** The flags with which Erigon serves the witnesses of recent blocks, without a new data directory. */
+const ERIGON_WITNESS_CACHE = '--witness.cache.head-capture --witness.cache.blocks 96'
+
 const RETH = /^(op-)?reth\//i
 
 /** The remedies by the name in `web3_clientVersion`. geth must be first, for `isOtherClient`. */
@@ -57,7 +60,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
   },
   {
     name: /^erigon\//i,
-    witness: 'sync Erigon with --prune.include-commitment-history, and add debug to its --http.api',
+    witness: `add debug to --http.api of Erigon, and start it with ${ERIGON_WITNESS_CACHE} or sync it with --prune.include-commitment-history`,
     debug: 'add debug to --http.api of Erigon',
     proofs: 'sync Erigon with --prune.include-commitment-history, which needs a new data directory',
     state: 'sync Erigon with --prune.mode full or archive',
@@ -83,7 +86,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
  * does not report its name.
  */
 const ANY_CLIENT: Remedies = {
-  witness: "connect over IPC (--client ipc:PATH), or enable the node's debug API",
+  witness: `connect over IPC (--client ipc:PATH), or enable the node's debug API (Erigon also needs ${ERIGON_WITNESS_CACHE})`,
   debug: "connect over IPC (--client ipc:PATH), or enable the node's debug API",
   proofs:
     'make the node serve eth_getProof for its newest 128 blocks (Erigon: --prune.include-commitment-history; reth: --rpc.eth-proof-window 256)',

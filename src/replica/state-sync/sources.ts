@@ -4,7 +4,7 @@
  */
 import { type Exchange, openExchange } from '#cluster/net/exchange.ts'
 import { toHex } from '#base/lib/bytes.ts'
-import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
 import { anySignal } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { PeerAddress, PeerDialer } from '#base/io/net/peer.ts'
@@ -25,8 +25,8 @@ import { memberSource } from './member-source.ts'
 import { type StateSyncOptions, syncsFromNode } from './options.ts'
 import type { RethSource } from './reth/reth-source.ts'
 import { clientSource } from './snap/client-source.ts'
-import { dialClient } from '#ethereum/devp2p/dial-client.ts'
-import { hostOfLink, parseEnode } from '#ethereum/devp2p/enode.ts'
+import { CHECK_FILTERS, dialClient, refusalIn } from '#ethereum/devp2p/dial-client.ts'
+import { hostOfLink, ownEnode, parseEnode } from '#ethereum/devp2p/enode.ts'
 import { dialSnap } from '#ethereum/devp2p/peer.ts'
 import { blockToRead, ownChain, type Source, type SourceCandidate } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
@@ -205,6 +205,9 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
       return dialClient(enode, hostOfLink(address), {
         dial: (peer) => dial(peer, signal),
         admit: () => master('admit', { id: deps.dialer.id }),
+      }).catch((error: unknown) => {
+        if (refusalIn(error)?.isFull !== false) throw error
+        throw new Fault('peer/lost', `${messageOf(error)}: ${CHECK_FILTERS}`)
       })
     },
   })
@@ -214,12 +217,14 @@ function createNodeSources(options: SourceOptions, deps: SourceDeps): () => Sour
       name: `peer ${toHex(peer.id, 0, 4).slice(2)}@${peer.host}:${peer.port}`,
       open: (signal) =>
         dial(peer, signal).catch((error: unknown) => {
-          if (faultCode(error) !== 'peer/full') throw error
-          const own = `enode://${toHex(deps.dialer.id).slice(2)}`
-          throw new Fault(
-            'peer/full',
-            `${messageOf(error)}. Call admin_addTrustedPeer("${own}") on that node`,
-          )
+          const refusal = refusalIn(error)
+          if (refusal === undefined) throw error
+
+          const own = ownEnode(deps.dialer.id, refusal.localHost)
+          const advice = `${messageOf(error)}. Call admin_addTrustedPeer("${own}") on that node (admin_addPeer on Besu)`
+          throw refusal.isFull
+            ? new Fault('peer/full', advice)
+            : new Fault('peer/lost', `${advice}, or ${CHECK_FILTERS}`)
         }),
     }),
   )

@@ -23,7 +23,7 @@ import { Failover } from './failover.ts'
 import { memberSource } from './member-source.ts'
 import { fetchAccounts } from './snap/pages.ts'
 import { parseEnode } from '#ethereum/devp2p/enode.ts'
-import { readPeerHello } from '#ethereum/devp2p/peer.ts'
+import { requireSnap } from '#ethereum/devp2p/peer.ts'
 import { createChangingChain, type TestBlock } from './testing/changing-chain.ts'
 import { ENODE, type SnapNode, snapDialer } from '#ethereum/devp2p/testing/snap-node.ts'
 import { BLOCK_MS, Replica, World } from './testing/world.ts'
@@ -230,7 +230,7 @@ for (const [name, handshake] of Object.entries(HANDSHAKES))
     assert.ok((r1.share() ?? 0) > 0)
   })
 
-test('readPeerHello reports whether state can be synced from a peer', async () => {
+test('requireSnap reports whether state can be synced from a peer', async () => {
   const { node, clock } = new World(0)
   const offers = {
     'eth/69 snap/1': true,
@@ -241,8 +241,9 @@ test('readPeerHello reports whether state can be synced from a peer', async () =
   for (const [offer, servesState] of Object.entries(offers)) {
     const capabilities = offer.split(' ')
     const deps = { clock, dialer: snapDialer({ ...node, capabilities }, clock) }
-    const hello = await readPeerHello(parseEnode(ENODE), deps, new AbortController().signal)
-    assert.deepEqual(hello, { clientId: 'Node/v1', capabilities, servesState })
+    const checking = requireSnap(parseEnode(ENODE), deps, new AbortController().signal)
+    const refusal = { code: 'peer/no-snap', detail: { capabilities: capabilities.join(', ') } }
+    await (servesState ? checking : assert.rejects(checking, refusal))
   }
 })
 

@@ -52,12 +52,32 @@ interface Account {
 
 /** revm's `BundleAccount` and `Bytecode`, as far as they are read here. */
 interface Written {
-  readonly info: { readonly balance: string; readonly nonce: number; readonly code: Bytecode | null } | null
+  readonly info: {
+    readonly balance: string
+    readonly nonce: number
+    readonly code: Bytecode | string | null
+  } | null
   readonly storage: Readonly<Record<string, { readonly present_value: string }>>
 }
 interface Bytecode {
   readonly LegacyAnalyzed?: { readonly bytecode: string; readonly original_len: number }
   readonly Eip7702?: { readonly raw: string }
+}
+
+/**
+ * The recording as it is, or rewritten to what the source of Base's node 1.8 sends: code as a hex string, and
+ * a time in milliseconds in blocks.
+ */
+export type Form = 'recorded' | '1.8'
+const REVIVERS: Record<Form, ((key: string, value: unknown) => unknown) | undefined> = {
+  recorded: undefined,
+  '1.8'(_key, value) {
+    if (typeof value !== 'object' || value === null) return value
+    if ('LegacyAnalyzed' in value || 'Eip7702' in value) return codeOf(value as Bytecode)
+
+    const isBlock = 'hash' in value && 'stateRoot' in value && 'timestamp' in value
+    return isBlock ? { ...value, timestampMs: toHex(1_000 * Number(value.timestamp) + 200) } : value
+  },
 }
 
 const ABSENT: Account = { balance: '0x0', nonce: '0x0', code: '0x', storage: new Map() }
@@ -78,11 +98,13 @@ export class BaseReplay {
   #head = ''
 
   /** Loads the recording, and enters step 0. */
-  constructor(via: Via) {
+  constructor(via: Via, form: Form = 'recorded') {
     const read = (name: string) => gunzipSync(readFileSync(join(testData('base-reth'), name))).toString()
     const lines = read('exchanges.jsonl.gz').trimEnd().split('\n')
     this.#via = via
-    this.#lines = lines.map((line) => JSON.parse(line) as Line).filter((line) => line.via !== 'window')
+    this.#lines = lines
+      .map((line) => JSON.parse(line, REVIVERS[form]) as Line)
+      .filter((line) => line.via !== 'window')
     this.advance()
 
     const genesis = this.recorded({ method: 'eth_getBlockByNumber', params: ['0x0', false] })?.result as Block
@@ -234,7 +256,8 @@ function stateOfAlloc(
   return new Map(accounts)
 }
 
-function codeOf(bytecode: Bytecode | null): string | undefined {
+function codeOf(bytecode: Bytecode | string | null): string | undefined {
+  if (typeof bytecode === 'string') return bytecode
   const { LegacyAnalyzed: analysed, Eip7702: delegation } = bytecode ?? {}
   return analysed === undefined ? delegation?.raw : analysed.bytecode.slice(0, 2 + 2 * analysed.original_len)
 }

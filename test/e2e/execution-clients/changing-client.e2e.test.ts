@@ -44,7 +44,7 @@ test(
     t.after(() => net.stop())
     for (let i = 0; i < 3; i++) await net.produce()
     // This node also refuses subscriptions on its socket.
-    const missing = ['eth_subscribe']
+    const missing = [...PROFILES.reth.missing, 'eth_subscribe']
     const proxy = await startProfileProxy(net.nodes[0] ?? assert.fail(), { ...PROFILES.reth, missing })
     stack.defer(() => proxy.stop())
     const cluster = await startCluster({

@@ -22,8 +22,8 @@ import { startProxyRig } from './reth-rig.ts'
 /** The known profiles that cannot work, with the flags that the refusal must name. All others must be followed. */
 const REMEDIES: Partial<Record<keyof typeof PROFILES, readonly string[]>> = {
   'reth --http': ['--rpc.eth-proof-window', '--http.api'],
-  erigon: ['--prune.include-commitment-history'],
-  'erigon --http.api with debug': ['--prune.include-commitment-history'],
+  erigon: ['--witness.cache.head-capture', '--prune.include-commitment-history'],
+  'erigon --http.api with debug': ['--witness.cache.head-capture', '--prune.include-commitment-history'],
 }
 /** Clusters that run at once, and share the work of building blocks. */
 const GROUP_SIZE = 3

@@ -1,6 +1,6 @@
 /**
  * Node profiles: what a node offers and how it refuses the rest, as data for the proxy
- * (proxy.ts). geth 1.17 and reth 2.5.1 were observed. Nethermind, Erigon 3 and Besu 26.8 are described from
+ * (proxy.ts). geth 1.17 and reth 2.5.1 were observed. Nethermind, Erigon, Besu and bor are described from
  * their sources. Where those left a question open, the profile takes the answer that is harder on a master,
  * except that every execution client has `eth_config`, which came with Osaka.
  */
@@ -29,6 +29,10 @@ export interface Profile {
   readonly capabilities: 'accurate' | 'stateDisabled'
   /** Whether the peer port in `admin_nodeInfo` serves snap/1. */
   readonly servesSnap: boolean
+  /** Whether that port closes a second connection from an address, unless a trusted peer has this address. */
+  readonly filtersAddresses?: boolean
+  /** The only method that admits a peer beyond the limit, if it needs an enode with a host and a port. */
+  readonly admitsBy?: 'admin_addTrustedPeer' | 'admin_addPeer'
   readonly dialect: Dialect
 }
 
@@ -57,6 +61,7 @@ const ALL = Number.POSITIVE_INFINITY
 const DEFAULT_NAMESPACES = ['eth', 'net', 'web3']
 const ALL_NAMESPACES = [...DEFAULT_NAMESPACES, 'debug', 'admin', 'txpool']
 const WITNESS_BY_HASH = 'debug_executionWitnessByBlockHash'
+const BOR_WITNESS = 'debug_executionWitnessByHash'
 
 const NO_SUCH_METHOD = failure(-32601, 'the method $method does not exist/is not available')
 const GETH_DIALECT: Dialect = {
@@ -74,7 +79,7 @@ const geth: Profile = {
   version: 'Geth/v1.17.8-stable/linux-amd64/go1.25.1',
   transport: 'ipc',
   namespaces: ALL_NAMESPACES,
-  missing: [WITNESS_BY_HASH, 'debug_chainConfig'],
+  missing: [WITNESS_BY_HASH, BOR_WITNESS, 'debug_chainConfig'],
   fixed: {},
   byNumberOnly: [],
   witnessHeaders: 'json',
@@ -90,7 +95,7 @@ const reth: Profile = {
   version: 'reth/v2.5.1-7b3432d/x86_64-unknown-linux-gnu',
   transport: 'ipc',
   namespaces: ALL_NAMESPACES,
-  missing: [],
+  missing: [BOR_WITNESS],
   fixed: Object.fromEntries(
     ['accountRange', 'storageRangeAt', 'setHead', 'setTrieFlushInterval'].map((name) => [
       `debug_${name}`,
@@ -121,10 +126,10 @@ const reth: Profile = {
 }
 
 const nethermind: Profile = {
-  version: 'Nethermind/v1.37.0+00b5aa0/linux-x64/dotnet10.0.1',
+  version: 'Nethermind/v2.3.0+0000000/linux-x64/dotnet10.0.1',
   transport: 'http+ws',
   namespaces: [...DEFAULT_NAMESPACES, 'txpool'],
-  missing: [WITNESS_BY_HASH, 'debug_chainConfig', 'eth_capabilities'],
+  missing: [WITNESS_BY_HASH, BOR_WITNESS, 'debug_chainConfig'],
   fixed: {},
   byNumberOnly: [],
   witnessHeaders: 'rlp',
@@ -133,12 +138,14 @@ const nethermind: Profile = {
   configs: { nodeInfo: 'chainParameters', debug: 'chainParameters' },
   capabilities: 'accurate',
   servesSnap: true,
+  filtersAddresses: true,
+  admitsBy: 'admin_addTrustedPeer',
   dialect: {
     namespaceOff: failure(-32600, "The method '$method' is found but the namespace '$namespace' is disabled"),
     unknownMethod: failure(-32601, "The method '$method' is not supported."),
     invalidParams: failure(-32602, 'Invalid params'),
     unknownBlock: failure(-32001, '$block could not be found'),
-    beyondProofWindow: failure(-32002, 'No state available for block $number'),
+    beyondProofWindow: failure(4444, 'Pruned history unavailable'),
     prunedState: failure(-32002, 'No state available for block $number'),
     prunedHistory: failure(4444, 'Pruned history unavailable'),
     others: { 'already known': failure(-32010, 'AlreadyKnown') },
@@ -146,11 +153,16 @@ const nethermind: Profile = {
 }
 
 const erigon: Profile = {
-  version: 'erigon/3.3.0/linux-amd64/go1.25.1',
+  version: 'erigon/3.9.1/linux-amd64/go1.25.1',
   transport: 'http',
   namespaces: ['eth'],
-  missing: [WITNESS_BY_HASH, 'debug_chainConfig', 'eth_capabilities'],
-  fixed: { debug_executionWitness: failure(-32000, 'debug_executionWitness requires commitment history') },
+  missing: [WITNESS_BY_HASH, BOR_WITNESS, 'debug_chainConfig'],
+  fixed: {
+    debug_executionWitness: failure(
+      4444,
+      'old data not available due to pruning: debug_executionWitness requires commitment history',
+    ),
+  },
   byNumberOnly: [],
   witnessHeaders: 'rlp',
   windows: { proofs: 0, state: ALL, history: ALL },
@@ -162,21 +174,15 @@ const erigon: Profile = {
     ...GETH_DIALECT,
     unknownBlock: failure(-32000, 'block not found: $block'),
     beyondProofWindow: failure(-32000, "proofs are available only for the 'latest' block"),
-    prunedState: failure(-32000, 'old data not available due to pruning'),
+    prunedState: failure(4444, 'old data not available due to pruning'),
   },
 }
 
 const besu: Profile = {
-  version: 'besu/v26.8.0/linux-x86_64/openjdk-java-25',
+  version: 'besu/v26.12.1/linux-x86_64/openjdk-java-25',
   transport: 'http',
   namespaces: DEFAULT_NAMESPACES,
-  missing: [
-    'debug_executionWitness',
-    WITNESS_BY_HASH,
-    'debug_chainConfig',
-    'eth_getHeaderByNumber',
-    'eth_getHeaderByHash',
-  ],
+  missing: [WITNESS_BY_HASH, BOR_WITNESS, 'debug_chainConfig', 'admin_addTrustedPeer'],
   fixed: {},
   byNumberOnly: ['debug_getRawBlock'],
   witnessHeaders: 'rlp',
@@ -185,6 +191,7 @@ const besu: Profile = {
   configs: { nodeInfo: 'noMerge', debug: 'noMerge' },
   capabilities: 'stateDisabled',
   servesSnap: false,
+  admitsBy: 'admin_addPeer',
   dialect: {
     namespaceOff: failure(-32604, 'Method not enabled'),
     unknownMethod: failure(-32601, 'Method not found'),
@@ -200,6 +207,13 @@ const besu: Profile = {
   },
 }
 
+const bor: Profile = {
+  ...geth,
+  version: 'bor/v2.13.2/linux-amd64/go1.25.1',
+  missing: [WITNESS_BY_HASH, 'debug_chainConfig', 'eth_capabilities'],
+  byNumberOnly: ['debug_executionWitness'],
+}
+
 const overDefaultHttp = { transport: 'http', namespaces: DEFAULT_NAMESPACES } as const
 
 /** Each execution client on its default flags, and with the flags that Drover recommends for it. */
@@ -210,7 +224,7 @@ export const PROFILES = {
   'reth before 2.5.0': {
     ...reth,
     version: 'reth/v1.11.4-0000000/x86_64-unknown-linux-gnu',
-    missing: ['eth_capabilities'],
+    missing: [BOR_WITNESS, 'eth_capabilities'],
     byNumberOnly: ['debug_executionWitness'],
   },
   'reth --http': { ...reth, ...overDefaultHttp },
@@ -235,8 +249,27 @@ export const PROFILES = {
     fixed: {},
     windows: { ...erigon.windows, proofs: ALL },
   },
+  'erigon --witness.cache.head-capture': {
+    ...erigon,
+    transport: 'http+ws',
+    namespaces: ALL_NAMESPACES,
+    fixed: {},
+  },
   besu,
-  'besu with DEBUG and ADMIN': { ...besu, transport: 'ws', namespaces: ALL_NAMESPACES },
+  'besu 26.8': {
+    ...besu,
+    version: 'besu/v26.8.0/linux-x86_64/openjdk-java-25',
+    transport: 'ws',
+    namespaces: ALL_NAMESPACES,
+    missing: [...besu.missing, 'debug_executionWitness', 'eth_getHeaderByNumber', 'eth_getHeaderByHash'],
+  },
+  'besu with DEBUG, ADMIN and its snap server': {
+    ...besu,
+    transport: 'ws',
+    namespaces: ALL_NAMESPACES,
+    servesSnap: true,
+  },
+  bor,
 } as const satisfies Readonly<Record<string, Profile>>
 
 /** Returns the reply to every call of a method that the node does not offer, or undefined if it does. */

@@ -19,6 +19,7 @@ import {
   type RpcServer,
   startRpcServer,
 } from '#test/support/rpc-server.ts'
+import { type AddressFilter, startAddressFilter } from './address-filter.ts'
 import { type BlockUse, blockUseOf, isHash } from './block-use.ts'
 import { type ConfigForm, failure, type Profile, refusalOf } from './profiles.ts'
 
@@ -29,6 +30,8 @@ export interface ProfileProxy extends RpcServer {
   readonly notOffered: ReadonlyMap<string, number>
   /** Those of `calls` that named a block which the node does not serve. */
   readonly outOfReach: ReadonlyMap<string, number>
+  /** The node's P2P port, if the profile filters addresses. */
+  readonly filter: AddressFilter | undefined
 }
 
 interface BlockId {
@@ -50,7 +53,11 @@ export async function startProfileProxy(
   const calls: Counts = new Map()
   const notOffered: Counts = new Map()
   const outOfReach: Counts = new Map()
-  const client = new ProfiledClient(geth.http, profile, enodeWithoutSnap ?? (await freePort()))
+  const filter = profile.filtersAddresses ? await startAddressFilter(await peerPortOf(geth.http)) : undefined
+  const client = new ProfiledClient(geth.http, profile, {
+    withoutSnap: enodeWithoutSnap ?? (await freePort()),
+    filter,
+  })
   const subscribe = createSubscriptions(geth.webSocket)
   const server = await startRpcServer(profile.transport, async (call, connection) => {
     const { method, params } = call
@@ -68,21 +75,36 @@ export async function startProfileProxy(
     count(outOfReach, method)
     return withheld
   })
-  return { ...server, calls, notOffered, outOfReach }
+  const stop = () => {
+    filter?.stop()
+    return server.stop()
+  }
+  return { ...server, calls, notOffered, outOfReach, filter, stop }
+}
+
+async function peerPortOf(geth: string): Promise<number> {
+  const { ports } = (await rpcCall(geth, 'admin_nodeInfo', [])).result as { ports: { listener: number } }
+  return ports.listener
+}
+
+/** The P2P ports that a node may report in place of geth's. */
+interface PeerPorts {
+  /** An enode, or a port on which nothing listens. */
+  readonly withoutSnap: string | number
+  readonly filter: AddressFilter | undefined
 }
 
 class ProfiledClient {
   readonly #url: string
   readonly #profile: Profile
-  /** An enode, or a port on which nothing listens. */
-  readonly #peerWithoutSnap: string | number
+  readonly #ports: PeerPorts
   /** Block numbers by hash. */
   readonly #numbers = new Map<string, number>()
 
-  constructor(url: string, profile: Profile, peerWithoutSnap: string | number) {
+  constructor(url: string, profile: Profile, ports: PeerPorts) {
     this.#url = url
     this.#profile = profile
-    this.#peerWithoutSnap = peerWithoutSnap
+    this.#ports = ports
   }
 
   /** Returns the node's reply if it does not serve this use of a block, and otherwise undefined. */
@@ -111,6 +133,8 @@ class ProfiledClient {
 
   async respond(method: string, params: readonly unknown[]): Promise<Reply> {
     const profile = this.#profile
+    if (method === profile.admitsBy) return this.#admit(String(params[0]))
+
     switch (method) {
       case 'web3_clientVersion':
         return { result: profile.version }
@@ -122,6 +146,7 @@ class ProfiledClient {
         return this.#reshaped(method, params, (real) => capabilitiesOf(profile, real))
       case 'debug_executionWitness':
       case 'debug_executionWitnessByBlockHash':
+      case 'debug_executionWitnessByHash':
         return this.#reshaped('debug_executionWitness', params.slice(0, 1), (witness) =>
           profile.witnessHeaders === 'json' ? witness : withRlpHeaders(witness),
         )
@@ -130,13 +155,26 @@ class ProfiledClient {
     }
   }
 
+  async #admit(enode: string): Promise<Reply> {
+    const host = /@([\d.]+):[1-9]\d*$/.exec(enode)?.[1]
+    if (host === undefined) return this.#profile.dialect.invalidParams
+
+    this.#ports.filter?.trustedHosts.add(host)
+    return this.#forward('admin_addTrustedPeer', [enode])
+  }
+
   #nodeInfo(real: Json): Json {
     const { version, configs, servesSnap } = this.#profile
     const { eth, snap } = real['protocols'] as { eth: Json; snap?: Json }
     const protocols = { eth: { ...eth, config: configIn(configs.nodeInfo, real) } }
-    if (servesSnap) return { ...real, name: version, protocols: { ...protocols, snap } }
-    const peer = this.#peerWithoutSnap
-    const enode = typeof peer === 'string' ? peer : String(real['enode']).replace(/@.*/, `@127.0.0.1:${peer}`)
+    const atPort = (port: number): string => String(real['enode']).replace(/@.*/, `@127.0.0.1:${port}`)
+    const { filter, withoutSnap } = this.#ports
+    if (servesSnap) {
+      const enode = filter ? atPort(filter.port) : real['enode']
+      return { ...real, name: version, protocols: { ...protocols, snap }, enode }
+    }
+
+    const enode = typeof withoutSnap === 'string' ? withoutSnap : atPort(withoutSnap)
     const port = Number(new URL(enode).port)
     const ports = { discovery: port, listener: port }
     return { ...real, name: version, protocols, enode, ports, listenAddr: `127.0.0.1:${port}` }

@@ -55,7 +55,7 @@ export function randomProfile(seed: number): Profile {
     version: prng.chance(0.5) ? known.version : 'unheard-of/v0.1.0',
     transport: prng.pick(['ipc', 'ws', 'http', 'http+ws']),
     namespaces: ['eth', ...some(['net', 'web3', 'debug', 'admin', 'txpool'], 0.75)],
-    missing: notOffered.filter((method) => !stubs.includes(method)),
+    missing: ['debug_executionWitnessByHash', ...notOffered.filter((method) => !stubs.includes(method))],
     fixed: Object.fromEntries(
       stubs.map((method) => [method, prng.chance(0.6) ? { result: null } : anyError(prng)]),
     ),

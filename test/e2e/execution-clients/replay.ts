@@ -23,7 +23,7 @@ import {
   startRpcServer,
 } from '#test/support/rpc-server.ts'
 import { blockUseOf, isHash } from './block-use.ts'
-import { failure } from './profiles.ts'
+import { failure, PROFILES } from './profiles.ts'
 
 /** reth on default flags: by its socket, or by `--http`. */
 export type Via = 'ipc' | 'http'
@@ -134,6 +134,7 @@ export class RethReplay {
     const { method, params } = call
     // A namespace is on or off as a whole, and reth's refusal does not name the method.
     if (!this.#namespaces.includes(method.split('_')[0] ?? '')) return this.#methodNotFound
+    if (PROFILES.reth.missing.includes(method)) return this.#methodNotFound
     const use = blockUseOf(call)
     // A number or tag stands for a block's hash, and a hash may be given with or without an EIP-1898 object.
     const hash = use && (isHash(use.block) ? use.block : this.#hashOf(use.block))

@@ -29,15 +29,16 @@ export interface Follower {
   untilServed(block: BuiltBlock): Promise<void>
   /** Reads the number of calls that the node has received from its metrics. */
   callsByMethod(): Promise<Map<string, number>>
-  /** Sums the series of one of the master's metrics. */
-  masterMetric(name: string): Promise<number>
+  /** Sums the series of one of the master's metrics, or those with a label such as `source="keys"`. */
+  masterMetric(name: string, label?: string): Promise<number>
 }
 
 export class RethChain {
   readonly blocks: BuiltBlock[] = []
   readonly #net: Devnet
   readonly #stack: AsyncDisposableStack
-  readonly #sender: Wallet
+  /** The funded account that sends the transactions. */
+  readonly sender: Wallet
   readonly #followers: Follower[] = []
 
   /** Starts the geth, with one block. `stack` stops all that the chain starts. */
@@ -56,7 +57,7 @@ export class RethChain {
 
   private constructor(net: Devnet, sender: Wallet, stack: AsyncDisposableStack) {
     this.#net = net
-    this.#sender = sender
+    this.sender = sender
     this.#stack = stack
   }
 
@@ -64,20 +65,23 @@ export class RethChain {
   async build(transactions: number): Promise<BuiltBlock> {
     const txs: Hex[] = []
     while (txs.length < transactions) {
-      const holder = addressOf(`holder ${this.#sender.nonce}`)
-      const isToken = this.#sender.nonce % 4 !== 3
-      const mint = () => this.#sender.call('Token', TOKEN, 'mint', [holder, 1n], { gas: 100_000n })
-      txs.push(await (isToken ? mint() : this.#sender.sign({ to: holder, value: 1n })))
+      const holder = addressOf(`holder ${this.sender.nonce}`)
+      const isToken = this.sender.nonce % 4 !== 3
+      const mint = () => this.sender.call('Token', TOKEN, 'mint', [holder, 1n], { gas: 100_000n })
+      txs.push(await (isToken ? mint() : this.sender.sign({ to: holder, value: 1n })))
     }
+    return this.#buildWith(txs)
+  }
 
+  async #buildWith(txs: readonly Hex[]): Promise<BuiltBlock> {
     const block = await this.#net.produce({ txs, to: this.#net.nodes.slice(0, 1) })
     this.blocks.push(block)
     return block
   }
 
-  /** Builds a block with one transaction, and gives it to every reth. */
-  async produce(): Promise<BuiltBlock> {
-    const block = await this.build(1)
+  /** Builds a block with these transactions, or else with one of its own, and gives it to every reth. */
+  async produce(txs?: readonly Hex[]): Promise<BuiltBlock> {
+    const block = await (txs ? this.#buildWith(txs) : this.build(1))
     await Promise.all(this.#followers.map((follower) => follower.importBlock(block)))
     return block
   }
@@ -103,10 +107,10 @@ export class RethChain {
     for (const block of this.blocks) await importBlock(block)
 
     const cluster = clusterEnv && (await this.#attach(node, clusterEnv))
-    const masterMetric = async (name: string): Promise<number> => {
+    const masterMetric = async (name: string, label = ''): Promise<number> => {
       const pattern = new RegExp(`^${name}(\\{.*\\})? (\\S+)$`, 'gm')
       const series = await readSeries(`127.0.0.1:${cluster?.masterPort()}`, pattern)
-      return [...series.values()].reduce((sum, value) => sum + value, 0)
+      return [...series].reduce((sum, [labels, value]) => (labels.includes(label) ? sum + value : sum), 0)
     }
 
     const follower: Follower = {

@@ -107,7 +107,7 @@ test(
     const own = await waitFor(
       'the remedy for a full peer',
       WAIT_MS,
-      () => /admin_addTrustedPeer\W+(enode:\/\/\w+)/.exec(r3.process.log)?.[1],
+      () => /admin_addTrustedPeer\W+(enode:\/\/\w+@127\.0\.0\.1:9)/.exec(r3.process.log)?.[1],
     )
     await result(rig.twin, 'admin_addTrustedPeer', [own])
     await untilStateSynced(r3)

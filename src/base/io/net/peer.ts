@@ -5,7 +5,7 @@ export interface PeerDialer {
   /**
    * Connects to a peer. The signal aborts the attempt, or later the connection.
    *
-   * @throws Fault peer/lost, peer/protocol
+   * @throws Fault peer/lost, with the detail `localHost` if the peer has closed the connection; peer/protocol
    */
   dial(address: PeerAddress, signal: AbortSignal): Promise<PeerConnection>
 }
@@ -29,6 +29,8 @@ export interface PeerMessage {
  * later ones are compressed (EIP-706).
  */
 export interface PeerConnection {
+  /** The IP address from which the connection was made. */
+  readonly localHost?: string | undefined
   send(message: PeerMessage): void
   /**
    * Receives the next message. One call at a time.

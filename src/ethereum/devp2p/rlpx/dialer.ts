@@ -45,7 +45,8 @@ export function createPeerDialer(secret: Uint8Array, keccak: () => IncrementalHa
     async dial({ id, host, port }, signal) {
       const socket = limitConnectTime(connect({ host, port, signal, noDelay: true, ...lookup }), host)
       const wire = wireOf(socket, `${host}:${port}`)
-      return frames(wire, await initiateHandshake({ own, remoteId: id }, wire, keccak))
+      const secrets = await initiateHandshake({ own, remoteId: id }, wire, keccak)
+      return { ...frames(wire, secrets), localHost: socket.localAddress }
     },
   }
 }
@@ -53,9 +54,16 @@ export function createPeerDialer(secret: Uint8Array, keccak: () => IncrementalHa
 /** Wraps a socket, whose `address` appears in errors. */
 export function wireOf(socket: Socket, address: string): Wire {
   const chunks: AsyncIterator<Buffer> = socket[Symbol.asyncIterator]()
-  const lost = (reason: string): never => {
-    throw new Fault('peer/lost', `connection to P2P port ${address} failed: ${reason}`, { address })
+  const lost = (reason: string, localHost?: string): never => {
+    const detail = localHost === undefined ? { address } : { address, localHost }
+    throw new Fault('peer/lost', `connection to P2P port ${address} failed: ${reason}`, detail)
   }
+
+  // Note our address at once, because a closed socket has none.
+  let localHost: string | undefined
+  socket.once('connect', () => (localHost = socket.localAddress))
+  const failed = (error: NodeJS.ErrnoException): never =>
+    lost(messageOf(error), error.code === 'ECONNRESET' || error.code === 'EPIPE' ? localHost : undefined)
   socket.on('error', () => {}) // the next read reports it
   let rest: Buffer = Buffer.alloc(0)
 
@@ -67,8 +75,8 @@ export function wireOf(socket: Socket, address: string): Wire {
     async read(length) {
       const parts = [rest]
       for (let have = rest.length; have < length;) {
-        const next = await chunks.next().catch((error: unknown) => lost(messageOf(error)))
-        if (next.done === true) return lost('closed by peer')
+        const next = await chunks.next().catch(failed)
+        if (next.done === true) return lost('closed by peer', localHost)
         parts.push(next.value)
         have += next.value.length
       }

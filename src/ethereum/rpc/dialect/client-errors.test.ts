@@ -52,6 +52,7 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
       '-32603 state at block #7 is pruned',
       '-32602 distance to target block exceeds maximum proof window',
       'World state unavailable',
+      'requested block is outside the head-capture witness cache window',
       `-32002 No state available for block 7 (${HASH})`,
       'old data not available due to pruning',
       'eth_getProof requires commitment history',
@@ -72,6 +73,10 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
   ],
   unavailable: [
     ['-32005 node is syncing', 'Node is syncing'],
+    [
+      '-32005 historical state is temporarily unavailable during pipeline sync',
+      '-32603 historical state is temporarily unavailable during pipeline sync',
+    ],
     ['-32005 initial sync is still in progress', '-32008 Initial sync is still in progress'],
   ],
   timeout: [
@@ -130,6 +135,7 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
       '-32004 Upfront cost exceeds account balance',
       '-32010 InsufficientFunds, Balance is zero',
       'INTERNAL_ERROR: insufficient funds',
+      'insufficient funds: cost 2 > balance 1',
       '-32003 EVM error: OutOfFunds',
     ],
     [
@@ -176,7 +182,7 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
       'EVM error: OverflowPayment',
     ],
     ['invalid opcode: INVALID', '-32003 EVM error: InvalidFEOpcode'],
-    ['invalid opcode', '-32003 EVM error: OpcodeNotFound'],
+    ['invalid opcode', '-32003 EVM error: OpcodeNotFound', '-32003 EVM error: InvalidImmediateEncoding'],
     ['invalid jump destination', '-32003 EVM error: InvalidJump', '-32603 EVM error InvalidJump'],
     ['stack underflow', '-32003 EVM error: StackUnderflow'],
     ['stack limit reached 1024 (1023)', '-32003 EVM error: StackOverflow'],
@@ -333,4 +339,19 @@ test('toGethResult omits the empty fields of a struct log, as geth does', () => 
     JSON.stringify([{ result: geth }, { error: 'timeout' }]),
   )
   assert.equal(toGethResult('debug_traceTransaction', geth), geth)
+})
+
+test('the code of pruned history means pruned state for a method that reads only state', () => {
+  const error = { code: 4444, message: 'Pruned history unavailable' }
+  for (const method of ['eth_getProof', 'eth_getBalance', 'eth_call']) {
+    const translated = toGethError(method, error)
+    assert.deepEqual(translated, { code: -32000, message: 'historical state is not available' })
+    assert.deepEqual(
+      [classifyError(error, method), classifyError(translated), classifyError({ ...translated })],
+      ['prunedState', 'prunedState', 'prunedState'],
+    )
+  }
+
+  for (const method of ['eth_getBlockReceipts', 'eth_getLogs', 'debug_traceBlockByHash'])
+    assert.equal(classifyError(toGethError(method, error)), 'prunedHistory')
 })

@@ -12,7 +12,7 @@ import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
-import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
+import { ERROR_TABLE, HEAD_INDEPENDENT, NO_STATE, type ErrorKind } from './error-table.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 
 /** Erigon and Nethermind put a category before the reason why their pool rejects a transaction. */
@@ -28,6 +28,12 @@ const ABOUT_THE_SERVER: readonly ErrorKind[] = [
   'timeout',
   'tooLarge',
 ]
+/**
+ * The methods that need no block's body or receipts. Nethermind and Erigon report their pruned state with the
+ * code of pruned history (EIP-4444).
+ */
+const READS_ONLY_STATE =
+  /^eth_(get(Proof|Balance|Code|StorageAt|StorageValues|TransactionCount|Account|AccountInfo)|call|estimateGas|createAccessList)$/
 const KIND = Symbol('kind')
 const REVERTED = /^(execution reverted|revert(ed)?\b)/i
 /**
@@ -44,9 +50,13 @@ const KINDS_BY_CODE: ReadonlyMap<number, ErrorKind> = new Map([
   [-32017, 'timeout'],
 ])
 
-/** Classifies a node's error, in its own words or translated by {@link toGethError}. */
-export function classifyError(error: RpcError & { readonly [KIND]?: ErrorKind }): ErrorKind {
-  return error[KIND] ?? (revertOf(error) === undefined ? lookUp(error).kind : 'reverted')
+/**
+ * Classifies a node's error, in its own words or translated by {@link toGethError}.
+ *
+ * @param method tells pruned state from pruned history in an error that has not been translated
+ */
+export function classifyError(error: RpcError & { readonly [KIND]?: ErrorKind }, method?: string): ErrorKind {
+  return error[KIND] ?? (revertOf(error) === undefined ? lookUp(error, method).kind : 'reverted')
 }
 
 /**
@@ -91,7 +101,7 @@ export function toGethError(
   params?: unknown,
   format?: TraceFormat,
 ): RpcError {
-  const kind = classifyError(error)
+  const kind = classifyError(error, method)
   const isAlreadyGeths = format === 'geth' && !ABOUT_THE_SERVER.includes(kind)
   return withKind(isAlreadyGeths ? error : translate(method, error, params), kind)
 }
@@ -151,6 +161,12 @@ export function methodNotFound(method: string): RpcError {
  * letter.
  */
 function lookUp(error: RpcError, method = ''): { readonly kind: ErrorKind; readonly message: string } {
+  const found = lookUpMessage(error, method)
+  const lacksState = found.kind === 'prunedHistory' && READS_ONLY_STATE.test(method)
+  return lacksState ? { kind: 'prunedState', message: NO_STATE } : found
+}
+
+function lookUpMessage(error: RpcError, method: string): ReturnType<typeof lookUp> {
   const own = messageIn(error).replace(POOL_PREFIX, '')
   const start = own.slice(0, MATCHED_CHARACTERS_MAX)
   for (const [pattern, kind, geth = own.slice(0, 1).toLowerCase() + own.slice(1)] of ERROR_TABLE) {

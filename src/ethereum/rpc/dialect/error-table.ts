@@ -4,7 +4,7 @@
  *
  * Sources:
  * - geth 1.17.8: `core/error.go`, `core/txpool/`, `core/vm/errors.go`, `eth/api_backend.go`, `eth/tracers/api.go`.
- * - reth 2.5.1: `rpc-eth-types/src/error/mod.rs` and `simulate.rs`, `transaction-pool/src/error.rs`,
+ * - reth 2.5.1 and 2.12.1: `rpc-eth-types/src/error/mod.rs` and `simulate.rs`, `transaction-pool/src/error.rs`,
  *   `storage/errors/src/provider.rs`, and the error types of jsonrpsee.
  * - Besu (0195013): `RpcErrorType.java`.
  * - Nethermind: `AcceptTxResult.cs` (030cbd1), `TxPoolErrorMessages.cs`, `ErrorCodes.cs` (03629fa),
@@ -53,7 +53,7 @@ type GethMessage = string | ((found: RegExpExecArray, method: string) => string)
 type Row = readonly [pattern: RegExp, kind: ErrorKind, geth?: GethMessage]
 
 const NO_FUNDS = 'insufficient funds for gas * price + value'
-const NO_STATE = 'historical state is not available'
+export const NO_STATE = 'historical state is not available'
 const NO_HISTORY = 'pruned history unavailable'
 const NO_AUTHORIZATIONS = 'EIP-7702 transaction with empty auth list'
 const UNDECODABLE = 'rlp: the transaction cannot be decoded'
@@ -74,6 +74,7 @@ const SERVER: readonly Row[] = [
   [/^server is busy|^too many requests|^(request )?limit exceeded$/i, 'overloaded'],
   [/^[\w ,/]{0,40}\brate.?(limit|exceeded)/i, 'overloaded'], // proxies
   [/^node is syncing|^syncing$/i, 'unavailable'],
+  [/^historical state is temporarily unavailable/, 'unavailable'], // reth
   [/^initial sync is still in progress|^transaction pool not enabled/i, 'unavailable'], // Besu
   [/^(logs )?filter not found$/i, 'rejected', 'filter not found'],
   [/^transaction not found$/i, 'rejected'],
@@ -95,6 +96,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^world state unavailable|^no state available for block/i, 'prunedState', NO_STATE], // Besu, Nethermind
   [/^([\w ]+: )?old data not available due to pruning/, 'prunedState', NO_STATE], // Erigon
   [/^eth_\w+ requires commitment history|^proofs are available only/, 'prunedState', NO_STATE], // Erigon
+  [/^requested block is outside the head-capture witness cache/, 'prunedState', NO_STATE], // Erigon
   [/^(block \w+ )?pruned history|^block #\d+ is not available, history has/i, 'prunedHistory', NO_HISTORY],
   [/^transaction (indexing is in progress|lookup history unavailable)/, 'prunedHistory'],
   // geth sends these for a side block that it has deleted, but whose header is still in its cache.
@@ -112,7 +114,11 @@ const VALIDATION: readonly Row[] = [
   [/^nonce ?(gap|too ?far)|^transaction nonce is too distant/i, 'rejected', 'nonce too high'],
   [/^insufficient funds for gas \* price \+ value: have (\d+) want (\d+)$/, 'rejected', shortfall],
   [/^insufficient funds for (gas \* price \+ value|transfer)/i, 'rejected'],
-  [/^insufficient ?funds($|,)|^upfront (gas )?cost exceeds|^EVM error:? OutOfFunds/i, 'rejected', NO_FUNDS],
+  [
+    /^insufficient ?funds($|,|: cost)|^upfront (gas )?cost exceeds|^EVM error:? OutOfFunds/i,
+    'rejected',
+    NO_FUNDS,
+  ],
   [/^replacement transaction underpriced/i, 'poolConflict'],
   [
     /^ReplacementNotAllowed|^could not replace existing/,
@@ -177,7 +183,7 @@ const HALTS: readonly Row[] = [
   [/^out of gas: invalid operand|^out of memory: /, 'rejected', 'gas uint64 overflow'],
   halt('OutOfGas', 'out of gas'),
   halt('InvalidFEOpcode', 'invalid opcode: INVALID'),
-  halt('OpcodeNotFound|NotActivated|BadInstruction', 'invalid opcode'),
+  halt('OpcodeNotFound|NotActivated|InvalidImmediateEncoding|BadInstruction', 'invalid opcode'),
   halt('InvalidJump|InvalidJumpDestination', 'invalid jump destination'),
   halt('StackUnderflow', 'stack underflow'),
   halt('StackOverflow', 'stack limit reached 1024 (1023)'),

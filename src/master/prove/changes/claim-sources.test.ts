@@ -297,8 +297,11 @@ for (const method of Object.keys(FORMS) as (keyof typeof FORMS)[]) {
   })
 }
 
-/** Serves a block as Base's node does over its stock namespaces: a witness with keys, plain reads, and traces. */
-function createKeysScene(seed: number) {
+/** How nodes list the keys of a witness. reth 2.12 includes absent accounts, which reth 2.5 omits. */
+const KEY_LISTS = ['reth 2.5', 'reth 2.12', 'Erigon'] as const
+
+/** Serves a block as a node does over its stock namespaces: a witness with keys, plain reads, and traces. */
+function createKeysScene(seed: number, node: (typeof KEY_LISTS)[number] = 'reth 2.5') {
   const prng = createPrng(seed)
   const first = drawAccounts(prng, { mayWipe: false })
   const claims = drawAccounts(prng, { mayWipe: false })
@@ -313,8 +316,11 @@ function createKeysScene(seed: number) {
   } as Header
 
   // The block also reads accounts and slots that it does not change.
-  const used = [...new Set([...claims.keys(), 0, 1])].filter((n) => after.accounts.has(toHex(addressOf(n))))
-  const keys = used.flatMap((n) => [addressOf(n), ...[0, 1, 2, 3].map(word)].map((key) => toHex(key)))
+  const used = [...new Set([...claims.keys(), 0, 1])].filter(
+    (n) => node === 'reth 2.12' || after.accounts.has(toHex(addressOf(n))),
+  )
+  const grouped = used.flatMap((n) => [addressOf(n), ...[3, 0, 1, 2].map(word)].map((key) => toHex(key)))
+  const keys = node === 'Erigon' ? [...new Set(grouped)].sort() : grouped
   const accountOf = (address: unknown) => after.accounts.get(`${address}`)
   const codeOf = (address: unknown) =>
     toHex(after.code(accountOf(address)?.codeHash ?? word(0)) ?? new Uint8Array(0))
@@ -331,9 +337,11 @@ function createKeysScene(seed: number) {
     eth_getStorageAt: ([address, key]) => toHex(after.slots.get(`${address}`)?.get(`${key}`) ?? word(0)),
     debug_traceBlockByHash() {
       calls.push('trace')
-      return [
-        { result: { pre: Object.fromEntries([...claims.keys()].map((n) => [toHex(addressOf(n)), {}])) } },
-      ]
+      const written = [...claims].map(([n, { slots } = EMPTY]) => {
+        const storage = Object.fromEntries(Object.keys(slots).map((key) => [quantity(key), '0x0']))
+        return [toHex(addressOf(n)), { storage }]
+      })
+      return [{ result: { pre: Object.fromEntries(written) } }]
     },
   }
 
@@ -352,20 +360,21 @@ function createKeysScene(seed: number) {
   return { expected: changesBetween(before, after), isEmpty: keys.length === 0, deletes, calls, fetch }
 }
 
-test("the keys of a witness yield the block's delta, and a trace is needed only if it deletes an account", async () => {
-  const seen = new Set<boolean>()
-  for (let seed = 0; seed < 40; seed++) {
-    const { expected, isEmpty, deletes, calls, fetch } = createKeysScene(seed)
-    if (isEmpty) continue
+for (const node of KEY_LISTS)
+  test(`the keys of ${node}'s witness yield the block's delta, with a trace only for deletions or sorted keys`, async () => {
+    const seen = new Set<boolean>()
+    for (let seed = 0; seed < 40; seed++) {
+      const { expected, isEmpty, deletes, calls, fetch } = createKeysScene(seed, node)
+      if (isEmpty) continue
 
-    const found = await fetch()
-    assert.ok(typeof found === 'object' && 'delta' in found, `seed ${seed}: ${JSON.stringify(found)}`)
-    assert.deepEqual([deltaHash(found.delta), found.before], [deltaHash(expected.delta), expected.before])
-    assert.deepEqual(calls, deletes ? ['trace'] : [], `seed ${seed}`)
-    seen.add(deletes)
-  }
-  assert.equal(seen.size, 2)
-})
+      const found = await fetch()
+      assert.ok(typeof found === 'object' && 'delta' in found, `seed ${seed}: ${JSON.stringify(found)}`)
+      assert.deepEqual([deltaHash(found.delta), found.before], [deltaHash(expected.delta), expected.before])
+      assert.deepEqual(calls, deletes || node === 'Erigon' ? ['trace'] : [], `seed ${seed}`)
+      seen.add(deletes)
+    }
+    assert.equal(seen.size, 2)
+  })
 
 test('a wrong value of a key is refused', async () => {
   const { fetch } = createKeysScene(1)

@@ -20,7 +20,7 @@ import { KeySet } from '#ethereum/chain/proof/state-keys.ts'
 import { proveClaims, type UnprovenClaims } from '#ethereum/chain/proof/prove-claims.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { orAborted } from '#base/lib/abort.ts'
-import { fromHex, type Hex } from '#base/lib/bytes.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -136,28 +136,34 @@ async function proveByKeys(
   deps: ClaimSourceDeps & { readonly signal: AbortSignal },
 ): Promise<ProvenChanges | Unavailable> {
   const { hash } = block.header
-  const { nodes, keys } = await fetchNodes(client, block, deps)
-  if (keys.size === 0) return { unavailable: 'the witness lists no keys' }
+  const { nodes, keys: listed, lacksSlots } = await fetchNodes(client, block, deps)
+  if (listed.size === 0) return { unavailable: 'the witness lists no keys' }
 
   const slices = new TimeSlices(deps.clock, deps.signal)
   const proveOnWitness = (claims: readonly AccountClaim[]) =>
     prove(claims, block, { fetchers: [async () => nodes], slices })
 
-  // First claim only the accounts that are not empty. A listed account that is empty was also empty before
-  // the block, which has only read it.
-  const listed = (await fetchValues(client, keys, hash)).filter(({ isEmpty }) => !isEmpty)
-  const proven = await proveOnWitness(listed)
+  // If the witness does not show whose its slots are, take the written ones from a trace.
+  const traced = lacksSlots ? (await fetchLikelyKeys(client, block)).keys : undefined
+  const keys = new KeySet()
+  for (const [address, slots] of listed) keys.add(address, traced?.get(address) ?? slots)
+
+  // First claim only the accounts that are not empty, because a block has usually only read the others.
+  const values = await fetchValues(client, keys, hash)
+  const present = values.filter(({ isEmpty }) => !isEmpty)
+  const proven = await proveOnWitness(present)
   if (!('unavailable' in proven)) return proven
 
-  // The proof may have failed because the block deletes an account, which a witness does not list. Look for
-  // such accounts in a trace and in the block's body, and try again.
+  // The proof may have failed because the block deletes an account, which not every witness lists. Look for
+  // such accounts in a trace and in the block's body too, and try again.
   const existed = accountsIn(nodes, block.parent.stateRoot)
   const others = new KeySet()
-  for (const address of (await fetchLikelyKeys(client, block)).keys.keys())
+  for (const address of (traced ?? (await fetchLikelyKeys(client, block)).keys).keys())
     if (!keys.has(address) && existed(address)) others.add(address)
 
-  const deleted = (await fetchValues(client, others, hash)).filter(({ isEmpty }) => isEmpty)
-  return deleted.length === 0 ? proven : proveOnWitness([...listed, ...deleted])
+  const candidates = [...values, ...(await fetchValues(client, others, hash))]
+  const deleted = candidates.filter(({ address, isEmpty }) => isEmpty && existed(toHex(address)))
+  return deleted.length === 0 ? proven : proveOnWitness([...present, ...deleted])
 }
 
 /** Returns a function that tells whether these trie nodes show that an account exists. */

@@ -119,8 +119,8 @@ export async function* fetchFurtherKeys(
 
   // The keys of the witness, which unlike a trace covers system calls. reth lists them, whereas geth does
   // not.
-  const witness =
-    (await ask(client, WITNESS_METHODS[0], hash)) ?? (await ask(client, WITNESS_METHODS[1], hash))
+  let witness: unknown
+  for (const method of WITNESS_METHODS) witness ??= await ask(client, method, hash)
   yield keysIn(fieldsOf(witness)['keys'])
 }
 

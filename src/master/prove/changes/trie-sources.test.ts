@@ -9,6 +9,7 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { serveTrie } from '#ethereum/chain/proof/testing/served-trie.ts'
 import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
 import { slotLeaf } from '#ethereum/chain/trie/state-trie.ts'
+import { parseEnode } from '#ethereum/devp2p/enode.ts'
 import { ENODE, type SnapNode, snapDialer } from '#ethereum/devp2p/testing/snap-node.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
@@ -390,6 +391,31 @@ test('walk gets into a full node that accepts one connection in 30 s, without di
   const { walk } = world.sources('with a peer')
   while ((await world.fetch(walk, 500)) !== 'hashed') assert.ok(world.clock.nowMs() < 40_000)
   assert.ok(dials <= 10, `${dials} dials`)
+})
+
+for (const method of ['admin_addTrustedPeer', 'admin_addPeer'])
+  test(`walk gets into a full node that admits a complete enode with ${method}`, async () => {
+    const world = new World(...TRANSFER)
+    let isAdmitted = false
+    world.methods[method] = (enode: string) => (isAdmitted = parseEnode(enode).port > 0)
+    world.node.tamper = (message) => (isAdmitted ? message : { code: 1, data: encodeRlp([rlpOf(4)]) })
+
+    assert.equal(await world.fetch(world.sources('with a peer').walk), 'hashed')
+    assert.equal(world.calls.includes('admin_addPeer'), method === 'admin_addPeer')
+  })
+
+test('walk gets past a filter of recent addresses by being trusted, or else names the filter', async () => {
+  const world = new World(...TRANSFER)
+  const trustedHosts = new Set<string>()
+  const onDial = () => {
+    if (!trustedHosts.has('10.0.0.7'))
+      throw new Fault('peer/lost', 'closed by peer', { localHost: '10.0.0.7' })
+  }
+  Object.assign(world.node, { onDial })
+  assert.match(await world.fetch(world.sources('with a peer').walk), /closed by peer.*FilterPeersByRecentIp/)
+
+  world.methods['admin_addTrustedPeer'] = (enode: string) => trustedHosts.add(parseEnode(enode).host)
+  assert.equal(await world.fetch(world.sources('with a peer').walk), 'hashed')
 })
 
 const HINTS: Record<string, World['methods']> = {

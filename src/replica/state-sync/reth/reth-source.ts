@@ -33,8 +33,7 @@ const NAME = "reth's database"
 const SEARCH_INTERVAL_MS = 10_000
 const WAIT_INTERVAL_MS = 250
 /**
- * How long to wait for reth to write its database. It keeps its newest blocks in memory, on mainnet for two
- * minutes.
+ * How long to wait for reth to write its database. It keeps up to 50 of its newest blocks in memory.
  */
 const WAIT_MS_MAX = 180_000
 /** How long a replica with a partial copy stays out of the election after it has failed to read the database. */

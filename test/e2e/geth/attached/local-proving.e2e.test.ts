@@ -17,7 +17,7 @@ import type { RecordBody } from '#cluster/feed/records/records.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
-import { fetchWitness } from '#master/client/fetch-witness.ts'
+import { fetchWitness, WITNESS_METHODS } from '#master/client/fetch-witness.ts'
 import { PROFILES } from '#test/e2e/execution-clients/profiles.ts'
 import { startProfileProxy } from '#test/e2e/execution-clients/proxy.ts'
 import { inConfig } from '#test/e2e/geth/dishonest/world.ts'
@@ -35,7 +35,6 @@ const WAIT_MS = 90_000
 const OUTAGE_BLOCKS = sized(6, 300)
 const FAST = ['--sync-duty-cycle', '100']
 const PROVEN = 'drover_master_blocks_proven_locally_total'
-const WITNESS_METHODS = ['debug_executionWitness', 'debug_executionWitnessByBlockHash']
 const compress = createZstd()
 
 test('masters prove blocks on a local store', needs('geth'), async (t) => {
