@@ -43,6 +43,7 @@ const UNRECORDED_FILES = {
     'markers of a repair; `accused`, `scrub-cursor*`, `*.bus-error`, `crashes`',
     'links to `--base-datadir`',
     'an unfinished snapshot',
+    'process list',
     '`retain-repository`',
     '`origin.json` of an import',
     'cluster file, genesis, secret and saved chain of `drover dev`',

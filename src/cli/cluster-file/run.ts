@@ -2,13 +2,12 @@
 import { defineCommand } from '#cli/command.ts'
 import { logOptions } from '#service/runtime/output/logging.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { checkMachine, checkReload } from '#service/cluster-file/inputs.ts'
-import { runMachine } from '#service/run/run.ts'
+import { describeReload, runMachine } from '#service/run/run.ts'
 
 export const runCommand = defineCommand({
   name: 'run',
   description:
-    'Starts the roles that the cluster file (default: /etc/drover/drover.yaml) assigns to this machine, and restarts any that exits. The machine is found by its host name or an address, or named with --machine. SIGTERM drains and stops the roles in order. SIGHUP reads the file again, and restarts the roles whose options, secrets or certificates have changed. While the file has a mistake, its last accepted version applies.',
+    'Starts the roles that the cluster file (default: /etc/drover/drover.yaml) assigns to this machine, and restarts any that exits. The machine is found by its host name or an address, or named with --machine. SIGTERM drains and stops the roles in order. SIGHUP reads the file again, and restarts the roles whose options, secrets or certificates have changed, one at a time. While the file has a mistake, its last accepted version applies.',
   examples: ['drover run', 'drover run --config drover.yaml --machine node2'],
   options: {
     roles: {
@@ -21,7 +20,7 @@ export const runCommand = defineCommand({
     isDryRun: {
       flag: 'dry-run',
       type: 'switch',
-      help: 'Start nothing, and fail if a reload would reject the file',
+      help: 'List what a reload would restart, or fail if it would reject the file',
     },
     ...logOptions,
   },
@@ -32,7 +31,7 @@ export const runCommand = defineCommand({
         'drover run needs a cluster file: write one with drover init, or name it with --config',
       )
 
-    if (values.isDryRun) return checkReload(checkMachine(cluster, values.roles))
-    await runMachine(cluster, { ...values, overridesLogLevel: origins.logLevel === 'flag' })
+    if (values.isDryRun) process.stdout.write(`${(await describeReload(cluster, values.roles)).join('\n')}\n`)
+    else await runMachine(cluster, { ...values, overridesLogLevel: origins.logLevel === 'flag' })
   },
 })

@@ -24,7 +24,7 @@ import { makeDirectory } from '#base/io/node/disk/make-directory.ts'
 import { readCheckedFile, writeCheckedFile } from '#base/io/node/disk/small-file.ts'
 
 /** The directories in which the systemd units keep their copies of the file. */
-const UNIT_CACHES = '/var/cache/drover*'
+export const UNIT_CACHES = '/var/cache/drover*'
 /** The directories in which the systemd units keep their copies of the credentials. */
 const UNIT_RUNTIME_DIRECTORIES = '/run/drover*'
 /** The commands with which an operator checks an edit. For `run`, that is with `--dry-run`. */
@@ -174,6 +174,7 @@ function copyIn(directory: string, path: string): string {
   return join(directory, `${acceptedName(path)}.checked`)
 }
 
-function cacheOf(environment: Environment): string {
+/** Returns the directory in which this process keeps its copy of the file. */
+export function cacheOf(environment: Environment): string {
   return environment['CACHE_DIRECTORY']?.split(':')[0] ?? join(homedir(), '.cache', 'drover')
 }

@@ -3,6 +3,7 @@
  * starts its threads (`replica-threads.ts`, with their entry files in `workers/`).
  */
 import { type GenesisSettings, readChainConfig } from '#service/runtime/genesis-file.ts'
+import { urlOf } from '#base/lib/url-format.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
 import { resolveChainId, feedOpener, type FeedSettings } from '#service/runtime/feed.ts'
@@ -178,7 +179,7 @@ export async function runReplica({
       void scope.close().catch(() => {})
     }
     listenForDrain(values.dataPath, drain, log)
-    return { address: port.address }
+    return { address: port.address, http: urlOf({ host: values.host, port: claim.port }) }
   }
 
   await runService(runtime, start, { stopMs: STOP_MS })

@@ -3,6 +3,7 @@
  * scheduled job. The two jobs are `snapshot`, which takes snapshots, and `retain`, which trims the feed
  * behind them.
  */
+import { hash } from 'node:crypto'
 import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { tryReadText } from '#base/io/node/memory/cgroup.ts'
 import { type Process, snapshotOptions } from '#service/cluster-file/processes.ts'
@@ -47,7 +48,7 @@ const INTERRUPTING = {
   retain: ['datadir', 'snapshots', 's3-endpoint', 'keep', 'retention-time', 'trim'],
 }
 
-/** Returns a text that changes whenever the process needs a restart. */
+/** Returns a hash that changes whenever the process needs a restart. */
 export function fingerprintOf({ role, machine, args, options }: Process): string {
   const values = Object.entries(options)
     .filter(([flag]) => !WITHOUT_RESTART.includes(flag) && !UNUSED[role].test(flag))
@@ -61,7 +62,7 @@ export function fingerprintOf({ role, machine, args, options }: Process): string
             : ''
         }`,
     )
-  return JSON.stringify([role, machine, args, values.sort()])
+  return hash('sha256', JSON.stringify([role, machine, args, values.sort()]))
 }
 
 /**

@@ -2,16 +2,17 @@
  * Supervises the processes of a cluster file, for `drover run` and `drover dev`. Each is started as `drover
  * ROLE --config FILE --machine NAME`. It gets the last valid text of the file in an environment variable, so
  * no secret appears on a command line. The processes stop one after another, each before those that it
- * depends on.
+ * depends on. A change of the file replaces them one at a time (`rollout.ts`).
  *
  * Two of them are *scheduled jobs*, which are idle between their runs: `snapshot` takes snapshots, and
  * `retain` trims the feed behind them.
  */
 import type { ChildProcess } from 'node:child_process'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { requestDrain } from '#service/replica/drain-request.ts'
 import { environmentName } from '#service/options/parse.ts'
-import { type Child, superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
+import { superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { parseDuration } from '#base/lib/units.ts'
 import { acceptedName } from '#service/cluster-file/accepted.ts'
@@ -27,6 +28,17 @@ import type {
 import { Channel, type NoMethods } from '#base/io/channel.ts'
 import { filesOf } from '#service/runtime/credentials/kafka.ts'
 import { fingerprintOf, mayFinishRun } from './changes.ts'
+import { createObserver, type Watched } from './readiness.ts'
+import {
+  isSame,
+  mayStop,
+  type Observation,
+  OTHER_ROLES_WAIT_MS,
+  planRollout,
+  type Started,
+  type Step,
+  stopRankOf,
+} from './rollout.ts'
 
 /** The entry file of every process. */
 export const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))
@@ -34,6 +46,7 @@ export const MAIN = fileURLToPath(new URL('../../cli/main.ts', import.meta.url))
 const STOP_MS = 45_000
 const JOBS = ['snapshot', 'retain'] as const
 const WATCH_JOBS_EVERY_MS = 1_000
+const POLL_READINESS_MS = 250
 
 interface Settings {
   readonly log: Logger
@@ -41,26 +54,24 @@ interface Settings {
   readonly args: readonly string[]
   /** Returns the variables that a process does not inherit. */
   withheldVariables?(process: Process): readonly string[]
+  /** Called whenever a process has been added or removed. */
+  onChange?(running: readonly Running[]): void
   /** Returns the handlers for the output and the exit of a process. */
   hooks(name: string): Pick<Parameters<typeof superviseChild>[2], 'onLine' | 'restart' | 'onExit'>
 }
 
 /** A supervised process. */
-export interface Running {
+export interface Running extends Started, Watched {
   readonly process: Process
-  /**
-   * A text that identifies the options and credentials with which the process was started. If it changes, the
-   * process needs a restart.
-   */
-  readonly fingerprint: string
-  readonly child: Child
+  /** The text of the cluster file with which it restarts after a crash. A change leaves that of an outdated process. */
+  fileText: string
   /** The state that a scheduled job has last reported. */
   job?: JobState
   /**
    * Set while a change waits for the job's current run to end. It starts the job's replacement, if there is
    * one.
    */
-  startSuccessor?: (() => Running[]) | undefined
+  startSuccessor?: (() => void) | undefined
 }
 
 /** The running processes. Changes take effect one at a time. */
@@ -72,12 +83,9 @@ export class Processes {
   /** The last change in the queue of `#enqueue`. */
   #changing: Promise<unknown> = Promise.resolve()
   #isClosed = false
+  /** Counts the calls of `change` and `close`. Each call ends the rollout of the previous one. */
+  #calls = 0
 
-  /**
-   * The environment variable with the last valid text of the cluster file. A child gets its value at each
-   * start.
-   */
-  readonly #variables: Record<string, string> = {}
   readonly #timer = setInterval(() => this.#watchJobs(), WATCH_JOBS_EVERY_MS).unref()
 
   constructor(settings: Settings) {
@@ -89,46 +97,54 @@ export class Processes {
   }
 
   /**
-   * Stops the processes that differ from `wanted`, and starts those that are missing. Returns the names of those that it
-   * started. A scheduled job finishes its run first, if the change allows that.
+   * Replaces the processes that differ from `wanted` one at a time, and starts those that are missing. Returns the names
+   * of those that it started. A scheduled job finishes its run first, if the change allows that.
+   *
+   * It waits without a limit for a replacement that does not become ready, until `change` or `close` is called.
    */
   change(wanted: readonly Process[], file: ClusterFile): Promise<string[]> {
+    const call = ++this.#calls
     return this.#enqueue(async () => {
-      this.#variables[acceptedName(file.path)] = file.text
-      const isCurrent = ({ fingerprint, child }: Running): boolean =>
-        child.isRunning() && wanted.some((one) => fingerprintOf(one) === fingerprint)
+      const before = this.#running
+      const isCurrent = ({ fingerprint }: Running): boolean =>
+        wanted.some((one) => fingerprintOf(one) === fingerprint)
+      for (const running of before) if (isCurrent(running)) running.fileText = file.text
 
       // Postpone the change for each job that is in the middle of a run and may finish it.
-      for (const running of this.#running) {
+      for (const running of before) {
         running.startSuccessor = undefined
         const isPostponed =
           !isCurrent(running) && running.job?.isRunning && mayFinishRun(running.process, file)
         if (!isPostponed) continue
 
-        const successors = wanted.filter((one) => isSame(one, running.process))
+        const successors = wanted.filter((one) => isSame(one, running))
         running.startSuccessor = () => successors.map((one) => this.#start(one, file))
         this.#settings.log.info('the change applies after the current run', { job: running.child.name })
       }
 
-      // Stop the other outdated processes, one after another.
-      const kept = this.#running.filter(
-        (running) => running.startSuccessor !== undefined || isCurrent(running),
-      )
-      for (const running of this.#running) if (!kept.includes(running)) await stop(running, 'SIGTERM')
-      if (this.#isClosed) return []
+      // Also replace each process that waits for its restart, so that it tries again at once.
+      const postponed = before.filter(({ startSuccessor }) => startSuccessor !== undefined)
+      const candidates = before
+        .filter((running) => !postponed.includes(running))
+        .map((running) => ({
+          ...running,
+          running,
+          fingerprint: running.child.isRunning() ? running.fingerprint : '',
+        }))
+      const steps = planRollout(
+        candidates,
+        wanted.filter((one) => !postponed.some((job) => isSame(one, job))),
+      ).map(({ old, next }) => ({ old: old?.running, next }))
 
-      // Start the missing processes. A job that is no longer wanted stays in the list until its run ends.
-      this.#running = [
-        ...kept.filter(({ process }) => !wanted.some((one) => isSame(one, process))),
-        ...wanted.map((one) => kept.find(({ process }) => isSame(one, process)) ?? this.#start(one, file)),
-      ]
-      return this.#running.filter((running) => !kept.includes(running)).map(({ child }) => child.name)
+      await this.#rollOut(steps, file, () => call !== this.#calls)
+      return this.#running.filter((running) => !before.includes(running)).map(({ child }) => child.name)
     })
   }
 
   /** Stops all processes with a signal or, without one, by closing their IPC channels. */
   close(signal?: NodeJS.Signals): Promise<void> {
     this.#isClosed = true
+    this.#calls++
     clearInterval(this.#timer)
 
     return this.#enqueue(async () => {
@@ -137,6 +153,63 @@ export class Processes {
         else await running.child.stop()
       }
     })
+  }
+
+  /** Takes the steps one at a time. If one must wait, a later one may go ahead of it. */
+  async #rollOut(steps: Step<Running>[], file: ClusterFile, isCancelled: () => boolean): Promise<void> {
+    const observe = createObserver()
+    let warnAtMs = performance.now() + OTHER_ROLES_WAIT_MS
+
+    while (steps.length > 0) {
+      const seen = await observe(steps[0]?.old ? this.#running : [])
+      if (this.#isClosed || isCancelled()) return
+
+      const step = steps.find(({ old }) => old === undefined || mayStopNow(old, seen))
+      if (step !== undefined) {
+        steps.splice(steps.indexOf(step), 1)
+        const wasReady = step.old && seen.get(step.old)?.readiness === 'ready'
+        await this.#take(step, file, { isAwaited: wasReady || step.old?.awaitedSinceMs !== undefined })
+        warnAtMs = performance.now() + OTHER_ROLES_WAIT_MS
+        continue
+      }
+
+      const unready = [...seen].filter(([, { readiness }]) => readiness !== 'ready')
+      const hasCrashed = unready.some(([, one]) => one.readiness === 'failing' && one.awaitedMs !== undefined)
+      if (warnAtMs < Infinity && (hasCrashed || performance.now() > warnAtMs)) {
+        warnAtMs = Infinity
+        this.#settings.log.warn(
+          'the reload waits for a process to become ready; if the file is at fault, fix it and reload',
+          {
+            unready: unready.map(([{ child }]) => child.name),
+            outdated: steps.flatMap(({ old }) => old?.child.name ?? []),
+          },
+        )
+      }
+      await sleep(POLL_READINESS_MS)
+    }
+  }
+
+  /** Takes one step. If `isAwaited` is set, later steps wait until the new process is ready. */
+  async #take(
+    { old, next }: Step<Running>,
+    file: ClusterFile,
+    { isAwaited }: { isAwaited: boolean },
+  ): Promise<void> {
+    if (old !== undefined) await this.#remove(old)
+    if (next === undefined || this.#isClosed) return
+
+    const running = this.#start(next, file)
+    if (isAwaited && !isJob(next.role)) running.awaitedSinceMs = performance.now()
+  }
+
+  async #remove(running: Running): Promise<void> {
+    await stop(running, 'SIGTERM')
+    this.#setRunning(this.#running.filter((one) => one !== running))
+  }
+
+  #setRunning(running: readonly Running[]): void {
+    this.#running = running.toSorted((a, b) => stopRankOf(a) - stopRankOf(b))
+    this.#settings.onChange?.(this.#running)
   }
 
   /**
@@ -171,9 +244,9 @@ export class Processes {
       const { startSuccessor } = running
       if (startSuccessor === undefined) return
 
-      await stop(running, 'SIGTERM')
-      if (!this.#isClosed)
-        this.#running = this.#running.flatMap((one) => (one === running ? startSuccessor() : one))
+      running.startSuccessor = undefined
+      await this.#remove(running)
+      if (!this.#isClosed) startSuccessor()
     })
   }
 
@@ -188,7 +261,7 @@ export class Processes {
 
   #start(process: Process, file: ClusterFile): Running {
     const { args, hooks, log, withheldVariables } = this.#settings
-    const { command, machine = '' } = process
+    const { role, command, machine = '' } = process
     const name = nameOf(process, file)
     const argv = [
       ...command.split(' '),
@@ -204,16 +277,27 @@ export class Processes {
     const isRead = (path: string): boolean =>
       Object.entries(process.options).some(([flag, { text }]) => filesOf(flag, text).includes(path))
     const withheld = Object.fromEntries(withheldVariables?.(process).map((one) => [one, undefined]) ?? [])
+    const source = { fileText: file.text }
     const child = superviseChild(name, [MAIN, ...argv], {
       log,
-      variables: () => ({ ...withheld, ...this.#variables, ...credentialVariables(log, isRead) }),
+      variables: () => ({
+        ...withheld,
+        [acceptedName(file.path)]: source.fileText,
+        ...credentialVariables(log, isRead),
+      }),
       stopMs: stopMsOf(process),
       ...hooks(name),
     })
 
     // List the process at once, so that it is stopped even if the rest of its change fails.
-    const running = { process, fingerprint: fingerprintOf(process), child }
-    this.#running = [...this.#running, running]
+    const running = Object.assign(source, {
+      role,
+      machine: process.machine,
+      process,
+      fingerprint: fingerprintOf(process),
+      child,
+    })
+    this.#setRunning([...this.#running, running])
 
     if (isJob(process.role))
       new Channel<JobSupervisorMethods>(child.mailbox).serve({
@@ -223,12 +307,14 @@ export class Processes {
   }
 }
 
-function isJob(role: Process['role']): boolean {
-  return JOBS.some((job) => job === role)
+function mayStopNow(running: Running, seen: ReadonlyMap<Running, Observation>): boolean {
+  const own = seen.get(running) as Observation
+  const others = [...seen.values()].filter((one) => one !== own)
+  return isJob(running.role) || mayStop(own, others)
 }
 
-function isSame(a: Process, b: Pick<Process, 'role' | 'machine'>): boolean {
-  return a.role === b.role && a.machine === b.machine
+function isJob(role: Process['role']): boolean {
+  return JOBS.some((job) => job === role)
 }
 
 /**
@@ -236,7 +322,7 @@ function isSame(a: Process, b: Pick<Process, 'role' | 'machine'>): boolean {
  * supervisor may run a role several times, so the name is the process's id. Even then, a role that runs only
  * once is named by its role, unless the file sets its id.
  */
-function nameOf({ role, machine, options }: Process, { hosts }: ClusterFile): string {
+export function nameOf({ role, machine, options }: Process, { hosts }: ClusterFile): string {
   if (!isOneHost(hosts)) return role
 
   const id = options['id']?.text ?? role

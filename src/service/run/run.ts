@@ -1,6 +1,7 @@
 /**
  * `drover run`: runs the processes that the cluster file assigns to this machine, and reloads the file on
- * SIGHUP. All processes start at once, because each waits for the others that it needs.
+ * SIGHUP. All processes start at once, because each waits for the others that it needs. A reload replaces them
+ * one at a time.
  */
 import { isatty } from 'node:tty'
 import { readChainId } from '#service/runtime/expected-chain.ts'
@@ -13,7 +14,9 @@ import { openScope } from '#base/lib/scope.ts'
 import { saveAccepted } from '#service/cluster-file/accepted.ts'
 import { checkMachine, checkReload } from '#service/cluster-file/inputs.ts'
 import { type ClusterContext, openCluster } from '#service/cluster-file/machine.ts'
-import { Processes, stopMsOf } from './processes.ts'
+import { readProcessLists, saveProcessList } from './process-list.ts'
+import { nameOf, Processes, type Running, stopMsOf } from './processes.ts'
+import { planRollout } from './rollout.ts'
 
 type Settings = LogSettings & { readonly roles: string; readonly overridesLogLevel: boolean }
 
@@ -21,7 +24,21 @@ type Settings = LogSettings & { readonly roles: string; readonly overridesLogLev
 export async function runMachine(cluster: ClusterContext, values: Settings): Promise<void> {
   const machine = checkMachine(cluster, values.roles)
   const log = loggerFor('run', values)
-  const processes = createProcesses(values, log)
+  const name = ownNameIn(cluster)
+  const chainId = chainIdOf(cluster)
+  const processes = createProcesses(values, log, (running) =>
+    saveProcessList(cluster.file.path, {
+      machine: name,
+      roles: values.roles,
+      chainId,
+      processes: running.map(({ role, machine, fingerprint, child }) => ({
+        role,
+        machine,
+        fingerprint,
+        name: child.name,
+      })),
+    }),
+  )
 
   const scope = openScope('run')
   let signal: NodeJS.Signals = 'SIGINT'
@@ -38,11 +55,6 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
     return { machine: machine.name }
   }
 
-  // A reload finds this machine by its name. If all machines of the file share a loopback address,
-  // `cluster.machine` is a merge of them, and `name` is undefined. The reload then merges them again,
-  // including any that it adds.
-  const name = cluster.file.machines.find((one) => one === cluster.machine)?.name
-  const chainId = chainIdOf(cluster)
   const reload = async (): Promise<void> => {
     try {
       const next = await openCluster({ path: cluster.file.path, machine: name }, process.env)
@@ -71,8 +83,49 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
   })
 }
 
+/**
+ * Checks the file as a reload would, and describes in lines of text what the reload would do.
+ *
+ * @throws Fault options/machine, options/config-file, options/keys
+ */
+export async function describeReload(cluster: ClusterContext, roles: string): Promise<string[]> {
+  const wanted = checkMachine(cluster, roles)
+  await checkReload(wanted)
+
+  // Under systemd, two supervisors share the roles of a machine.
+  const lists = readProcessLists(cluster.file.path).filter(
+    (list) => list.machine === ownNameIn(cluster) && [list.roles, 'all'].includes(roles),
+  )
+  for (const { chainId } of lists) requireSameChain(chainId, cluster)
+
+  const running = lists.flatMap(({ processes }) => processes)
+  const lines = planRollout(running, wanted.processes).map(({ old, next }) => {
+    const nextName = next && nameOf(next, cluster.file)
+    if (old === undefined) return `  start ${nextName}`
+    if (next === undefined) return `  stop ${old.name}`
+    return old.name === nextName ? `  restart ${nextName}` : `  replace ${old.name} by ${nextName}`
+  })
+  if (lines.length === 0) return ['The file is valid. A reload would restart nothing.']
+  if (running.length === 0)
+    return ['The file is valid. This user sees no running Drover, and drover run would:', ...lines]
+  return ['The file is valid. A reload would, one at a time:', ...lines]
+}
+
+/**
+ * Returns the name by which a reload finds this machine. If all machines of the file share a loopback address,
+ * `cluster.machine` is a merge of them, and the name is undefined. The reload then merges them again, including any
+ * that it adds.
+ */
+function ownNameIn({ file, machine }: ClusterContext): string | undefined {
+  return file.machines.find((one) => one === machine)?.name
+}
+
 /** Creates the supervisor of this machine's processes, which merges their output into its own log. */
-function createProcesses(values: Settings, log: Logger): Processes {
+function createProcesses(
+  values: Settings,
+  log: Logger,
+  onChange: (running: readonly Running[]) => void,
+): Processes {
   const autoFormat = isatty(2) ? 'text' : 'json'
   const format = values.logFormat === 'auto' ? autoFormat : values.logFormat
   const args = ['--log-format', format]
@@ -81,6 +134,7 @@ function createProcesses(values: Settings, log: Logger): Processes {
   return new Processes({
     log,
     args,
+    onChange,
     hooks: (child) => ({
       onLine(line, stream) {
         // Prefix only text lines with the child's name. A JSON record names its process already, and must stay valid.
@@ -93,7 +147,7 @@ function createProcesses(values: Settings, log: Logger): Processes {
 }
 
 /** Rejects a reloaded file that names another chain, if both chain IDs are known. @throws Fault options/config-file */
-function requireSameChain(chainId: bigint | undefined, next: ClusterContext): void {
+function requireSameChain(chainId: string | undefined, next: ClusterContext): void {
   if (chainId === undefined) return
 
   const nextChainId = chainIdOf(next)
@@ -108,9 +162,9 @@ function requireSameChain(chainId: bigint | undefined, next: ClusterContext): vo
  * Returns the cluster's chain ID, or undefined if `chain` names a file that this machine cannot read. Only masters
  * need that file.
  */
-function chainIdOf({ file }: ClusterContext): bigint | undefined {
+function chainIdOf({ file }: ClusterContext): string | undefined {
   try {
-    return readChainId(file.chain)
+    return readChainId(file.chain)?.toString()
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     return undefined

@@ -1,15 +1,18 @@
 /** A trial of `drover dev` grows into a deployment, as docs/get-started/attach.md#from-trial-to-deployment describes. */
 import assert from 'node:assert/strict'
 import { randomInt } from 'node:crypto'
+import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { startAnvil } from '#cli/dev/anvil.ts'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { silent } from '#base/io/logger.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { openScope } from '#base/lib/scope.ts'
+import { openScope, type Scope } from '#base/lib/scope.ts'
 import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -59,15 +62,19 @@ async function setUp(t: TestContext) {
   }
 }
 
-test('drover run continues a trial, adds a replica, and spreads it over machines', options, async (t) => {
-  const { scope, dir, config, url, devArgs, text, edit, start, command, untilHealthy } = await setUp(t)
+async function startNode(dir: string, scope: Scope) {
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000))))
   const onExit = (reason: string) => new Fault('dev/client-failed', reason)
-  const anvil = await startAnvil(
+  return startAnvil(
     { dir, genesisFile, proxyPort: await freePort(), blockTimeMs: 1_000, log: silent, onExit },
     scope,
   )
+}
+
+test('drover run continues a trial, adds a replica, and spreads it over machines', options, async (t) => {
+  const { scope, dir, config, url, devArgs, text, edit, start, command, untilHealthy } = await setUp(t)
+  const anvil = await startNode(dir, scope)
   const nodeUrl = `${anvil.webSocket}/?key=hunter2`
 
   const dev = await start(...devArgs, `--client=${nodeUrl}`, '--replicas=1', '--state-history=777')
@@ -129,3 +136,54 @@ test(
     await untilHealthy(2)
   },
 )
+
+test('a reload of a grown trial restarts one process at a time, and fails no request', options, async (t) => {
+  const { scope, dir, config, url, devArgs, edit, start, command, untilHealthy } = await setUp(t)
+  const anvil = await startNode(dir, scope)
+  const dev = await start(...devArgs, `--client=${anvil.webSocket}`, '--replicas=3', '--state-history=777')
+  await dev.kill('SIGINT')
+  process.env['NODE_RPC_URL'] = anvil.webSocket
+  const dryRun = async (): Promise<string> => (await command('run', '--dry-run')).output
+  assert.match(await dryRun(), /no running Drover.* start r1\n/s)
+
+  const run = await start('run', `--config=${config}`)
+  await untilHealthy(3)
+  assert.match(await dryRun(), /would restart nothing/)
+  const failures: string[] = []
+  let polls = 0
+  scope.spawn('poll', async (signal) => {
+    for (; !signal.aborted; await sleep(50), polls++)
+      await result(url, 'eth_getBalance', [`0x${'0'.repeat(40)}`, 'latest']).catch((error) =>
+        failures.push(String(error)),
+      )
+  })
+
+  // Change the master and all replicas.
+  edit('stateHistory: 777', 'stateHistory: 888')
+  edit('\nfeed:', `\nsnapshots: { url: ${join(dir, 'snapshots')}, trim: false }\nfeed:`)
+  assert.match(await dryRun(), /restart \S*m\w+\n +restart r1\n +restart r2\n +restart r3\n$/)
+  run.signal('SIGHUP')
+  await waitFor('the reload', 3 * WAIT_MS, () => /reloaded the cluster file/.test(run.log) || undefined)
+  await untilHealthy(3)
+  assert.match(await dryRun(), /would restart nothing/)
+
+  // A replica that cannot open its port does not come back, so the others must keep running.
+  const busy = createServer().listen(await freePort(), '127.0.0.1')
+  t.after(() => busy.close())
+  await once(busy, 'listening')
+  const working = readFileSync(config, 'utf8')
+  edit('stateHistory: 888', 'stateHistory: 999')
+  edit(/(id: r1\b[^]*?\bport: )\d+/, `$1${(busy.address() as AddressInfo).port}`)
+  run.signal('SIGHUP')
+  await run.waitForLog(/the reload waits for a process.*"unready":\["r1"\],"outdated":\["r2","r3"\]/)
+  assert.match(await dryRun(), /time:\n +restart r2\n +restart r3\n$/)
+
+  // Undoing the edit restarts only that replica.
+  writeFileSync(config, working)
+  run.signal('SIGHUP')
+  await untilHealthy(3)
+  assert.equal(run.log.match(/drain requested/g)?.length, 4)
+  assert.deepEqual(failures, [], `of ${polls} polls`)
+  assert.doesNotMatch(run.log, /the chain is stalled/)
+  t.diagnostic(`${polls} polls`)
+})

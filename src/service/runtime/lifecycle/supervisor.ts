@@ -33,12 +33,16 @@ const STOP_MS = 8_000
  */
 const STOP_STARTING_MS = 1_500
 
+/** `failing` lasts from a crash until the child is ready again. `ready` is the message that the child has sent. */
+type ChildState = { readonly kind: 'starting' | 'failing' } | { readonly kind: 'ready' }
+
 /** A supervised child process, across its restarts. */
 export interface Child {
   readonly name: string
   pid(): number | undefined
   /** False while the child waits for its restart. */
   isRunning(): boolean
+  state(): ChildState
   /** Resolves with the child's first "ready" message. */
   readonly ready: Promise<unknown>
   /**
@@ -100,6 +104,7 @@ export function superviseChild(name: string, argv: readonly string[], options: C
     mailbox: child.mailbox,
     pid: () => child.pid(),
     isRunning: () => child.isRunning(),
+    state: () => child.state,
     kill: () => child.kill(),
     revive: () => child.revive(),
     stop: (ask) => child.stop(ask),
@@ -125,6 +130,7 @@ class SupervisedChild {
   #previousError: string | undefined
   #repeats = 0
 
+  state: ChildState = { kind: 'starting' }
   readonly ready = this.#ready.promise
   readonly mailbox: ChannelMailbox = {
     post: (message) => createProcessMailbox(this.#run.process).post(message),
@@ -212,6 +218,7 @@ class SupervisedChild {
       run.failedWith = code === undefined ? undefined : toFaultCode(code)
     } else if (kind === 'ready') {
       this.#run.isReady = true
+      this.state = message as ChildState
       this.#ready.resolve(message)
     } else if (kind === undefined) {
       this.#messageHandler(message as ChannelMessage)
@@ -242,6 +249,7 @@ class SupervisedChild {
     const isExpected = this.#stopping !== undefined || this.#isKilled
     if (isExpected || run.hasEnded || run !== this.#run) return
     run.hasEnded = true
+    this.state = { kind: 'failing' }
 
     const options = this.#options
     const { lastError, failedWith } = run

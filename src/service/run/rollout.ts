@@ -1,0 +1,97 @@
+/**
+ * Plans the rolling restart with which a machine applies a changed cluster file. Processes are replaced one at a
+ * time, each after those that it depends on, and each replacement must be ready before the next process stops.
+ *
+ * Invariant: while a role has several processes, the last one that is ready never stops.
+ */
+import { type Process, STOP_ORDER } from '#service/cluster-file/processes.ts'
+import { fingerprintOf } from './changes.ts'
+
+/**
+ * How long an unready replacement delays the other roles. The cause may be outside this machine, such as a node that
+ * is down, or a machine that has yet to reload.
+ */
+export const OTHER_ROLES_WAIT_MS = 30_000
+/** A process that is unready for this long has no callers to lose. */
+const UNREADY_MS = 10_000
+
+/** Identifies a running process, and the options and credentials with which it was started. */
+export interface Started extends Pick<Process, 'role' | 'machine'> {
+  readonly fingerprint: string
+}
+
+/** Stops `old`, and then starts `next`. At least one of them is present. */
+export interface Step<T> {
+  readonly old?: T | undefined
+  readonly next?: Process | undefined
+}
+
+/** `failing` has crashed and has not started since. `unready` has started, but fails its readiness check. */
+export type Readiness = 'failing' | 'starting' | 'unready' | 'ready'
+
+/** The state of a running process during a rollout. */
+export interface Observation {
+  readonly role: Process['role']
+  readonly readiness: Readiness
+  /** How long it has had this readiness. */
+  readonly steadyMs: number
+  /** Set if it has replaced a ready process and has yet to become ready itself: the time since its start. */
+  readonly awaitedMs: number | undefined
+}
+
+/** Lists the steps that turn the `running` processes into the `wanted` ones, in their preferred order. */
+export function planRollout<T extends Started>(running: readonly T[], wanted: readonly Process[]): Step<T>[] {
+  const added = wanted.filter((one) => !running.some((old) => isSame(one, old)))
+  const steps: Step<T>[] = []
+  for (const old of running) {
+    // Let an added process replace a removed one of its role, because it may have taken over its ports and data.
+    const index = added.findIndex(({ role }) => role === old.role)
+    const next = wanted.find((one) => isSame(one, old)) ?? (index < 0 ? undefined : added.splice(index, 1)[0])
+    if (next === undefined || fingerprintOf(next) !== old.fingerprint) steps.push({ old, next })
+  }
+
+  // Begin with the jobs, which serve nobody, and with the roles that leave the machine and so free their ports.
+  const isFirst = ({ old }: Step<T>): boolean =>
+    stopRankOf(old as T) < 0 || !wanted.some(({ role }) => role === old?.role)
+
+  // Within a role, remove a process only after the remaining ones have restarted.
+  const rolled = steps
+    .filter((step) => !isFirst(step))
+    .sort((a, b) => stopRankOf(b.old as T) - stopRankOf(a.old as T) || Number(!a.next) - Number(!b.next))
+  return [...steps.filter(isFirst), ...added.map((next) => ({ next })), ...rolled]
+}
+
+/** Decides whether a process may stop now, given all `others` on its machine. */
+export function mayStop(own: Observation, others: readonly Observation[]): boolean {
+  // A replacement that is not back may always be replaced again, because the new file may be its fix.
+  if (own.awaitedMs !== undefined && own.readiness !== 'ready') return true
+
+  // Pause at a replacement that crashes, because the same change would probably break the next process too.
+  if (others.some(({ readiness, awaitedMs }) => readiness === 'failing' && awaitedMs !== undefined))
+    return false
+
+  if (own.readiness === 'failing' || own.readiness === 'starting') return true
+  if (others.some(({ awaitedMs = Infinity }) => awaitedMs < OTHER_ROLES_WAIT_MS)) return false
+
+  const peers = others.filter(({ role }) => role === own.role)
+  const isCovered =
+    peers.some(({ readiness }) => readiness === 'ready') &&
+    peers.every(({ awaitedMs }) => awaitedMs === undefined)
+  if (peers.length === 0 || isCovered) return true
+
+  // Go on if this process is of no use either. The new ones may need it to restart, as when two gateways must share a
+  // new secret to form a quorum.
+  const isSettled = ({ readiness, steadyMs }: Observation): boolean =>
+    readiness === 'failing' || (readiness !== 'starting' && steadyMs >= UNREADY_MS)
+  return own.readiness === 'unready' && [own, ...peers].every(isSettled)
+}
+
+/** Returns true if both have the same role on the same machine of the file. */
+export function isSame(a: Pick<Process, 'role' | 'machine'>, b: Pick<Process, 'role' | 'machine'>): boolean {
+  return a.role === b.role && a.machine === b.machine
+}
+
+/** Returns a process's position in `STOP_ORDER`, or -1 for a scheduled job, which stops first. */
+export function stopRankOf({ role }: Pick<Process, 'role'>): number {
+  return STOP_ORDER.findIndex((member) => member === role)
+}
