@@ -143,6 +143,7 @@ test('a reload of a grown trial restarts one process at a time, and fails no req
   const dev = await start(...devArgs, `--client=${anvil.webSocket}`, '--replicas=3', '--state-history=777')
   await dev.kill('SIGINT')
   process.env['NODE_RPC_URL'] = anvil.webSocket
+  edit('logLevel: warn', 'logLevel: info')
   const dryRun = async (): Promise<string> => (await command('run', '--dry-run')).output
   assert.match(await dryRun(), /no running Drover.* start r1\n/s)
 
