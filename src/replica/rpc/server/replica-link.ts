@@ -11,6 +11,7 @@ import { toJsonInteger } from '#base/lib/json-integer.ts'
 import { createStateResponder, type StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { createFilterStore } from '#cluster/link/filter-store.ts'
 import type { LinkServerDeps, LinkServerOptions } from '#cluster/link/server-deps.ts'
+import type { Exchange } from '#cluster/net/exchange.ts'
 import { startLinkServer } from '#cluster/link/server.ts'
 import type { ListenAt } from '#cluster/net/listen.ts'
 import type { RpcHandler, RpcHandlerOptions } from '#replica/rpc/batch/rpc-handler.ts'
@@ -34,7 +35,7 @@ export interface ReplicaLinkOptions extends RpcHandlerOptions {
 
 export interface ReplicaLinkDeps {
   /** Serves state sync requests from other members. Undefined if this replica has no state sync thread. */
-  readonly serveState?: LinkServerDeps['state']
+  readonly serveState?: Exchange | undefined
   /** Called when another member reports a mismatch in state from this replica. */
   readonly onAccused?: (reason: string) => void
   readonly sharedStatus: SharedStatus
