@@ -16,6 +16,7 @@ import { NodeGate } from '#master/forwarding/node-gate.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { METER } from '#ethereum/rpc/node-load/measure-trace.ts'
 import { isHeavy } from '#ethereum/rpc/node-load/workload.ts'
 import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
@@ -225,6 +226,24 @@ test('an unbounded call at a pruned block gets the error of the node, which does
   ])
     assert.match((await stage.post(call)).json.error.message, new RegExp(message), call.method)
   assert.ok(!JSON.stringify(stage.received).includes(RECIPIENT))
+})
+
+test('a node traces a call at the block hash at which it has measured it, and only if the trace is small', async () => {
+  for (const frameBytes of [2 ** 25, 2 ** 25 + 1]) {
+    const node: Node = (_, [, , options]) =>
+      (options as { tracer?: string } | undefined)?.tracer === METER
+        ? { result: { frameBytes, gasUsed: 1 } }
+        : undefined
+    await using stage = await open({ node })
+
+    const { json } = await stage.post(OWN_TRACE)
+
+    const traced = stage.received.filter(({ params }) => JSON.stringify(params).includes('callTracer'))
+    assert.deepEqual(
+      [json.error?.code, traced.map(({ params }) => params[1])],
+      frameBytes === 2 ** 25 ? [undefined, [{ blockHash: block(5).hash }]] : [-32000, []],
+    )
+  }
 })
 
 test("struct logs that the gate's limit has cut are an error, and those that the caller's has cut are not", async () => {

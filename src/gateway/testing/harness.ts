@@ -6,7 +6,7 @@ import type { Subscribe } from '#cluster/link/shared-subscriptions.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type Logger, silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
-import { type HttpClient, type HttpRequest, bodyToBytes } from '#base/io/net/http.ts'
+import { type HttpClient, type HttpRequest, bodyToBytes, collectBody, isStream } from '#base/io/net/http.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createMemoryTransport, type MemoryTransport } from '#base/io/testing/memory-transport.ts'
 import { poison } from '#base/io/testing/poison.ts'
@@ -239,7 +239,9 @@ function callerOf(gateway: ReturnType<typeof startGateway>, clock: ReturnType<ty
   const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
     const startMs = clock.nowMs()
     const response = await gateway.handle(requestOf(body, more))
-    const json = JSON.parse(fromUtf8(bodyToBytes(response)))
+    const json = JSON.parse(
+      fromUtf8(isStream(response.body) ? await collectBody(response) : bodyToBytes(response)),
+    )
     response.taken?.()
     return { ...response, json, ms: clock.nowMs() - startMs }
   }

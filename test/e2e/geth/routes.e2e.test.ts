@@ -18,10 +18,10 @@ import { Devnet, toHex } from './devnet.ts'
 import { callData, contract, fund, Wallet } from './wallet.ts'
 
 /** geth keeps the state of 128 blocks. */
-const BLOCKS_BEFORE_FEED = 140
+const HISTORY_BLOCKS = 140
 const PRUNED = toHex(5)
-/** The node has its state, and the replica does not. */
-const BEFORE_FEED = toHex(BLOCKS_BEFORE_FEED - 5)
+/** The node has its state, and the feed starts later, 64 blocks below the head. */
+const BEFORE_FEED = toHex(40)
 const LOGS_PER_BLOCK = 10_000
 const LOG_BLOCKS = 8
 const CALL_TRACER = { tracer: 'callTracer' }
@@ -78,7 +78,7 @@ test('a gateway responds like the node that has the data', {
       await net.produce({ txs: [await USER.sign({ to: EMITTER, gas: 16_000_000n })] })
   }
   await emitLogs()
-  for (let i = LOG_BLOCKS; i < BLOCKS_BEFORE_FEED; i++) await net.produce({})
+  for (let i = LOG_BLOCKS; i < HISTORY_BLOCKS; i++) await net.produce({})
 
   const target = { url: archive.http }
   const upstream = await startUpstream(target)
@@ -93,7 +93,7 @@ test('a gateway responds like the node that has the data', {
   const { url } = cluster.gateway
   await untilLinked(url)
   await net.produce({})
-  const feedFrom = await untilServed({ gateway: url, node: geth.http })
+  await untilServed({ gateway: url, node: geth.http })
 
   const outcomeAt = async (at: string, method: string, params: readonly unknown[]) => {
     const { result, error } = await rpcCall(at, method, [...params])
@@ -124,11 +124,17 @@ test('a gateway responds like the node that has the data', {
       },
     )
 
+    await t.test(`${source} is the source of such a trace`, async () => {
+      const call = { jsonrpc: '2.0', id: 1, method: 'debug_traceCall', params: [MINT, block, CALL_TRACER] }
+      const forwarded = (await post(url, call)).headers.get('x-drover-forwarded')
+      assert.deepEqual([forwarded !== null, forwarded === 'upstream'], [true, block === PRUNED])
+    })
+
     await t.test(`${source} is not asked for a large trace`, async () => {
       for (const [name, call] of Object.entries(VERBOSE)) {
         const params = [call, block, { ...CALL_TRACER, stateOverrides: RETURNS_100_KB }]
         const { error } = await rpcCall(url, 'debug_traceCall', params)
-        assert.match(String(error?.message), /--forward-methods unboundedCalls/, name)
+        assert.match(String(error?.message), /--forward-methods unboundedCalls/, `${name}: ${error?.message}`)
       }
     })
   }
@@ -157,28 +163,29 @@ test('a gateway responds like the node that has the data', {
   })
 
   await t.test("a log query that ends in the replica's blocks returns parts of any size", async () => {
-    const assertSameLogs = async (to: number, count: number): Promise<void> => {
-      const call = {
-        jsonrpc: '2.0',
-        id: 1,
-        method: 'eth_getLogs',
-        params: [{ fromBlock: '0x1', toBlock: toHex(to) }],
-      }
-      const expected = JSON.stringify(await result(geth.http, call.method, call.params))
-
-      for (const body of [call, [call]]) {
-        const response = await post(url, body)
-        const [{ result: logs, error }] = [await response.json()].flat() as [JsonRpcResponse]
-        assert.deepEqual([error, (logs as unknown[] | undefined)?.length], [undefined, count])
-        assert.ok(JSON.stringify(logs) === expected, "the logs differ from geth's")
+    const expected: unknown[] = []
+    /** Adds geth's logs block by block, because a busy geth stops writing a large response. */
+    const expectLogsFrom = async (first: number): Promise<void> => {
+      for (let number = first; number < first + LOG_BLOCKS; number++) {
+        const filter = { fromBlock: toHex(number), toBlock: toHex(number) }
+        expected.push(await result(geth.http, 'eth_getLogs', [filter]))
       }
     }
-    await assertSameLogs(feedFrom, LOG_BLOCKS * LOGS_PER_BLOCK)
+    const assertLogs = async (body: unknown, blocks: number): Promise<void> => {
+      const [{ result: logs, error }] = [await (await post(url, body)).json()].flat() as [JsonRpcResponse]
+      assert.deepEqual([error, (logs as unknown[] | undefined)?.length], [undefined, blocks * LOGS_PER_BLOCK])
+      assert.ok(JSON.stringify(logs) === JSON.stringify(expected.flat()), "the logs differ from geth's")
+    }
+    const call = { jsonrpc: '2.0', id: 1, method: 'eth_getLogs', params: [{ fromBlock: '0x1' }] }
 
+    // Only the node's part is streamed.
+    await expectLogsFrom(1)
+    await assertLogs(call, LOG_BLOCKS)
+
+    // Both parts are, and count as one response of a batch.
     await emitLogs()
-    await assertSameLogs(
-      await untilServed({ gateway: url, node: geth.http }),
-      2 * LOG_BLOCKS * LOGS_PER_BLOCK,
-    )
+    const head = await untilServed({ gateway: url, node: geth.http })
+    await expectLogsFrom(head - LOG_BLOCKS + 1)
+    await assertLogs([call], 2 * LOG_BLOCKS)
   })
 })
