@@ -1,7 +1,8 @@
 /** Drover as a user of a real etcd, with exactly the permission that docs/production/three-machines.md lists. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
-import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -11,10 +12,11 @@ import { controlContract } from '#cluster/control/control.contract.ts'
 import type { Control } from '#cluster/control/control.ts'
 import { checkEtcd } from '#cluster/control/etcd/check.ts'
 import { openControl, openEtcdGateway } from '#service/control/open.ts'
+import { type CertificateFiles, identityOf } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { scaled } from '#test/support/wait.ts'
-import { startControlRig } from './rig.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+import { EtcdProcess, startControlRig } from './rig.ts'
 
 const PASSWORD = 'HIDDEN: ü "x"'
 const GUIDE = readFileSync(join(import.meta.dirname, '../../../docs/production/three-machines.md'), 'utf8')
@@ -64,9 +66,9 @@ async function startEtcd(flags: readonly string[]) {
       return openControl({ control, controlTimeoutMs: scaled(60_000) }, silent)
     },
     /** Returns the error of doctor's check, or `ok`. */
-    async check(user: string, namespace = 'eu'): Promise<string> {
+    async check(user: string, namespace = 'eu', tls?: CertificateFiles): Promise<string> {
       process.env['ETCDCTL_USER'] = user
-      const gateway = openEtcdGateway(undefined)
+      const gateway = openEtcdGateway(tls && identityOf(tls))
       const [check] = await checkEtcd({ addresses: [address], namespace }, { clock, gateway })
       gateway.close()
       return check !== undefined && 'error' in check ? check.error : 'ok'
@@ -156,4 +158,67 @@ test('a client renews a JWT that has expired, or predates a change of roles', ne
 
   await etcd.asRoot('role/add', { name: 'other' })
   await write('changed')
+})
+
+/** Creates a self-signed certificate for 127.0.0.1. `ca` is the file in which the caller collects the trusted ones. */
+function selfSigned(dir: string, subject: string, usage: string): CertificateFiles {
+  const cert = join(dir, `${subject}.pem`)
+  const key = join(dir, `${subject}.key`)
+  const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-keyout', key]
+  const extensions = ['-addext', 'subjectAltName=IP:127.0.0.1', '-addext', `extendedKeyUsage=${usage}`]
+  execFileSync('openssl', ['req', '-x509', ...newKey, ...extensions, '-subj', `/${subject}`, '-out', cert], {
+    stdio: 'ignore',
+  })
+
+  const ca = join(dir, 'ca.pem')
+  appendFileSync(ca, readFileSync(cert))
+  return { cert, key, ca }
+}
+
+test('an etcd with users that also requires client certificates', needs('etcd', 'openssl'), async (t) => {
+  await using etcd = await startEtcd([])
+  await etcd.asRoot('enable')
+  const { process: plain, address: peer, port, dir } = etcd.rig.members[0] ?? assert.fail()
+  await plain.kill('SIGTERM')
+
+  const server = selfSigned(etcd.rig.dir, 'CN=etcd', 'serverAuth,clientAuth')
+  const serverOnly = selfSigned(etcd.rig.dir, 'CN=server', 'serverAuth')
+  const named = selfSigned(etcd.rig.dir, 'CN=drover', 'clientAuth')
+  const unnamed = selfSigned(etcd.rig.dir, 'O=drover', 'clientAuth')
+
+  /** Starts the member with its own certificate, and waits until doctor's check with the client's has this result. */
+  const expect = async (own: CertificateFiles, client: CertificateFiles, expected: RegExp): Promise<void> => {
+    const url = `https://127.0.0.1:${port}`
+    const flags = {
+      name: 1,
+      'data-dir': dir,
+      'listen-peer-urls': `http://${peer}`,
+      'listen-client-urls': url,
+      'advertise-client-urls': url,
+      'election-timeout': 500,
+      'heartbeat-interval': 50,
+      'cert-file': own.cert,
+      'key-file': own.key,
+      'trusted-ca-file': own.ca,
+      'client-cert-auth': true,
+    }
+    const member = new EtcdProcess(Object.entries(flags).map(([flag, value]) => `--${flag}=${value}`))
+    await using _member = { [Symbol.asyncDispose]: () => member.kill('SIGKILL') }
+    await member.start()
+
+    await waitFor(String(expected), 20_000, async () => {
+      assert.match(await etcd.check(`drover:${PASSWORD}`, 'eu', client), expected)
+      return true
+    })
+  }
+
+  await t.test('accepts a password with a certificate that has no common name', () =>
+    expect(server, unnamed, /^ok$/),
+  )
+  await t.test('explains the refusal of a common name', () =>
+    expect(server, named, /HTTP 400.*without a common name/),
+  )
+  await t.test("explains that etcd's certificate lacks the client usage", () =>
+    expect(serverOnly, unnamed, /own certificate/),
+  )
 })

@@ -100,7 +100,8 @@ export async function postJson(
 ): Promise<[status: number, Record<string, unknown>]> {
   const response = await fetch(`http://127.0.0.1:${port}${path}`, {
     method: 'POST',
-    headers: { authorization: AUTHORIZATION },
+    // etcd 3.4 rejects a token that it does not know, even with authentication off.
+    headers: path.startsWith('/v3/') ? {} : { authorization: AUTHORIZATION },
     body: JSON.stringify(body),
     signal: AbortSignal.timeout(scaled(TIMEOUT_MS)),
   })
