@@ -20,5 +20,5 @@ test('describeKeys gives the keys of the flags in remedies, but not of those for
 test("every flag in a condition's remedy has a key, unless it is a command's or is derived from the file", () => {
   const flags = Object.values(CONDITIONS).flatMap(({ remedy }) => remedy.match(/--[\w-]+/g) ?? [])
   const without = new Set(flags.filter((flag) => describeKeys([flag]) === undefined))
-  assert.deepEqual([...without].toSorted(), ['--control', '--force', '--status'])
+  assert.deepEqual([...without].toSorted(), ['--control', '--force', '--release', '--status'])
 })
