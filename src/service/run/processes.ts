@@ -173,7 +173,7 @@ export class Processes {
         continue
       }
 
-      const unready = [...seen].filter(([, { readiness }]) => readiness !== 'ready')
+      const unready = [...seen].filter(([, { role, readiness }]) => !isJob(role) && readiness !== 'ready')
       const hasCrashed = unready.some(([, one]) => one.readiness === 'failing' && one.awaitedMs !== undefined)
       if (warnAtMs < Infinity && (hasCrashed || performance.now() > warnAtMs)) {
         warnAtMs = Infinity

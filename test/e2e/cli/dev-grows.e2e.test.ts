@@ -182,7 +182,11 @@ test('a reload of a grown trial restarts one process at a time, and fails no req
   // Undoing the edit restarts only that replica.
   writeFileSync(config, working)
   run.signal('SIGHUP')
-  await untilHealthy(3)
+  await waitFor(
+    'r1',
+    WAIT_MS,
+    async () => /^r1\b.* ready /m.test((await command('status')).output) || undefined,
+  )
   assert.equal(run.log.match(/drain requested/g)?.length, 4)
   assert.deepEqual(failures, [], `of ${polls} polls`)
   assert.doesNotMatch(run.log, /the chain is stalled/)
