@@ -14,6 +14,7 @@ import { BINARIES } from './release/binaries.ts'
 import { bundle, DIST, ROOT } from './release/bundle.ts'
 import { type Crate, licenceTexts, linkedCrates } from './release/crates.ts'
 import { isPermissive, spdxOf } from './release/licences.ts'
+import { removePrepareScript } from './release/postpack.ts'
 import { fetchPrebuilds } from './release/prebuilds.ts'
 
 const flags = readFlags('release', {
@@ -30,8 +31,10 @@ await bundle()
 fetchPrebuilds()
 writeFileSync(join(DIST, 'third-party-licences.txt'), licenceTexts(crates))
 mkdirSync(out, { recursive: true })
+const tarball = run('npm', 'pack', '--ignore-scripts', '--pack-destination', out)
+removePrepareScript(join(out, tarball), join(ROOT, 'package.json'))
 const files = [
-  run('npm', 'pack', '--ignore-scripts', '--pack-destination', out),
+  tarball,
   write(`drover-${version}.cdx.json`, createSbom(crates)),
   write(`drover-${version}.provenance.json`, provenance()),
 ]
