@@ -9,7 +9,6 @@ import { join } from 'node:path'
 import { after, before, suite, test } from 'node:test'
 import * as kafka from '@platformatic/kafka'
 import { utf8 } from '#base/lib/bytes.ts'
-import { devGenesis } from '#cli/dev/genesis.ts'
 import { checkKafka } from '#cluster/feed/kafka/check.ts'
 import { kafkaFindings } from '#cli/doctor/services.ts'
 import { createCertificates } from '#service/cluster-file/certificates.ts'
@@ -17,7 +16,9 @@ import { parseOptions } from '#service/options/parse.ts'
 import { securityOf } from '#service/runtime/credentials/kafka.ts'
 import { feedOpener, feedOptions } from '#service/runtime/feed.ts'
 import { waitForNewBlocks } from '#test/e2e/cluster/assertions.ts'
-import { Anvil } from '#test/support/anvil.ts'
+import { DEVNET_CHAIN_ID as CHAIN } from '#test/e2e/geth/devnet.ts'
+import { Network } from '#test/e2e/geth/network.ts'
+import { createScenario } from '#test/e2e/geth/scenario.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
@@ -26,8 +27,6 @@ import { needs } from '#test/support/prerequisites.ts'
 import { CLIENT_SECRET, startTokenEndpoint, unsignedToken } from '#test/support/token-endpoint.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
-const GENESIS = devGenesis(1_700_000_000)
-const CHAIN = (GENESIS as { config: { chainId: number } }).config.chainId
 const OPERATIONS: Readonly<Record<string, kafka.AclOperationValue>> = {
   Create: kafka.AclOperations.CREATE,
   Delete: kafka.AclOperations.DELETE,
@@ -48,7 +47,7 @@ function documented(role: Role): string[] {
   return row?.split('|')[2]?.match(/\w+/g) ?? assert.fail(`no row for ${role}`)
 }
 
-suite('a broker with an authorizer', { ...needs('kafka', 'anvil'), timeout: scaled(400_000) }, () => {
+suite('a broker with an authorizer', { ...needs('kafka', 'geth'), timeout: scaled(400_000) }, () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-access-'))
   const ends: (() => unknown)[] = [() => rmSync(dir, { recursive: true, force: true })]
   const listeners = { certificates: '', tokens: '' }
@@ -181,14 +180,14 @@ suite('a broker with an authorizer', { ...needs('kafka', 'anvil'), timeout: scal
   })
 
   test('a cluster and its commands run with exactly the documented operations', async (t) => {
-    const genesisFile = write('genesis.json', JSON.stringify(GENESIS))
-    const anvil = await Anvil.start(genesisFile, '--block-time', '0.3')
-    t.after(() => anvil.stop())
+    const network = await Network.start({ clients: 1, scenario: createScenario('light'), blockTimeMs: 500 })
+    t.after(() => network.stop())
+    network.begin()
     const feed = `kafka://${listeners.tokens}/herd`
     const tokenFile = write('token', unsignedToken('replica', 3_600))
     const cluster = await startCluster({
-      client: anvil.webSocket,
-      genesisFile,
+      client: network.clients.map(({ node }) => node.webSocket),
+      genesisFile: network.net.genesisFile,
       isFromGenesis: true,
       replicas: 1,
       feed,
@@ -217,7 +216,8 @@ suite('a broker with an authorizer', { ...needs('kafka', 'anvil'), timeout: scal
 
     await run('replica', 'feed', 'verify', ...chain)
     await run('feed upgrade', 'feed', 'upgrade', '--force', ...chain)
-    await run('replica', 'snapshot', 'create', ...snapshots, '--datadir', join(cluster.dir, 'r1'))
+    const create = ['--datadir', join(cluster.dir, 'r1'), '--duty-cycle', '100', '--wait', '1m']
+    await run('replica', 'snapshot', 'create', ...snapshots, ...create)
     const retain = ['--datadir', at('scratch'), '--keep', '1', '--retention-time', '0s']
     assert.match(
       await run('snapshot retain', 'snapshot', 'retain', ...snapshots, ...retain),
