@@ -82,6 +82,8 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/snapshot/outage.e2e.test.ts',
   'test/e2e/store/large-genesis.e2e.test.ts',
   'tools/site.e2e.test.ts',
+  // This moves hundreds of megabytes.
+  'test/e2e/cluster/node-flags.e2e.test.ts',
   // These wait for a scrub, or for hundreds of blocks.
   'test/e2e/geth/attached/outrun.e2e.test.ts',
   'test/e2e/control/damage.e2e.test.ts',

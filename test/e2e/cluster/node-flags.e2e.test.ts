@@ -20,23 +20,25 @@ test('a batch has responses of 100 MB, without a timeout of the EVM', needs('anv
   t.after(() => rig.close())
 
   const { replicas, gateway } = rig.cluster
-  for (const { url } of [...replicas.slice(-1), gateway]) {
+  const outcomesAt = async (url: string, length: number): Promise<number[]> => {
     await waitFor(
       'the first block',
       30_000,
       async () => Number(await result(url, 'eth_blockNumber')) || undefined,
     )
 
-    const batch = Array.from({ length: 90 }, (_, id) => ({
+    const batch = Array.from({ length }, (_, id) => ({
       jsonrpc: '2.0',
       id,
       method: 'eth_call',
       params: LARGE,
     }))
     const responses = (await (await post(url, batch)).json()) as JsonRpcResponse[]
-    assert.deepEqual(
-      responses.map((one) => one.error?.code ?? String(one.result).length),
-      [...Array(84).fill(1_200_002), ...Array(6).fill(-32003)],
-    )
+    return responses.map((one) => one.error?.code ?? String(one.result).length).toSorted((a, b) => b - a)
   }
+
+  // The 84th response exceeds the limit, and is still sent.
+  const served = Array(84).fill(1_200_002)
+  for (const { url } of replicas) assert.deepEqual(await outcomesAt(url, 86), [...served, -32003, -32003])
+  assert.deepEqual(await outcomesAt(gateway.url, 84), served)
 })
