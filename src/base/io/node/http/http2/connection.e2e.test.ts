@@ -169,6 +169,17 @@ test('a reset stream or a lost connection aborts the signal of its HTTP/2 reques
   await until('both are aborted', () => signals[1]?.aborted === true && admitted.size === 0)
 })
 
+test('a caller at the limit of streams may replace those that it has just reset', async (t) => {
+  const { session, admitted } = await open(t, echo, { streamsMax: 20 })
+  assert.equal(session.remoteSettings.maxConcurrentStreams, 20)
+  const cancelled = Array.from({ length: 20 }, () => begin(session, '/'))
+  await until('all streams are open', () => admitted.size === 20)
+
+  for (const { stream } of cancelled) stream.destroy()
+  const responses = await Promise.all(cancelled.map(() => post(session, '/', 'next')))
+  assert.deepEqual(new Set(responses), new Set(['200 POST / next']))
+})
+
 test('at a memory limit, only the HTTP/2 stream that holds the most is ended', async (t) => {
   const limits = { heldBytesMax: 600_000, unreadBytesMax: 3_000_000 }
   const { session } = await open(t, ({ target }) => plain(200, 'x'.repeat(Number(target.slice(1)))), limits)

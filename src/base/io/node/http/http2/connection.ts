@@ -11,6 +11,7 @@ import { Deadline } from '#base/io/node/http/connection/deadline.ts'
 import type { ConnectionHost } from '#base/io/node/http/connection/host.ts'
 import type { ExchangeOwner } from '#base/io/node/http/exchange.ts'
 import type { SocketOwner, UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
+import { RESET_STREAMS_MAX, withStreamLimit } from './stream-limit.ts'
 import { Http2Stream, type StreamOwner } from './stream.ts'
 
 /**
@@ -74,6 +75,8 @@ export class Http2Connection implements SocketOwner, StreamOwner {
     this.#deadline.forClient()
 
     // Adapt the socket to the Duplex that node:http2 requires.
+    const { streamsMax, http2HeadBytesMax, headersMax } = host.limits
+    let hasWritten = false
     const end = (done: () => void): void => {
       socket.end()
       done()
@@ -85,16 +88,21 @@ export class Http2Connection implements SocketOwner, StreamOwner {
         this.#feed()
       },
       writev: (chunks, done) => {
-        if (socket.write(chunks.map(({ chunk }) => chunk as Uint8Array))) done()
+        const given = chunks.map(({ chunk }) => chunk as Uint8Array)
+        const parts = hasWritten ? given : [withStreamLimit(given, streamsMax)]
+        hasWritten = true
+        if (socket.write(parts)) done()
         else this.#onWritten = done
       },
       final: end,
       destroy: (_error, done) => end(() => done(null)),
     })
 
-    const { streamsMax, http2HeadBytesMax, headersMax } = host.limits
     this.#session = performServerHandshake(this.#duplex, {
-      settings: { maxConcurrentStreams: streamsMax, maxHeaderListSize: http2HeadBytesMax },
+      settings: {
+        maxConcurrentStreams: streamsMax + RESET_STREAMS_MAX,
+        maxHeaderListSize: http2HeadBytesMax,
+      },
       maxHeaderListPairs: headersMax,
       ...SESSION_LIMITS,
     })
