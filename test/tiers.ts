@@ -143,6 +143,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/cluster/trimmed-feed.e2e.test.ts',
   'test/e2e/cluster/two-masters.e2e.test.ts',
   'test/e2e/cluster/verdicts.e2e.test.ts',
+  'test/e2e/examples/more-clusters.e2e.test.ts',
   'test/e2e/execution-clients/changing-client.e2e.test.ts',
   'test/e2e/execution-clients/dialect.e2e.test.ts',
   'test/e2e/execution-clients/profiles.e2e.test.ts',
