@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import { BaseReplay, type Via } from '#test/e2e/execution-clients/base-replay.ts'
+import { BaseReplay, type Form, type Via } from '#test/e2e/execution-clients/base-replay.ts'
 import { runDoctor } from '#test/e2e/execution-clients/refusal.ts'
 import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -21,15 +21,22 @@ const OPTIONAL_CALLS =
 /** The recording is older than the probes of the node's dialect and of its kind of chain. */
 const LATER_PROBES = /^(debug_traceCall|eth_fillTransaction|eth_getFinalizedHeader|eth_getHeaderByNumber)$/
 
-const SOURCES: Record<Via, string> = { ipc: 'notification', ws: 'keys' }
+/** The calls of the sources that a master tries if it cannot use a block's notification. */
+const LATER_SOURCES = /^(reth_getBlockExecutionOutcome|eth_getAccountInfo)$/
 
-for (const [via, source] of Object.entries(SOURCES) as [Via, string][])
+const CASES: readonly { via: Via; form: Form; source: string }[] = [
+  { via: 'ipc', form: 'recorded', source: 'notification' },
+  { via: 'ipc', form: '1.8', source: 'notification' },
+  { via: 'ws', form: 'recorded', source: 'keys' },
+]
+
+for (const { via, form, source } of CASES)
   test(
-    `a cluster follows Base's node over ${via} with the source ${source}, and needs no proof`,
+    `a cluster follows Base's node (${form}) over ${via} with the source ${source}, and needs no proof`,
     needs('base-reth'),
     async () => {
       await using stack = new AsyncDisposableStack()
-      const replay = new BaseReplay(via)
+      const replay = new BaseReplay(via, form)
       const server = stack.adopt(await replay.listen(), (one) => one.stop())
       for (let i = 0; i < MISSED_BLOCKS; i++) replay.advance()
 
@@ -71,6 +78,10 @@ for (const [via, source] of Object.entries(SOURCES) as [Via, string][])
         ({ method, params }) => method === 'eth_getProof' && params[0] !== `0x${'00'.repeat(20)}`,
       )
       assert.deepEqual(blockProofs, [])
+      assert.equal(
+        calls.some(({ method }) => LATER_SOURCES.test(method)),
+        source !== 'notification',
+      )
       assert.equal((await statusOf(cluster.url)).masters[0]?.profile?.source, source)
       assert.deepEqual(
         [...replay.gaps].filter((method) => !OPTIONAL_CALLS.test(method) && !LATER_PROBES.test(method)),

@@ -29,8 +29,8 @@ export interface Follower {
   untilServed(block: BuiltBlock): Promise<void>
   /** Reads the number of calls that the node has received from its metrics. */
   callsByMethod(): Promise<Map<string, number>>
-  /** Sums the series of one of the master's metrics, or those with a label such as `source="keys"`. */
-  masterMetric(name: string, label?: string): Promise<number>
+  /** Sums the series of one of the master's metrics. */
+  masterMetric(name: string): Promise<number>
 }
 
 export class RethChain {
@@ -107,10 +107,10 @@ export class RethChain {
     for (const block of this.blocks) await importBlock(block)
 
     const cluster = clusterEnv && (await this.#attach(node, clusterEnv))
-    const masterMetric = async (name: string, label = ''): Promise<number> => {
+    const masterMetric = async (name: string): Promise<number> => {
       const pattern = new RegExp(`^${name}(\\{.*\\})? (\\S+)$`, 'gm')
       const series = await readSeries(`127.0.0.1:${cluster?.masterPort()}`, pattern)
-      return [...series].reduce((sum, [labels, value]) => (labels.includes(label) ? sum + value : sum), 0)
+      return [...series.values()].reduce((sum, value) => sum + value, 0)
     }
 
     const follower: Follower = {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { Hex } from '#base/lib/bytes.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
 import { contract, Wallet } from '#test/e2e/geth/wallet.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -10,7 +11,8 @@ import { RethChain } from './reth-chain.ts'
 
 const WAIT_MS = 300_000
 const PROVEN = 'drover_master_blocks_proven_total'
-const BY_NOTIFICATION = 'source="notification"'
+/** The calls of every other source, and of the fallback for code in an unknown form. */
+const FALLBACKS = /^(reth_getBlockExecutionOutcome|eth_get(AccountInfo|Code)|debug_traceBlockByHash)$/
 const NOBODY = `0x${'00'.repeat(20)}` as const
 /** Init code that writes a slot and leaves no code, and init code that destroys its account. */
 const WITHOUT_CODE = '0x600160005500'
@@ -32,18 +34,14 @@ for (const localProving of ['off', 'on its local trie'])
     if (isLocal) await chain.untilProvingLocally([follower])
     await waitFor('the subscription', WAIT_MS, async () => {
       await follower.untilServed(await chain.produce())
-      return (await follower.masterMetric(PROVEN, BY_NOTIFICATION)) > 0 || undefined
+      const { masters } = (await (await fetch(`${cluster.url}/status`)).json()) as GatewayStatus
+      return masters[0]?.profile?.source === 'notification' || undefined
     })
 
-    const counts = async () => {
-      const calls = await follower.callsByMethod()
-      return {
-        proven: await follower.masterMetric(PROVEN),
-        notified: await follower.masterMetric(PROVEN, BY_NOTIFICATION),
-        outcomes: calls.get('reth_getBlockExecutionOutcome') ?? 0,
-        codeReads: calls.get('eth_getCode') ?? 0,
-      }
-    }
+    const counts = async () => ({
+      proven: await follower.masterMetric(PROVEN),
+      fallbacks: new Map([...(await follower.callsByMethod())].filter(([method]) => FALLBACKS.test(method))),
+    })
     const before = await counts()
 
     const { sender } = chain
@@ -85,11 +83,7 @@ for (const localProving of ['off', 'on its local trie'])
       hashes.push(block.hash)
     }
 
-    assert.deepEqual(await counts(), {
-      ...before,
-      proven: before.proven + steps.length,
-      notified: before.notified + steps.length,
-    })
+    assert.deepEqual(await counts(), { ...before, proven: before.proven + steps.length })
     assert.doesNotMatch(cluster.process.log, /cannot decode a chain notification/)
     for (const [i, { account, code }] of steps.entries())
       if (account) assert.equal(await result(cluster.url, 'eth_getCode', [account, hashes[i]]), code)
