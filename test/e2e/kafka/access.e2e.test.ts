@@ -139,7 +139,10 @@ suite('a broker with an authorizer', { ...needs('kafka', 'geth'), timeout: scale
     assert.deepEqual(await log.append([utf8('a')]), [0])
     await log.close()
 
-    await assert.rejects(open(listeners.certificates, 'herd', tls('cert', 'key')), /operation Describe on/)
+    await assert.rejects(
+      open(listeners.certificates, 'herd', tls('cert', 'key')),
+      /operation Read or Describe on/,
+    )
     for (const args of [tls(), tls('stranger')])
       await assert.rejects(open(listeners.certificates, 'own', args), {
         code: 'feed/rejected',
@@ -262,7 +265,9 @@ suite('a broker with an authorizer', { ...needs('kafka', 'geth'), timeout: scale
         }
         await assert.rejects(
           work(),
-          new RegExp(`topic drover\\.${user}.* the operation ${missing} on the topic`),
+          new RegExp(
+            `topic drover\\.${user}.* the operation (Read or )?${missing}( or Describe)? on the topic`,
+          ),
         )
       }
     })

@@ -61,7 +61,8 @@ type AnyApi = { async(connection: kafka.Connection, ...args: readonly unknown[])
 
 /** The ACL operation that each request needs. It is on the topic, but for DescribeLogDirs on the cluster. */
 const OPERATIONS = {
-  Metadata: 'Describe',
+  // Read implies Describe, so this first request is the one that fails for a replica without Read.
+  Metadata: 'Read or Describe',
   Produce: 'Write',
   Fetch: 'Read',
   ListOffsets: 'Describe',
