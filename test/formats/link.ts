@@ -261,7 +261,7 @@ const RESPONSES = messages<RpcResponse>(
 
 type ForMaster = NonNullable<Parameters<typeof encodeCall>[2]>
 /** A master reads these fields of the JSON one by one, so the sample shows them as a gateway writes them. */
-const FOR_MASTER: Required<Omit<ForMaster, 'hasRun' | 'cause'>> = {
+const FOR_MASTER: Required<Omit<ForMaster, 'hasRun' | 'cause' | 'countsLogs'>> = {
   at: { number: '0x1', hash: hashOf(1) }, reportHeadFrom: 2, finalized: 3, blockNumber: 4, isTrusted: true, traceFormat: 'geth',
   transaction: { hash: hashOf(5), senderNonce: { from: '0x06', nonce: 7 }, isRebroadcast: true, wasDelivered: true },
 } // biome-ignore format: fields
@@ -278,6 +278,7 @@ const MASTER_CALLS = messages<{ readonly method: string; readonly params: unknow
     tracedCall: { method: 'trace_call', params: [], hasRun: true },
     // A master of release 0.3.0 ignores this one too.
     selfCheck: { method: 'eth_call', params: [], cause: 'sample' },
+    countedLogs: { method: 'eth_getLogs', params: [], countsLogs: true },
     absence: { method: PROVE_ABSENCE, params: [absence] },
     head: { method: CLIENT_HEAD, params: [] },
   },
