@@ -3,6 +3,12 @@
  * (docs/internals/testing.md#containers). A name is `kubernetes`, `compose`, or a step of the first.
  *   --images DIR  keeps the images there, and builds them only if they are missing
  *   --logs DIR    keeps the logs there, also if every check holds
+ *
+ * While callers read, it scales both kinds of replicas, rotates the secret, rolls all pods, stops S3, and mistypes a value.
+ * No request may fail, no container may crash, and the node must not be asked for state.
+ *
+ * The last steps run the autoscalers with metrics-server. Calls that read new keys must start no pod (`cold`). Heavy calls
+ * (`warm`) and cheap reads (`gateways`) must add pods, which leave afterwards. `autoscalers.log` has what was measured.
  */
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

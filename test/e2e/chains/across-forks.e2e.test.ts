@@ -1,7 +1,8 @@
 /**
  * Promise P10 from end to end. A release that lacks a fork is attached to a real geth, syncs its state, and follows
  * it through that fork and through reorgs across it. This release then replaces it, one process at a time. Blocks,
- * differential requests and subscriptions continue throughout.
+ * differential requests and subscriptions continue throughout. Every response must equal an archive node's, no request
+ * may fail, and no replica may copy any state a second time. The earlier release is a copy of the sources without the fork.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'

@@ -505,7 +505,10 @@ test("a filter counts towards its caller's limit with the full length of its key
   const fitting = Math.floor(FIXED_BUDGET.retainedBytesMax / (8 * 66 * slots.length))
   for (let i = 0; i <= fitting; i++) send({ slots })
   await replica.clock.advance(0)
-  assert.match(messages.find(({ error }) => error)?.error?.message ?? '', /exceed its share of the server's memory/)
+  assert.match(
+    messages.find(({ error }) => error)?.error?.message ?? '',
+    /exceed its share of the server's memory/,
+  )
 })
 
 test('a block with too many keys ends only the subscriptions that select them', async () => {

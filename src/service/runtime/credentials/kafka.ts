@@ -95,7 +95,7 @@ export function holdsPrivateKey(path: string): boolean {
 }
 
 /**
- * Reads the files of `--kafka-ca`. If they have a private key, the chain of the client begins at that key's
+ * Reads the files of `--kafka-ca`. If they have a private key, the client certificate's chain begins at that key's
  * certificate, and only the certificates before it are trusted.
  *
  * @throws Fault options/feed
