@@ -21,7 +21,7 @@ export const replicaCommand = defineCommand({
   description:
     'Applies the feed to a local store and serves JSON-RPC from it. With --join, the replica discovers the feed and the masters, and gateways discover the replica.',
   examples: [
-    'drover replica --id r1 --join 127.0.0.1:8650 --datadir ./r1',
+    'drover replica --id r1 --join 127.0.0.1:8650 --datadir ./r1 --state sync',
     'drover replica --id r2 --feed 127.0.0.1:8650 --genesis genesis.json \\\n    --datadir ./r2 --port 8565 --listen 127.0.0.1:8566',
   ],
   featured: [
