@@ -1,6 +1,7 @@
 /**
  * The `postpack` script: removes the `prepare` script from the packed manifest. Only a git URL needs it
  * (`git-install.ts`), and npm warns about it when it installs a tarball, although it never runs it there.
+ * The hashes that `npm pack` prints are those of the tarball before this step.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -22,7 +23,10 @@ export function removePrepareScript(tarball: string, manifestPath: string): void
   writeFileSync(tarball, gzipSync(archive))
 }
 
-if (import.meta.main && process.env['npm_config_dry_run'] !== 'true') {
+// Only `npm pack` writes a file. `npm publish` packs in memory, and npm does not warn about a registry's package.
+const hasTarball = process.env['npm_command'] === 'pack' && process.env['npm_config_dry_run'] !== 'true'
+
+if (import.meta.main && hasTarball) {
   const { INIT_CWD = '.', npm_config_pack_destination = '.', npm_package_version } = process.env
   const tarball = resolve(INIT_CWD, npm_config_pack_destination, `drover-${npm_package_version}.tgz`)
   removePrepareScript(tarball, 'package.json')
