@@ -5,6 +5,7 @@
 import { globSync } from 'node:fs'
 import { join } from 'node:path'
 import { silent } from '#base/io/logger.ts'
+import { type Holder, isRunningHere, ownHolder } from '#base/io/node/disk/directory-lock.ts'
 import { ifPossible } from '#base/io/node/disk/if-possible.ts'
 import { readCheckedFile, writeCheckedFile } from '#base/io/node/disk/small-file.ts'
 import { acceptedName, cacheOf, UNIT_CACHES } from '#service/cluster-file/accepted.ts'
@@ -20,11 +21,17 @@ export interface ProcessList {
   readonly processes: readonly (Started & { readonly name: string })[]
 }
 
+type SavedList = ProcessList & { readonly writer: Holder }
+
 /** Saves this supervisor's list. It ignores a failure, which `saveAccepted` has reported for the same directory. */
 export function saveProcessList(path: string, list: ProcessList): void {
   const owner = `${encodeURIComponent(list.machine ?? '')}-${list.roles}`
   const file = join(cacheOf(process.env), `${acceptedName(path)}.${owner}.processes`)
-  ifPossible(() => writeCheckedFile(file, JSON.stringify({ ...list, pid: process.pid }), 0o600))
+
+  // Keep the list of another live supervisor, because this one was then started by mistake.
+  const writer = ownHolder()
+  if ((readLiveList(file)?.writer ?? writer).pid !== writer.pid) return
+  ifPossible(() => writeCheckedFile(file, JSON.stringify({ ...list, writer }), 0o600))
 }
 
 /** Returns the lists of the live supervisors of the cluster file at `path`, as far as this user can read them. */
@@ -32,7 +39,11 @@ export function readProcessLists(path: string): ProcessList[] {
   const directories = new Set([cacheOf(process.env), ...globSync(UNIT_CACHES)])
   return [...directories]
     .flatMap((cwd) => globSync(`${acceptedName(path)}.*.processes`, { cwd }).map((name) => join(cwd, name)))
-    .flatMap((file) => readCheckedFile(file, silent) ?? [])
-    .map((text) => JSON.parse(text) as ProcessList & { readonly pid: number })
-    .filter(({ pid }) => ifPossible(() => process.kill(pid, 0)))
+    .flatMap((file) => readLiveList(file) ?? [])
+}
+
+function readLiveList(file: string): SavedList | undefined {
+  const text = readCheckedFile(file, silent)
+  const list = text === undefined ? undefined : (JSON.parse(text) as SavedList)
+  return list?.writer && isRunningHere(list.writer) ? list : undefined
 }

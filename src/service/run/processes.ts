@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { requestDrain } from '#service/replica/drain-request.ts'
 import { environmentName } from '#service/options/parse.ts'
-import { superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
+import { type Child, superviseChild } from '#service/runtime/lifecycle/supervisor.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { parseDuration } from '#base/lib/units.ts'
 import { acceptedName } from '#service/cluster-file/accepted.ts'
@@ -28,7 +28,7 @@ import type {
 import { Channel, type NoMethods } from '#base/io/channel.ts'
 import { filesOf } from '#service/runtime/credentials/kafka.ts'
 import { fingerprintOf, mayFinishRun } from './changes.ts'
-import { createObserver, type Watched } from './readiness.ts'
+import { createObserver, replacementOf, type Watched } from './readiness.ts'
 import {
   isSame,
   mayStop,
@@ -63,6 +63,7 @@ interface Settings {
 /** A supervised process. */
 export interface Running extends Started, Watched {
   readonly process: Process
+  readonly child: Child
   /** The text of the cluster file with which it restarts after a crash. A change leaves that of an outdated process. */
   fileText: string
   /** The state that a scheduled job has last reported. */
@@ -85,6 +86,8 @@ export class Processes {
   #isClosed = false
   /** Counts the calls of `change` and `close`. Each call ends the rollout of the previous one. */
   #calls = 0
+  /** When the last rollout took its last step. Undefined if it has not. */
+  #finishedAtMs: number | undefined
 
   readonly #timer = setInterval(() => this.#watchJobs(), WATCH_JOBS_EVERY_MS).unref()
 
@@ -101,14 +104,20 @@ export class Processes {
    * of those that it started. A scheduled job finishes its run first, if the change allows that.
    *
    * It waits without a limit for a replacement that does not become ready, until `change` or `close` is called.
+   * It then returns undefined.
    */
-  change(wanted: readonly Process[], file: ClusterFile): Promise<string[]> {
+  change(wanted: readonly Process[], file: ClusterFile): Promise<string[] | undefined> {
     const call = ++this.#calls
     return this.#enqueue(async () => {
       const before = this.#running
       const isCurrent = ({ fingerprint }: Running): boolean =>
         wanted.some((one) => fingerprintOf(one) === fingerprint)
       for (const running of before) if (isCurrent(running)) running.fileText = file.text
+
+      // Forget a rollout that finished a while ago, because a later failure says nothing about its changes.
+      if (performance.now() - (this.#finishedAtMs ?? Infinity) > OTHER_ROLES_WAIT_MS)
+        for (const running of before) running.replaces = undefined
+      this.#finishedAtMs = undefined
 
       // Postpone the change for each job that is in the middle of a run and may finish it.
       for (const running of before) {
@@ -136,7 +145,9 @@ export class Processes {
         wanted.filter((one) => !postponed.some((job) => isSame(one, job))),
       ).map(({ old, next }) => ({ old: old?.running, next }))
 
-      await this.#rollOut(steps, file, () => call !== this.#calls)
+      if (!(await this.#rollOut(steps, file, () => call !== this.#calls))) return undefined
+
+      this.#finishedAtMs = performance.now()
       return this.#running.filter((running) => !before.includes(running)).map(({ child }) => child.name)
     })
   }
@@ -155,26 +166,25 @@ export class Processes {
     })
   }
 
-  /** Takes the steps one at a time. If one must wait, a later one may go ahead of it. */
-  async #rollOut(steps: Step<Running>[], file: ClusterFile, isCancelled: () => boolean): Promise<void> {
+  /** Takes the steps one at a time. If one must wait, a later one may go ahead of it. Returns false if cancelled. */
+  async #rollOut(steps: Step<Running>[], file: ClusterFile, isCancelled: () => boolean): Promise<boolean> {
     const observe = createObserver()
     let warnAtMs = performance.now() + OTHER_ROLES_WAIT_MS
 
     while (steps.length > 0) {
       const seen = await observe(steps[0]?.old ? this.#running : [])
-      if (this.#isClosed || isCancelled()) return
+      if (this.#isClosed || isCancelled()) return false
 
       const step = steps.find(({ old }) => old === undefined || mayStopNow(old, seen))
       if (step !== undefined) {
         steps.splice(steps.indexOf(step), 1)
-        const wasReady = step.old && seen.get(step.old)?.readiness === 'ready'
-        await this.#take(step, file, { isAwaited: wasReady || step.old?.awaitedSinceMs !== undefined })
+        await this.#take(step, file, seen)
         warnAtMs = performance.now() + OTHER_ROLES_WAIT_MS
         continue
       }
 
       const unready = [...seen].filter(([, { role, readiness }]) => !isJob(role) && readiness !== 'ready')
-      const hasCrashed = unready.some(([, one]) => one.readiness === 'failing' && one.awaitedMs !== undefined)
+      const hasCrashed = unready.some(([, one]) => one.hasRegressed)
       if (warnAtMs < Infinity && (hasCrashed || performance.now() > warnAtMs)) {
         warnAtMs = Infinity
         this.#settings.log.warn(
@@ -187,19 +197,20 @@ export class Processes {
       }
       await sleep(POLL_READINESS_MS)
     }
+    return true
   }
 
-  /** Takes one step. If `isAwaited` is set, later steps wait until the new process is ready. */
+  /** Takes one step, and notes what later steps expect of the new process. */
   async #take(
     { old, next }: Step<Running>,
     file: ClusterFile,
-    { isAwaited }: { isAwaited: boolean },
+    seen: ReadonlyMap<Running, Observation>,
   ): Promise<void> {
     if (old !== undefined) await this.#remove(old)
     if (next === undefined || this.#isClosed) return
 
     const running = this.#start(next, file)
-    if (isAwaited && !isJob(next.role)) running.awaitedSinceMs = performance.now()
+    if (old && !isJob(next.role)) running.replaces = replacementOf(old, seen.get(old) as Observation)
   }
 
   async #remove(running: Running): Promise<void> {

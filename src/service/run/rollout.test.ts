@@ -49,7 +49,8 @@ test('planRollout pairs a renamed process with its successor, and removes a repl
 })
 
 function seen(role: Process['role'], readiness: Readiness, more: Partial<Observation> = {}): Observation {
-  return { role, readiness, steadyMs: 3_600_000, awaitedMs: undefined, ...more }
+  const hasRegressed = readiness === 'failing' && more.awaitedMs !== undefined
+  return { role, readiness, steadyMs: 3_600_000, awaitedMs: undefined, hasRegressed, ...more }
 }
 
 const FOR_AN_HOUR = { awaitedMs: 3_600_000 }
@@ -91,4 +92,22 @@ test('mayStop goes on when old and new gateways keep each other unready, but not
   assert.equal(mayStop(seen('gateway', 'unready'), [replacement]), true)
   assert.equal(mayStop(seen('gateway', 'unready', { steadyMs: 500 }), [replacement]), false)
   assert.equal(mayStop(seen('gateway', 'unready'), [seen('gateway', 'starting')]), false)
+})
+
+test('mayStop never stops the last replica that serves while it copies the state, nor the last complete one', () => {
+  const copying = seen('replica', 'incomplete')
+  assert.equal(mayStop(copying, [copying]), true)
+  assert.equal(mayStop(seen('replica', 'ready'), [copying]), false)
+  for (const readiness of ['failing', 'starting', 'unready'] as const) {
+    assert.equal(mayStop(copying, [seen('replica', readiness)]), false, readiness)
+    assert.equal(mayStop({ ...copying, ...FOR_AN_HOUR }, [seen('replica', readiness)]), false, readiness)
+  }
+})
+
+test('mayStop pauses at a replacement that crashes, even if it was back or its predecessor was unready', () => {
+  const crashing = seen('replica', 'failing', { hasRegressed: true })
+  const ready = seen('replica', 'ready')
+  assert.equal(mayStop(seen('replica', 'unready'), [crashing]), false)
+  assert.equal(mayStop(ready, [crashing, ready]), false)
+  assert.equal(mayStop(crashing, [crashing]), true, 'the next reload may be its fix')
 })

@@ -2,7 +2,8 @@
  * Plans the rolling restart with which a machine applies a changed cluster file. Processes are replaced one at a
  * time, each after those that it depends on, and each replacement must be ready before the next process stops.
  *
- * Invariant: while a role has several processes, the last one that is ready never stops.
+ * Invariant: while a role has several processes, the last one that serves never stops, nor the last replica
+ * with the full state.
  */
 import { type Process, STOP_ORDER } from '#service/cluster-file/processes.ts'
 import { fingerprintOf } from './changes.ts'
@@ -26,8 +27,12 @@ export interface Step<T> {
   readonly next?: Process | undefined
 }
 
-/** `failing` has crashed and has not started since. `unready` has started, but fails its readiness check. */
-export type Readiness = 'failing' | 'starting' | 'unready' | 'ready'
+/**
+ * From worst to best. `failing` has crashed and has not started since. `unready` has started, but fails its readiness
+ * check. `incomplete` is a replica that serves while it copies the full state.
+ */
+const READINESS = ['failing', 'starting', 'unready', 'incomplete', 'ready'] as const
+export type Readiness = (typeof READINESS)[number]
 
 /** The state of a running process during a rollout. */
 export interface Observation {
@@ -35,8 +40,10 @@ export interface Observation {
   readonly readiness: Readiness
   /** How long it has had this readiness. */
   readonly steadyMs: number
-  /** Set if it has replaced a ready process and has yet to become ready itself: the time since its start. */
+  /** Set if it has replaced a process that served, and has yet to serve as well: the time since its start. */
   readonly awaitedMs: number | undefined
+  /** True if it is failing, whereas the process that it has replaced was running. */
+  readonly hasRegressed: boolean
 }
 
 /** Lists the steps that turn the `running` processes into the `wanted` ones, in their preferred order. */
@@ -64,18 +71,18 @@ export function planRollout<T extends Started>(running: readonly T[], wanted: re
 /** Decides whether a process may stop now, given all `others` on its machine. */
 export function mayStop(own: Observation, others: readonly Observation[]): boolean {
   // A replacement that is not back may always be replaced again, because the new file may be its fix.
-  if (own.awaitedMs !== undefined && own.readiness !== 'ready') return true
+  const isServing = isAtLeast(own.readiness, 'incomplete')
+  if (own.hasRegressed || (own.awaitedMs !== undefined && !isServing)) return true
 
   // Pause at a replacement that crashes, because the same change would probably break the next process too.
-  if (others.some(({ readiness, awaitedMs }) => readiness === 'failing' && awaitedMs !== undefined))
-    return false
+  if (others.some(({ hasRegressed }) => hasRegressed)) return false
 
   if (own.readiness === 'failing' || own.readiness === 'starting') return true
   if (others.some(({ awaitedMs = Infinity }) => awaitedMs < OTHER_ROLES_WAIT_MS)) return false
 
   const peers = others.filter(({ role }) => role === own.role)
   const isCovered =
-    peers.some(({ readiness }) => readiness === 'ready') &&
+    peers.some(({ readiness }) => isAtLeast(readiness, isServing ? own.readiness : 'incomplete')) &&
     peers.every(({ awaitedMs }) => awaitedMs === undefined)
   if (peers.length === 0 || isCovered) return true
 
@@ -84,6 +91,11 @@ export function mayStop(own: Observation, others: readonly Observation[]): boole
   const isSettled = ({ readiness, steadyMs }: Observation): boolean =>
     readiness === 'failing' || (readiness !== 'starting' && steadyMs >= UNREADY_MS)
   return own.readiness === 'unready' && [own, ...peers].every(isSettled)
+}
+
+/** Returns true if `readiness` is as good as `least`, or better. */
+export function isAtLeast(readiness: Readiness, least: Readiness): boolean {
+  return READINESS.indexOf(readiness) >= READINESS.indexOf(least)
 }
 
 /** Returns true if both have the same role on the same machine of the file. */

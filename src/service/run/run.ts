@@ -12,9 +12,11 @@ import type { Logger } from '#base/io/logger.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { saveAccepted } from '#service/cluster-file/accepted.ts'
+import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { checkMachine, checkReload } from '#service/cluster-file/inputs.ts'
 import { type ClusterContext, openCluster } from '#service/cluster-file/machine.ts'
-import { readProcessLists, saveProcessList } from './process-list.ts'
+import type { Process } from '#service/cluster-file/processes.ts'
+import { type ProcessList, readProcessLists, saveProcessList } from './process-list.ts'
 import { nameOf, Processes, type Running, stopMsOf } from './processes.ts'
 import { planRollout } from './rollout.ts'
 
@@ -26,7 +28,7 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
   const log = loggerFor('run', values)
   const name = ownNameIn(cluster)
   const chainId = chainIdOf(cluster)
-  const processes = createProcesses(values, log, (running) =>
+  const saveList = (running: readonly Running[]): void =>
     saveProcessList(cluster.file.path, {
       machine: name,
       roles: values.roles,
@@ -37,8 +39,9 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
         fingerprint,
         name: child.name,
       })),
-    }),
-  )
+    })
+  const processes = createProcesses(values, log, saveList)
+  saveList([])
 
   const scope = openScope('run')
   let signal: NodeJS.Signals = 'SIGINT'
@@ -55,17 +58,22 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
     return { machine: machine.name }
   }
 
+  let reloads = 0
   const reload = async (): Promise<void> => {
+    const own = ++reloads
     try {
       const next = await openCluster({ path: cluster.file.path, machine: name }, process.env)
       const wanted = checkMachine(next, values.roles)
       await checkReload(wanted)
       requireSameChain(chainId, next)
 
+      // Give way to a reload that has read the file since, because its checks may have finished sooner.
+      if (own !== reloads) return
+
       saveAccepted(next.file, process.env, log)
-      log.info('reloaded the cluster file', {
-        restarted: await processes.change(wanted.processes, next.file),
-      })
+      const restarted = await processes.change(wanted.processes, next.file)
+      if (restarted === undefined) log.info('the reload was interrupted by a signal')
+      else log.info('reloaded the cluster file', { restarted })
     } catch (error) {
       if (!(error instanceof Fault)) throw error
       log.error('cannot reload the cluster file; the processes keep running', { error: error.message })
@@ -98,17 +106,41 @@ export async function describeReload(cluster: ClusterContext, roles: string): Pr
   )
   for (const { chainId } of lists) requireSameChain(chainId, cluster)
 
+  if (lists.length === 0)
+    return [
+      'The file is valid. This user sees no running Drover, and drover run would:',
+      ...describeSteps([], wanted.processes, cluster.file),
+    ]
+
+  // Leave out the roles of a supervisor that is stopped, or whose list only another user can read.
+  const supervised = lists.flatMap((list) => checkMachine(cluster, list.roles).processes)
+  const unseen = wanted.processes.filter((one) => !supervised.includes(one))
   const running = lists.flatMap(({ processes }) => processes)
-  const lines = planRollout(running, wanted.processes).map(({ old, next }) => {
-    const nextName = next && nameOf(next, cluster.file)
+
+  const steps = describeSteps(running, supervised, cluster.file)
+  const lines = [
+    `The file is valid. A reload would${steps.length > 0 ? ', one at a time:' : ' restart nothing.'}`,
+    ...steps,
+  ]
+  if (unseen.length > 0)
+    lines.push(
+      `This user sees no supervisor of: ${unseen.map((one) => nameOf(one, cluster.file)).join(', ')}.`,
+    )
+  return lines
+}
+
+/** Describes each step of a rollout in a line. */
+function describeSteps(
+  running: ProcessList['processes'],
+  wanted: readonly Process[],
+  file: ClusterFile,
+): string[] {
+  return planRollout(running, wanted).map(({ old, next }) => {
+    const nextName = next && nameOf(next, file)
     if (old === undefined) return `  start ${nextName}`
     if (next === undefined) return `  stop ${old.name}`
     return old.name === nextName ? `  restart ${nextName}` : `  replace ${old.name} by ${nextName}`
   })
-  if (lines.length === 0) return ['The file is valid. A reload would restart nothing.']
-  if (running.length === 0)
-    return ['The file is valid. This user sees no running Drover, and drover run would:', ...lines]
-  return ['The file is valid. A reload would, one at a time:', ...lines]
 }
 
 /**

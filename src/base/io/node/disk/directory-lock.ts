@@ -21,7 +21,7 @@ const ownThread = readProcLink('/proc/thread-self')
 const ownBoot = readLock('/proc/sys/kernel/random/boot_id')?.trim()
 
 /** The content of a lock file, which identifies the process that holds the lock. */
-interface Holder {
+export interface Holder {
   readonly pid: number
   /** The process start time in kernel ticks. Empty if the system does not report it. */
   readonly started: string
@@ -91,7 +91,18 @@ export function lockDirectory(directory: string, { code, what }: LockConflict): 
 /** Returns the PID of the lock's holder, if it is running in this PID namespace and can be signalled. */
 export function lockHolderPid(path: string): number | undefined {
   const holder = readHolder(path)
-  return holder !== undefined && isInOwnPidNamespace(holder) && isRunning(holder) ? holder.pid : undefined
+  return holder !== undefined && isRunningHere(holder) ? holder.pid : undefined
+}
+
+/** Identifies this process in a way that no later process with its PID shares. */
+export function ownHolder(): Holder {
+  const started = startTimeOf('self') ?? ''
+  return { pid: process.pid, started, boot: ownBoot, pids: ownPidNamespace, thread: ownThread }
+}
+
+/** Checks whether a process is still running, and in this PID namespace. */
+export function isRunningHere(holder: Holder): boolean {
+  return isInOwnPidNamespace(holder) && isRunning(holder)
 }
 
 /**
@@ -109,14 +120,7 @@ export function lockFile(path: string): () => void {
   const closeSocket = ownPidNamespace === undefined ? undefined : openLivenessSocket(folder, socket)
 
   // Write the lock's content to a file of this process, and then link that file to `path`.
-  const holder: Holder = {
-    pid: process.pid,
-    started: startTimeOf('self') ?? '',
-    boot: ownBoot,
-    pids: ownPidNamespace,
-    socket: closeSocket && socket,
-    thread: ownThread,
-  }
+  const holder: Holder = { ...ownHolder(), socket: closeSocket && socket }
   try {
     writeFileSync(own, JSON.stringify(holder))
     takeLock(path, own)
