@@ -13,7 +13,8 @@ export interface KafkaCheck {
   readonly brokers: readonly ({ readonly address: string } & (
     | { readonly roundTripMs: number }
     | {
-        readonly error: string /** The broker responds, but not to this user. */
+        readonly error: string
+        /** Set if the credentials were rejected, or no token was issued. */
         readonly isRejected?: boolean
       }
   ))[]
