@@ -47,7 +47,7 @@ const OTHERS = {
     nodeSimulatedEntriesMax nodeOverridesMax nodeOverrideDepthMax nodeAuthorizationsMax nodeBlobsMax
     exchange:REQUEST_BYTES_MAX settings:BATCH_RESPONSE_BYTES_MAX`,
   queues: `prefetchedWitnessesMax prefetchedWitnessBytesMax
-    scarceHeldBytesMax scarceUnreadBytesMax stalledBytesMax clientCallsQueuedMax
+    heldBytesMax unreadBytesMax stalledBytesMax clientCallsQueuedMax
     recentPendingTransactionsMax backlogBytesMax receivedMessagesBytesMax largeBodiesBytesMax
     callerLargeBodiesBytesMax subscriptionBytes computeQueueBytesMax
     suspendedBytesMax pausedScanBytesMax waitingBatchBytesMax filterRecordsBytesMax stalledReadsMax

@@ -23,3 +23,13 @@ test('buffers may fill the budget, but only their floor while memory is low', ()
   assert.deepEqual(exceeded(false), [false, false, false, true])
   assert.deepEqual(exceeded(true), [false, true, true, true])
 })
+
+test('a floor never exceeds the budget of a small process, and threads get only their part while memory is low', () => {
+  const limitOf = (limitBytes: number, sharers: number, isLow: boolean): number => {
+    const uses = [{ source: 'cgroup v2', usedBytes: 0, limitBytes }] as const
+    const { isExceeded } = createMemoryBudget(uses, { isLowOnMemory: () => isLow }, () => sharers)
+    return Array.from({ length: limitBytes }).findIndex((_, bytes) => isExceeded(bytes + 1, 100))
+  }
+  assert.deepEqual([limitOf(200, 1, false), limitOf(200, 1, true)], [50, 50])
+  assert.deepEqual([limitOf(800, 8, false), limitOf(800, 8, true)], [100, 25])
+})

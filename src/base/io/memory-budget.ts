@@ -1,5 +1,5 @@
 /**
- * Memory budget: how much of a process's memory the callers of WebSockets, subscriptions and filters may take.
+ * Memory budget: how much of a process's memory the callers of its JSON-RPC server may take.
  * It follows the process's real limits, so that nobody is refused or disconnected while memory is plentiful.
  *
  * *Buffers*, such as unread responses, can be freed by closing a connection, so they may grow until memory is low.
@@ -14,7 +14,7 @@ export const budgetLimits = {
   memoryBudgetPercent: {
     value: 25,
     unit: 'percent',
-    what: 'memory budget, as a share of the lowest memory limit (--max-memory, cgroup, system). Workers and RPC threads divide it, and each kind of use below has its own',
+    what: 'memory budget, as a share of the lowest memory limit (--max-memory, cgroup, system). Each kind of use has its own. Workers and RPC threads divide it, but each may buffer the sizes listed here',
     over: 'see the limits that name it',
   },
 } as const satisfies LimitTable
@@ -27,9 +27,9 @@ export interface MemoryBudget {
   /** The memory that one kind of retained object may take. */
   readonly retainedBytesMax: number
   /**
-   * Returns true if one kind of buffer holds too much: more than its floor, and either more than the budget or
-   * memory that is short.
+   * Returns true if one kind of buffer holds more than the budget, or more than its floor while memory is low.
    *
+   * @param floorBytes also what a thread may hold of a budget that it shares, because load is not spread evenly
    * @param addedBytes the part of `bytes` that has just been allocated
    */
   isExceeded(bytes: number, floorBytes: number, addedBytes?: number): boolean
@@ -53,11 +53,15 @@ export function createMemoryBudget(
 ): MemoryBudget {
   const shareOf = ({ source, limitBytes }: MemoryUse): number =>
     source === 'heap' ? HEAP_SHARE * limitBytes : (SHARE * limitBytes) / sharersOf(source)
-  const bufferedBytesMax = Math.min(...uses.filter(({ source }) => source !== 'heap').map(shareOf))
+  const processLimits = uses.filter(({ source }) => source !== 'heap')
+  const wholeBytes = SHARE * Math.min(...processLimits.map(({ limitBytes }) => limitBytes))
+  const ownBytes = Math.min(...processLimits.map(shareOf))
 
   return {
     retainedBytesMax: Math.floor(Math.min(...uses.map(shareOf))),
-    isExceeded: (bytes, floorBytes, addedBytes) =>
-      bytes > floorBytes && (bytes > bufferedBytesMax || guard.isLowOnMemory(addedBytes)),
+    isExceeded(bytes, floorBytes, addedBytes) {
+      if (bytes <= Math.min(floorBytes, ownBytes)) return false
+      return bytes > Math.max(ownBytes, Math.min(floorBytes, wholeBytes)) || guard.isLowOnMemory(addedBytes)
+    },
   }
 }

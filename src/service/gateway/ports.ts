@@ -39,11 +39,8 @@ export async function openPorts(
   const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
   const access = runtime.access ?? (await openAccess(values, gateway, runtime))
   const guard = createGuard(values, { access, gateway }, runtime)
-  const sockets = createWebSocketServer({
-    messageBytesMax,
-    sender: loadAddon(),
-    budget: gateway.sockets.budget,
-  })
+  const { budget } = gateway.sockets
+  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon(), budget })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
 
   /** Returns the JSON-RPC handler, extended with `/status/cluster` and `/status/chain`. */
@@ -62,7 +59,7 @@ export async function openPorts(
 
   // Omit from the reports on the public port which calls, contracts and API keys callers use.
   const handlePublic = withStatusPages(() => runtime.collectReports().then(withoutCallers))
-  const common = { bodyBytesMax, gate: gateway.gate, onBroken: gateway.onBroken }
+  const common = { bodyBytesMax, budget, gate: gateway.gate, onBroken: gateway.onBroken }
 
   // Open the public port. It picks up a renewed certificate while it runs.
   let listener: HttpListener | undefined

@@ -5,7 +5,8 @@
  * Each RPC thread has four connections. It receives its share of the internal port's sockets from the main
  * thread, exchanges messages with the applier and with the compute queue, and sends its metrics.
  */
-import { availableParallelism, totalmem } from 'node:os'
+import { availableParallelism } from 'node:os'
+import { memoryLimitBytes } from '#base/io/node/memory/memory.ts'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import type { RpcThreadData } from '#service/replica/workers/rpc.ts'
 import type { ApplierThreadData } from '#service/replica/workers/applier.ts'
@@ -332,9 +333,8 @@ function computeThreads(replica: ThreadCounts): number {
   return replica.computeThreads ?? Math.max(1, Math.min(COMPUTE_THREADS_MAX, availableParallelism(), heaps))
 }
 
-/** Returns the memory that the process may use: the lowest of its configured limit, its cgroup's limit and the machine's RAM. */
-function memoryMb({ memoryMaxBytes = Infinity }: ThreadCounts): number {
-  return Math.min(memoryMaxBytes, process.constrainedMemory() || Infinity, totalmem()) / (1024 * 1024)
+function memoryMb({ memoryMaxBytes }: ThreadCounts): number {
+  return memoryLimitBytes(memoryMaxBytes) / (1024 * 1024)
 }
 
 function threadFile(name: string): URL {

@@ -5,6 +5,7 @@
  * A server may have a *gate*: admission control that sees a request's *head* (its method, target and headers)
  * before the body is read, and admits the request, rejects it or makes it wait.
  */
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import { assert } from '#base/lib/assert.ts'
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import { concatBytes, joinParts, type ByteParts, utf8 } from '#base/lib/bytes.ts'
@@ -29,6 +30,8 @@ export interface HttpServer {
       /** Serves HTTPS. */
       readonly certificate?: ServerCertificate | undefined
       readonly gate?: HttpGate
+      /** The memory for buffered requests and responses. Without it, each has a fixed limit. */
+      readonly budget?: Pick<MemoryBudget, 'isExceeded'> | undefined
       /**
        * The web origins that may use the port; by default, none. The wrapper `httpServerFor` enforces this
        * option, and derives `cors` from it.
@@ -121,7 +124,7 @@ export interface HttpGate {
    */
   arrived?(head: HttpHead, body: Uint8Array): void
   /**
-   * Returns true under memory pressure. The server then keeps fewer responses for callers that read slowly.
+   * Returns true under memory pressure. The server then rejects long headers, and drops stalled responses.
    */
   isLowOnMemory?(wantedBytes: number): boolean
   /**

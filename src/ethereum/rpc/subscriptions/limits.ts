@@ -11,7 +11,7 @@ export const subscriptionLimits = {
   queuedNotificationsBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'block events that wait for slow WebSockets, and likewise pending transactions and state changes: the memory budget, or this if it is more or memory is low. Shared bytes count once',
+    what: 'block events that wait for slow WebSockets, and likewise pending transactions and state changes: the memory budget, but at most this while memory is low. Shared bytes count once',
     over: 'the WebSocket that is furthest behind is closed with code 1013',
   },
   blockReadTimeoutMs: {

@@ -191,11 +191,8 @@ type Close = HttpListener['close']
 async function listen(service: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax, messageBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
-  const sockets = createWebSocketServer({
-    messageBytesMax,
-    sender: loadAddon(),
-    budget: service.sockets.budget,
-  })
+  const { budget } = service.sockets
+  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon(), budget })
   const listener = await httpServerFor(options).listen(
     {
       kind: 'replica',
@@ -203,6 +200,7 @@ async function listen(service: RpcService, scope: Scope): Promise<Close> {
       host,
       port,
       bodyBytesMax,
+      budget,
       gate: service.gate,
       onBroken: service.onBroken,
       ...shared,

@@ -1,7 +1,7 @@
 /** Creates the HTTP server that every command uses. */
 import { createContentCoder } from '#base/io/node/compress/content-coder.ts'
 import { httpLimits } from '#base/io/node/http/limits.ts'
-import { bufferBytesMax } from '#base/io/node/memory/memory.ts'
+import { memoryLimitBytes } from '#base/io/node/memory/memory.ts'
 import { openFilesMax } from '#base/io/node/process/usage.ts'
 import { compressResponses } from '#base/io/net/content-coding.ts'
 import type { HttpServer } from '#base/io/net/http.ts'
@@ -16,8 +16,8 @@ import { type OwnNameSettings, withExternalHttp } from './own-name.ts'
 const COMPRESSIONS_MAX = 32
 /** Smaller responses are not compressed, because the fixed cost of 100 µs would save little. */
 const COMPRESSION_BYTES_MIN = 16_384
-/** The memory that is set aside for one connection, which is several times what an idle one takes. */
-const CONNECTION_BYTES = 64 * 1024
+/** The memory limit that one connection needs, of which an idle one takes only a few percent. */
+const CONNECTION_BYTES = 256 * 1024
 
 export interface HttpSettings extends OwnNameSettings {
   readonly vhosts?: readonly string[]
@@ -61,6 +61,8 @@ export function httpServerFor(settings: HttpSettings): HttpServer {
 }
 
 /** Returns the number of connections for which there is memory, but at least the default limit. */
-function connectionsFor({ memoryMaxBytes }: HttpSettings): number {
-  return Math.max(httpLimits.connectionsMax.value, bufferBytesMax(memoryMaxBytes) / CONNECTION_BYTES)
+function connectionsFor({ memoryMaxBytes = Infinity, httpWorker }: HttpSettings): number {
+  // A worker has been given only its part of `--max-memory`.
+  const limitBytes = memoryLimitBytes(memoryMaxBytes * (httpWorker?.count ?? 1))
+  return Math.max(httpLimits.connectionsMax.value, limitBytes / CONNECTION_BYTES)
 }

@@ -2,7 +2,6 @@
  * Limits and tuning parameters of the HTTP server. A limit is geth's own, or acts only when memory or file
  * descriptors are scarce. http2/connection.ts lifts those of node:http2.
  */
-import { BUFFER_MEMORY_PERCENT, bufferBytesMax } from '#base/io/node/memory/memory.ts'
 import type { LimitTable } from '#base/lib/limit.ts'
 
 export const httpLimits = {
@@ -72,23 +71,17 @@ export const httpLimits = {
     what: 'time that a connection neither sends nor reads, as in geth',
     over: 'the connection is closed',
   },
-  bufferMemoryPercent: {
-    value: BUFFER_MEMORY_PERCENT,
-    unit: 'percent',
-    what: "share of the machine's or cgroup's memory for responses that callers have not read, and as much for requests that no handler has received",
-    over: 'the connection or HTTP/2 stream that holds the most is closed; a request that is arriving gets a 503',
-  },
-  scarceHeldBytesMax: {
+  heldBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'those requests while the process is low on memory',
+    what: 'requests that no handler has received: the memory budget of a gateway or replica, but at most this while memory is low',
     over: 'the one that holds the most gets a 503',
   },
-  scarceUnreadBytesMax: {
+  unreadBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'those responses while the process is low on memory',
-    over: 'the connection with the largest backlog is closed',
+    what: 'responses that callers have not read, likewise',
+    over: 'the connection or HTTP/2 stream with the largest backlog is closed',
   },
   stalledBytesMax: {
     value: 64 * 1024 * 1024,
@@ -128,21 +121,10 @@ const TUNING = {
   droppedBytesMax: 32 * 1024 * 1024,
 }
 
-export type HttpLimits = Readonly<Record<keyof typeof httpLimits | keyof typeof TUNING, number>> & {
-  /** The most request bytes that no handler has received yet, however much memory is free. */
-  readonly heldBytesMax: number
-  /** The most response bytes that callers have not read yet, however much memory is free. */
-  readonly unreadBytesMax: number
-}
+export type HttpLimits = { readonly [Name in keyof typeof httpLimits | keyof typeof TUNING]: number }
 
 /** Returns the default values of all limits and tuning parameters. */
 export function limitValues(): HttpLimits {
   const values = Object.entries(httpLimits).map(([name, { value }]) => [name, value])
-  const bytes = bufferBytesMax()
-  return {
-    ...TUNING,
-    ...Object.fromEntries(values),
-    heldBytesMax: bytes,
-    unreadBytesMax: bytes,
-  } as HttpLimits
+  return { ...TUNING, ...Object.fromEntries(values) } as HttpLimits
 }

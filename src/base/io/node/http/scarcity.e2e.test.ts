@@ -6,6 +6,7 @@ import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } f
 import { createConnection } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
+import { createMemoryBudget } from '#base/io/memory-budget.ts'
 import { type HttpGate, type HttpHandler, plain } from '#base/io/net/http.ts'
 import { connectRaw } from '#base/io/testing/raw-http.ts'
 import { runFor } from '#base/io/testing/running-time.ts'
@@ -25,7 +26,9 @@ async function open(t: TestContext, handler: HttpHandler, limits: Partial<HttpLi
     left: () => void state.admitted--,
     isLowOnMemory: () => state.isLowOnMemory,
   }
-  const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
+  const uses = [{ source: 'option', usedBytes: 0, limitBytes: 4_000_000_000 }] as const
+  const budget = createMemoryBudget(uses, { isLowOnMemory: () => state.isLowOnMemory }, () => 1)
+  const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate, budget }
   const listener = await createHttpServer(limits).listen(options, handler)
   t.after(() => listener.close({ graceMs: 0 }))
   return { port: listener.port, state }
@@ -68,8 +71,46 @@ test('callers that pause get their large responses, until memory is low', async 
   assert.ok(outcomes.some(({ status }) => status === 'rejected'))
 })
 
+test('responses that were buffered earlier are dropped when memory becomes low, though none is added', async (t) => {
+  const body = new Uint8Array(20_000_000)
+  const limits = { unreadBytesMax: 30_000_000, stalledTimeMinMs: 3_600_000 }
+  const { port, state } = await open(t, () => ({ status: 200, headers: {}, body }), limits)
+  const request = () => new Promise<IncomingMessage>((resolve) => get({ port, host: '127.0.0.1' }, resolve))
+  const session = await openSession(t, port)
+
+  const responses = await Promise.all(Array.from({ length: 4 }, request))
+  for (const response of responses) response.on('error', () => {})
+  await Promise.all(Array.from({ length: 4 }, () => once(post(session), 'response')))
+  await runFor(600)
+  assert.equal(state.admitted, 8)
+
+  state.isLowOnMemory = true
+  await until('one response is left', () => state.admitted <= 1)
+  await runFor(600)
+  assert.equal(state.admitted, 1)
+})
+
+test('the headers of requests count towards the memory of both protocols', async (t) => {
+  const { port, state } = await open(t, bodyLength, { heldBytesMax: 120_000 })
+  state.isLowOnMemory = true
+  const cookie = 'x'.repeat(50_000)
+
+  const clients = Array.from({ length: 3 }, () => connectRaw(port))
+  for (const client of clients) client.send(`${POST}Cookie: ${cookie}\r\nContent-Length: 1\r\n\r\n`)
+  const [first] = await Promise.any(clients.map((client) => client.responses(1)))
+  assert.equal(first?.status, 503)
+  for (const client of clients) client.close()
+  await until('the gate is empty', () => state.admitted === 0)
+
+  const session = await openSession(t, port)
+  let resets = 0
+  for (let i = 0; i < 10; i++) session.request({ ':method': 'POST', cookie }).on('error', () => resets++)
+  await until('all but two streams are reset', () => resets === 8)
+  assert.equal(state.admitted, 2)
+})
+
 test('incomplete requests are dropped only while memory is low', async (t) => {
-  const { port, state } = await open(t, bodyLength, { scarceHeldBytesMax: 10_000 })
+  const { port, state } = await open(t, bodyLength, { heldBytesMax: 10_000 })
   const statuses = []
   for (const isLowOnMemory of [false, true]) {
     state.isLowOnMemory = isLowOnMemory

@@ -40,8 +40,7 @@ const sweep = (): Promise<void> => runFor(600)
 const small: HttpHandler = () => ({ status: 200, headers: {}, body: 'x' })
 
 for (const [name, limits] of Object.entries({
-  unread: { unreadBytesMax: 1_000_000 },
-  'scarce unread': { scarceUnreadBytesMax: 1_000_000, stalledTimeMinMs: 3_600_000, idleTimeMaxMs: 3_600_000 },
+  unread: { unreadBytesMax: 1_000_000, stalledTimeMinMs: 3_600_000, idleTimeMaxMs: 3_600_000 },
   stalled: { stalledBytesMax: 1_000_000, stalledTimeMinMs: 100, idleTimeMaxMs: 3_600_000 },
 }))
   test(`a client that does not read a large response is disconnected at the total limit of ${name} bytes`, () => {
@@ -575,19 +574,6 @@ function buffersBytes(): number {
   collect()
   return process.memoryUsage().arrayBuffers
 }
-
-test('large responses all reach their readers while memory is not low', () => {
-  const gate: HttpGate = { enter: () => undefined, left() {}, isLowOnMemory: () => false }
-  const body = new Uint8Array(16 * 1024 * 1024)
-  const read = async (port: number) => (await (await fetch(`http://127.0.0.1:${port}`)).bytes()).length
-  return using(
-    { scarceUnreadBytesMax: 1_000_000 },
-    () => ({ status: 200, headers: {}, body }),
-    async ({ port }) =>
-      assert.deepEqual(await Promise.all([port, port].map(read)), [body.length, body.length]),
-    gate,
-  )
-})
 
 test('a half-closed connection gets its responses, whatever their form and however late', () => {
   const bodies: Record<string, () => HttpResponse['body']> = {

@@ -6,8 +6,10 @@
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
 import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
+import { FIXED_BUDGET } from '#base/io/memory-budget.ts'
 import { identityHeaders } from '#base/io/net/ports.ts'
 import type { HttpListener, HttpServer, ServerCertificate } from '#base/io/net/http.ts'
+import { BufferedBytes } from './connection/buffered-bytes.ts'
 import type { ConnectionHost } from './connection/host.ts'
 import { HttpConnection } from './connection/connection.ts'
 import { Connections } from './connection/connections.ts'
@@ -48,7 +50,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
       const { host, port, kind, shared, certificate } = options
       const connections = new Connections(all.connectionsMax)
       const newConnections = new Connections(all.newConnectionsMax)
-      const sharedState = createHost(options, { handler, limits: all, connections })
+      const sharedState = createHost(options, { handler, limits: all, connections: connections.all })
 
       // Accept connections, and track each one until it closes. `newConnections` has those that have not sent
       // a request yet, and `blockList` throttles the callers that open many of them.
@@ -91,7 +93,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
       const bound = source?.(address, adopt) ?? (await listenAt(server, address))
 
       // At each sweep, advance the cached time, refill the budget for discarded input, and enforce the
-      // deadlines.
+      // deadlines and the limits on memory.
       const sweepAll = createSweeper(connections.all, (connection) => connection.sweep())
       const sweep = everyTick(SWEEP_MS, () => {
         sharedState.nowMs = performance.now()
@@ -101,8 +103,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
         )
         blockList.sweep(sharedState.nowMs)
         sweepAll()
-        if (sharedState.unreadBytes() > all.stalledBytesMax && sharedState.isLowOnMemory(0))
-          dropStalled(connections.all, sharedState)
+        sharedState.sweep()
       })
 
       const listener: HttpListener = {
@@ -141,14 +142,17 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
   }
 }
 
-/**
- * Creates the state that a listener's connections share. It sums their *held* bytes (of requests that no
- * handler has received yet) and their *unread* bytes (of responses that callers have not read yet). When a
- * sum grows beyond its share of the memory, or is large while memory is low, the connection with the most such
- * bytes must drop them.
- */
+/** Creates the state that a listener's connections share. Its `sweep` enforces the limits on their memory. */
 function createHost(
-  { kind, link, bodyBytesMax, gate, cors, onBroken }: Parameters<HttpServer['listen']>[0],
+  {
+    kind,
+    link,
+    bodyBytesMax,
+    gate,
+    budget = FIXED_BUDGET,
+    cors,
+    onBroken,
+  }: Parameters<HttpServer['listen']>[0],
   {
     handler,
     limits,
@@ -156,13 +160,11 @@ function createHost(
   }: {
     readonly handler: ConnectionHost['handler']
     readonly limits: HttpLimits
-    readonly connections: Connections
+    readonly connections: Iterable<HttpConnection>
   },
-): ConnectionHost & { unreadBytes(): number } {
-  let unreadBytes = 0
-  let heldBytes = 0
-  // A listener whose gate does not watch the memory always applies the lower limits.
-  const isLowOnMemory = (wantedBytes: number): boolean => gate?.isLowOnMemory?.(wantedBytes) ?? true
+): ConnectionHost & { sweep(): void } {
+  const held = new BufferedBytes('heldBytes', limits.heldBytesMax, { connections, budget })
+  const unread = new BufferedBytes('unreadBytes', limits.unreadBytesMax, { connections, budget })
 
   return {
     handler,
@@ -175,23 +177,15 @@ function createHost(
     draining: false,
     endsIdle: false,
     droppableBytes: limits.droppedBytesMax,
-    unreadBytes: () => unreadBytes,
-    isLowOnMemory,
+    // A listener whose gate does not watch the memory always applies the lower limits.
+    isLowOnMemory: (wantedBytes) => gate?.isLowOnMemory?.(wantedBytes) ?? true,
     onBroken: onBroken ?? (() => {}),
-    onHeld(changeBytes) {
-      heldBytes += changeBytes
-      if (changeBytes <= 0) return
-
-      const isScarce = heldBytes > limits.scarceHeldBytesMax && isLowOnMemory(changeBytes)
-      if (isScarce || heldBytes > limits.heldBytesMax) largestConnection(connections.all, 'heldBytes')?.drop()
-    },
-    onUnread(changeBytes) {
-      unreadBytes += changeBytes
-      if (changeBytes <= 0) return
-
-      const isScarce = unreadBytes > limits.scarceUnreadBytesMax && isLowOnMemory(changeBytes)
-      if (isScarce || unreadBytes > limits.unreadBytesMax)
-        largestConnection(connections.all, 'unreadBytes')?.dropUnread()
+    onHeld: (changeBytes) => held.add(changeBytes),
+    onUnread: (changeBytes) => unread.add(changeBytes),
+    sweep() {
+      if (unread.bytes > limits.stalledBytesMax && this.isLowOnMemory(0)) dropStalled(connections, this)
+      unread.sweep()
+      held.sweep()
     },
   }
 }
@@ -218,16 +212,6 @@ function contextOf({ cert, key, ticketKeys }: ServerCertificate): SecureContext 
   })
 }
 
-/** Returns the connection with the most bytes of the given kind, or undefined if none has any. */
-function largestConnection(
-  connections: Iterable<HttpConnection>,
-  of: 'heldBytes' | 'unreadBytes',
-): HttpConnection | undefined {
-  let found: HttpConnection | undefined
-  for (const connection of connections) if (connection[of] > (found?.[of] ?? 0)) found = connection
-  return found
-}
-
 /**
  * Drops the unread responses of callers that have read nothing for `stalledTimeMinMs`. It starts with the
  * largest, and stops when the rest are within `stalledBytesMax`.
@@ -240,6 +224,6 @@ function dropStalled(connections: Iterable<HttpConnection>, { nowMs, limits }: C
   let bytes = 0
   for (const connection of stalled) {
     bytes += connection.unreadBytes
-    if (bytes > limits.stalledBytesMax) connection.dropUnread()
+    if (bytes > limits.stalledBytesMax) connection.drop('unreadBytes')
   }
 }

@@ -68,18 +68,9 @@ export function createThreadMemoryCheck(maxBytes?: number): MemoryCheck {
   return createMemoryCheck(joinMemories(createHeapMemory(), createProcessMemory({ maxBytes })))
 }
 
-export const BUFFER_MEMORY_PERCENT = 25
-
-/**
- * Returns the most that one kind of buffer may hold for callers while the process is not low on memory: a quarter
- * of the machine's or the cgroup's memory. The rest is left to the page cache, and to a node on the same machine.
- *
- * @param maxBytes a lower limit on the process's memory
- */
-export function bufferBytesMax(maxBytes = Infinity): number {
-  return (
-    Math.min(maxBytes, process.constrainedMemory() || Infinity, totalmem()) * (BUFFER_MEMORY_PERCENT / 100)
-  )
+/** Returns the memory that the process may use: the lowest of `maxBytes`, its cgroup's limit and the machine's RAM. */
+export function memoryLimitBytes(maxBytes = Infinity): number {
+  return Math.min(maxBytes, process.constrainedMemory() || Infinity, totalmem())
 }
 
 /** Returns the system's memory use. Without /proc/meminfo, it returns this process's use instead. */

@@ -17,7 +17,7 @@ export const webSocketLimits = {
   receivedMessagesBytesMax: {
     value: 128 * 1024 * 1024,
     unit: 'bytes',
-    what: 'WebSocket messages that are incomplete or wait to be handled: the memory budget, or this if it is more or memory is low. Fragments have no other limit',
+    what: 'WebSocket messages that are incomplete or wait to be handled: the memory budget, but at most this while memory is low. Fragments have no other limit',
     over: 'the connection that holds the most is closed with code 1008. Before that, reading pauses for the largest backlogs',
   },
   deadlockTimeMaxMs: {
@@ -29,7 +29,7 @@ export const webSocketLimits = {
   unsentMessagesBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'messages that wait for slow WebSockets: the memory budget, or this if it is more or memory is low. Shared bytes count once',
-    over: 'the connection with the most is closed with code 1008, or cut within a long message',
+    what: 'messages that wait for slow WebSockets: the memory budget, but at most this while memory is low. Shared bytes count once',
+    over: 'the connection with the most is closed with code 1008, or cut if megabytes of a message are missing',
   },
 } as const satisfies LimitTable

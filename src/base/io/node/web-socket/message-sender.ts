@@ -12,8 +12,6 @@ import { coalesceParts, lengthOf } from '#base/io/node/net/direct/pieces.ts'
 import type { UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 
 const PIECE_BYTES = 32 * 1024
-/** The most that is still written to a caller that is closed for memory, so that a close frame can follow. */
-const REST_BYTES_MAX = 4 * PIECE_BYTES
 const CONTINUATION = 0x00
 const TEXT = 0x01
 const FINAL = 0x80
@@ -117,17 +115,17 @@ export class MessageSender {
   }
 
   /**
-   * Returns the bytes that must be written before another frame can be. Returns undefined if they are too many, or
+   * Returns the bytes that must be written before another frame can be. Returns undefined if they exceed `bytesMax`, or
    * if the sender has stopped.
    */
-  restOfFrames(): ByteParts | undefined {
+  restOfFrames(bytesMax: number): ByteParts | undefined {
     const item = this.#queue[0]
     if (this.#isStopped) return undefined
     if (this.#deferred === undefined || item?.kind !== 'frames') return []
 
     // Copy them, because they may be the end of a large buffer.
     const rest = item.left.map((part, i) => (i === 0 ? part.subarray(item.sentBytes) : part))
-    return lengthOf(rest) > REST_BYTES_MAX ? undefined : [Buffer.concat(rest)]
+    return lengthOf(rest) > bytesMax ? undefined : [Buffer.concat(rest)]
   }
 
   onWritable(): void {

@@ -12,7 +12,7 @@ import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import { everyTick } from '#base/io/node/clock/clock.ts'
 import { createSweeper } from '#base/io/node/clock/sweeper.ts'
 import { keepHeapSmall } from '#base/io/node/memory/memory.ts'
-import type { ByteParts } from '#base/lib/bytes.ts'
+import { type ByteParts, sizeOf } from '#base/lib/bytes.ts'
 import { checkIdle, markActive, type MonitoredCaller } from './idle-callers.ts'
 import { webSocketLimits } from './limits.ts'
 import type { MessageSender } from './message-sender.ts'
@@ -30,6 +30,12 @@ const BACKLOG_SHARE = 3 / 4
 const SHARED_PART_BYTES_MIN = 4_096
 const SWEEP_MS = 1_000
 /**
+ * A socket that is closed within a frame gets a copy of the rest, so that a close frame can follow. Each socket may
+ * have a short rest. Longer ones share an allowance for each sweep, because thousands may wait for the same message.
+ */
+const SHORT_REST_BYTES = 128 * 1024
+const LONG_RESTS_BYTES = 8 * 1024 * 1024
+/**
  * The number of WebSockets from which they take up most of the heap, so that V8 is tuned for a small heap.
  */
 const MANY_SOCKETS = 2_000
@@ -44,8 +50,12 @@ export interface TrackedSocket extends MonitoredCaller {
   readonly sender: MessageSender
   /** Stops or resumes reading. */
   readonly setSuspended: (isSuspended: boolean) => void
-  /** Frees all that the socket holds, and closes it with a reason. */
-  readonly shed: () => void
+  /**
+   * Frees all that the socket holds, and closes it with a reason.
+   *
+   * @param unwritten the rest of a frame that is partly written, or undefined to cut the connection instead
+   */
+  readonly shed: (unwritten: ByteParts | undefined) => void
   /** The memory used by data received since the last complete message. */
   unfinishedBytes: number
   /** The memory used by complete messages that wait to be handled. */
@@ -62,6 +72,8 @@ export class OpenSockets {
   #receivedBytes = 0
 
   #unsentBytes = 0
+  /** What is left of `LONG_RESTS_BYTES` until the next sweep. */
+  #restBytes = LONG_RESTS_BYTES
   /** The number of waiting messages that contain each large part. */
   readonly #sharedParts = new Map<Uint8Array, number>()
 
@@ -70,6 +82,8 @@ export class OpenSockets {
 
     const sweep = createSweeper(this.#sockets, (tracked) => this.#check(tracked))
     everyTick(SWEEP_MS, () => {
+      this.#restBytes = LONG_RESTS_BYTES
+
       // Check the limit here too, because memory may become low while no message is sent.
       this.#shedUnsent()
       sweep()
@@ -174,7 +188,10 @@ export class OpenSockets {
   #shed(tracked: TrackedSocket | undefined): void {
     if (tracked === undefined || !this.#sockets.has(tracked)) return
     this.delete(tracked)
-    tracked.shed()
+
+    const unwritten = tracked.sender.restOfFrames(Math.max(SHORT_REST_BYTES, this.#restBytes))
+    this.#restBytes -= sizeOf(unwritten ?? [])
+    tracked.shed(unwritten)
   }
 
   /** Returns the socket with the most bytes, or undefined if none has any. */

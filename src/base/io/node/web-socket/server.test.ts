@@ -213,11 +213,11 @@ test('the connection with the most incomplete message data is closed at the memo
 })
 
 /** Opens connections whose clients read nothing until they are resumed. */
-async function openStalled(t: TestContext, count: number, unsentBytesMax: number) {
+async function openStalled(t: TestContext, count: number, unsentBytesMax: number, unreadBytesMax = 500_000) {
   const own = createWebSocketServer({ messageBytesMax: 1, budget: budgetOf(unsentBytesMax) })
   let served: ServedWebSocket | undefined
   // The HTTP server would close a connection that was handed a whole message at once.
-  const http = await createHttpServer({ unreadBytesMax: 500_000 }).listen(
+  const http = await createHttpServer({ unreadBytesMax }).listen(
     { host: '127.0.0.1', port: 0, bodyBytesMax: 1 },
     (request) => own.accept(request, (connection) => (served = connection)),
   )
@@ -264,6 +264,13 @@ test('the client with the largest backlog is disconnected at the limit of unsent
     served.close(1001, '')
   })
   assert.deepEqual(await Promise.all(all.map(({ read }) => read())), [[LONG, 1001], [1006]])
+})
+
+test('a client that is closed within a message of megabytes gets its rest, and then the reason', async (t) => {
+  const [{ served, read } = assert.fail()] = await openStalled(t, 1, 2 * LONG, LONG)
+  const bytes = LONG * (2 / 3)
+  for (let i = 0; i < 5; i++) served.send([new Uint8Array(bytes)])
+  assert.deepEqual((await read()).slice(-2), [bytes, 1008])
 })
 
 test('a streamed message is sent in order, and its failure closes the connection', async (t) => {

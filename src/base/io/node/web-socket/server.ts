@@ -160,8 +160,7 @@ function frame(
     stream.destroy()
   }
 
-  const shed = (): void => {
-    const unwritten = sender.restOfFrames()
+  const shed: TrackedSocket['shed'] = (unwritten) => {
     isHandedOver = true
     stop()
     if (unwritten === undefined) socket.cut()

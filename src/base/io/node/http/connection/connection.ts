@@ -17,7 +17,7 @@ import { Http1Connection, type Http1Owner } from '#base/io/node/http/http1/conne
 import { Http2Connection } from '#base/io/node/http/http2/connection.ts'
 import { releaseRead, viewOf } from '#base/io/node/http/retained-bytes.ts'
 import { Deadline } from './deadline.ts'
-import type { ConnectionHost } from './host.ts'
+import type { BufferKind, ConnectionHost } from './host.ts'
 import { SocketWriter } from './socket-writer.ts'
 
 export class HttpConnection implements Http1Owner {
@@ -103,16 +103,11 @@ export class HttpConnection implements Http1Owner {
     if (this.#deadline.isExpired) this.cut()
   }
 
-  /** Frees this connection's request bytes, because all connections together hold too many. */
-  drop(): void {
-    this.#http1?.shed()
-    this.#http2?.shed('heldBytes')
-  }
-
-  /** Discards unread responses, because all connections together have too many. */
-  dropUnread(): void {
-    if (this.#http2 === undefined) this.cut()
-    else this.#http2.shed('unreadBytes')
+  /** Frees request bytes or discards unread responses, because all connections together have too many. */
+  drop(kind: BufferKind): void {
+    if (this.#http2 !== undefined) this.#http2.shed(kind)
+    else if (kind === 'heldBytes') this.#http1?.shed()
+    else this.cut()
   }
 
   /** Notifies the owner of an upgraded connection of the shutdown. Responses in HTTP/1.1 announce it themselves. */

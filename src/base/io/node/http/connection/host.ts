@@ -3,6 +3,9 @@ import type { Server } from 'node:http'
 import type { HttpLimits } from '#base/io/node/http/limits.ts'
 import type { CorsHeaders, HttpGate, HttpHandler, HttpResponse, HttpUpgrade } from '#base/io/net/http.ts'
 
+/** Request bytes that no handler has received yet, or response bytes that the caller has not read yet. */
+export type BufferKind = 'heldBytes' | 'unreadBytes'
+
 export interface ConnectionHost {
   readonly handler: HttpHandler<HttpResult>
   readonly gate: HttpGate | undefined

@@ -64,6 +64,7 @@ export interface Http1Owner extends ExchangeOwner {
 /** The request in progress. */
 interface Current extends Parsed {
   readonly exchange: Exchange
+  readonly headBytes: number
   /** The declared length of the body. */
   readonly bodyBytes: number | undefined
   /** The bytes of the body that have not been parsed yet, or undefined if it is chunked. */
@@ -300,6 +301,7 @@ export class Http1Connection implements Channel {
       request,
       response,
       exchange,
+      headBytes,
       bodyBytes: head.length,
       leftBytes: head.length,
       framingBytes: 0,
@@ -508,7 +510,8 @@ export class Http1Connection implements Channel {
   #count(): void {
     const { socket, host } = this.#owner
     const current = this.#current
-    const parsedBytes = current ? current.request.readableLength + current.exchange.heldBytes : 0
+    const headBytes = current?.exchange.isReceiving ? current.headBytes : 0
+    const parsedBytes = current ? headBytes + current.request.readableLength + current.exchange.heldBytes : 0
     const unparsedBytes = this.#unparsed.length === 0 ? 0 : this.#unparsed.buffer.byteLength
     const heldBytes = this.#isDiscarding ? 0 : parsedBytes + unparsedBytes + socket.readableLength
 

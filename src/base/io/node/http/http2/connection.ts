@@ -8,7 +8,7 @@
 import { performServerHandshake, type ServerHttp2Session } from 'node:http2'
 import { Duplex } from 'node:stream'
 import { Deadline } from '#base/io/node/http/connection/deadline.ts'
-import type { ConnectionHost } from '#base/io/node/http/connection/host.ts'
+import type { BufferKind, ConnectionHost } from '#base/io/node/http/connection/host.ts'
 import type { ExchangeOwner } from '#base/io/node/http/exchange.ts'
 import type { SocketOwner, UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 import { RESET_STREAMS_MAX, withStreamLimit } from './stream-limit.ts'
@@ -132,7 +132,7 @@ export class Http2Connection implements SocketOwner, StreamOwner {
    * Ends the stream that holds the most bytes of the given kind, because all connections together use too
    * much memory. If no stream holds any, it closes the whole connection.
    */
-  shed(of: 'heldBytes' | 'unreadBytes'): void {
+  shed(of: BufferKind): void {
     let largest: Http2Stream | undefined
     for (const stream of this.#streams) if (stream[of] > (largest?.[of] ?? 0)) largest = stream
     if (largest === undefined) this.#socket.cut()

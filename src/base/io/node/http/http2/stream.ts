@@ -26,7 +26,10 @@ export interface StreamOwner extends ExchangeOwner {
 }
 
 export class Http2Stream implements Channel {
-  /** The request bytes that the handler has not received yet. */
+  /**
+   * The body bytes that the handler has not received yet, plus the headers. Those count until the stream ends, because
+   * a few compressed bytes can stand for many, and a caller can keep even a rejected stream open.
+   */
   heldBytes = 0
   /** The response bytes that wait for the caller. */
   unreadBytes = 0
@@ -34,6 +37,7 @@ export class Http2Stream implements Channel {
   readonly #stream: ServerHttp2Stream
   readonly #owner: StreamOwner
   readonly #hasPath: boolean
+  #headBytes = 0
   /** The deadline that applies while the caller has response bytes to read. */
   readonly #deadline: Deadline
 
@@ -42,6 +46,8 @@ export class Http2Stream implements Channel {
     this.#stream = stream
     this.#owner = owner
     this.#hasPath = head.target.startsWith('/')
+    for (const name in head.headers) this.#headBytes += name.length + (head.headers[name]?.length ?? 0)
+    this.#headBytes += head.target.length
     this.#deadline = new Deadline(owner.host)
     this.exchange = new Exchange(head, owner, this)
 
@@ -71,10 +77,10 @@ export class Http2Stream implements Channel {
   }
 
   /**
-   * Frees this stream's memory. A request that is still arriving gets a 503, and any other stream is reset.
+   * Frees this stream's memory. A request that holds mostly its body gets a 503, and any other stream is reset.
    */
   shed(): void {
-    if (!this.exchange.isReceiving) return this.abort()
+    if (!this.exchange.isReceiving || 2 * this.#headBytes > this.heldBytes) return this.abort()
     this.exchange.reject(overloaded(this.#owner.host))
     this.#update()
   }
@@ -117,6 +123,7 @@ export class Http2Stream implements Channel {
     // Use `destroy`, because `close` would end the body first, which would make it look complete.
     if (!this.#stream.destroyed) this.#stream.destroy(new Error('stream aborted'))
     this.exchange.close()
+    this.#headBytes = 0
     this.#update()
     this.#setUnread(0)
     this.#owner.onEnded(this)
@@ -151,7 +158,8 @@ export class Http2Stream implements Channel {
     if (isReceiving && !wantsBody) this.#stream.pause()
     else this.#stream.resume()
 
-    const change = (isReceiving ? heldBytes + this.#stream.readableLength : 0) - this.heldBytes
+    const bodyBytes = isReceiving ? heldBytes + this.#stream.readableLength : 0
+    const change = this.#headBytes + bodyBytes - this.heldBytes
     this.heldBytes += change
     if (change !== 0) this.#owner.onHeld(change)
   }
