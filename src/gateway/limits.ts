@@ -53,7 +53,7 @@ export const gatewayLimits = {
   clientSubscriptionBytesMax: {
     value: 64 * 1024,
     unit: 'bytes',
-    what: 'parameters of a subscription that only the node has',
+    what: 'parameters of such a subscription, except a filter of pendingLogs',
     over: 'rejected with -32602',
   },
   pendingRecoveryMs: {

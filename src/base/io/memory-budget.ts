@@ -41,27 +41,33 @@ export const FIXED_BUDGET: MemoryBudget = {
   isExceeded: (bytes, floorBytes) => bytes > floorBytes,
 }
 
-/**
- * Derives the budget of one thread from its memory limits.
- *
- * @param sharersOf returns how many threads or processes have a budget below the same limit
- */
+/** Returns how many threads or processes have a budget below the same limit. */
+type SharerCount = (source: MemoryUse['source']) => number
+
+/** Derives the budget of one thread from its memory limits. */
 export function createMemoryBudget(
   uses: readonly MemoryUse[],
   guard: MemoryGuard,
-  sharersOf: (source: MemoryUse['source']) => number,
+  sharersOf: SharerCount,
 ): MemoryBudget {
-  const shareOf = ({ source, limitBytes }: MemoryUse): number =>
-    source === 'heap' ? HEAP_SHARE * limitBytes : (SHARE * limitBytes) / sharersOf(source)
   const processLimits = uses.filter(({ source }) => source !== 'heap')
   const wholeBytes = SHARE * Math.min(...processLimits.map(({ limitBytes }) => limitBytes))
-  const ownBytes = Math.min(...processLimits.map(shareOf))
+  const ownBytes = Math.min(...processLimits.map((use) => shareOf(use, sharersOf)))
 
   return {
-    retainedBytesMax: Math.floor(Math.min(...uses.map(shareOf))),
+    retainedBytesMax: retainedBytesOf(uses, sharersOf),
     isExceeded(bytes, floorBytes, addedBytes) {
       if (bytes <= Math.min(floorBytes, ownBytes)) return false
       return bytes > Math.max(ownBytes, Math.min(floorBytes, wholeBytes)) || guard.isLowOnMemory(addedBytes)
     },
   }
+}
+
+/** Returns the part of a thread's budget that needs no guard: the memory for one kind of retained object. */
+export function retainedBytesOf(uses: readonly MemoryUse[], sharersOf: SharerCount = () => 1): number {
+  return Math.floor(Math.min(...uses.map((use) => shareOf(use, sharersOf))))
+}
+
+function shareOf({ source, limitBytes }: MemoryUse, sharersOf: SharerCount): number {
+  return source === 'heap' ? HEAP_SHARE * limitBytes : (SHARE * limitBytes) / sharersOf(source)
 }

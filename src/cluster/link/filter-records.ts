@@ -50,7 +50,7 @@ export const filterLimits = {
   filterRecordsBytesMax: {
     value: 32 * 1024 * 1024,
     unit: 'bytes',
-    what: "filter records that a master or a replica's RPC thread stores for gateways; on a replica, half the memory budget if that is more. One caller may use 80 %",
+    what: "filter records that a master or a replica's RPC thread stores for gateways, or half its memory budget if that is more. One caller may use 80 %",
     over: "the gateway tries another member; without one, a new filter is rejected with -32000 if the caller's own are too many, or else with -32005",
   },
   filterTimeoutMs: {

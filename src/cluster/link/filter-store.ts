@@ -24,6 +24,8 @@ const OWN_LIMIT = errorText('1', {
     "this caller's filters exceed its share of the replicas' memory: uninstall some, or raise their memory limit (--max-memory)",
 })
 
+type StoreBudget = Pick<MemoryBudget, 'retainedBytesMax'>
+
 interface Entry {
   /**
    * The filter's record, or undefined once the filter has been uninstalled. It is kept as JSON, because parsed
@@ -43,7 +45,7 @@ interface Entry {
  * Creates an empty filter store, and returns the handler for gateways' requests to read, update or uninstall
  * a filter.
  */
-export function createFilterStore(clock: Clock, budget: MemoryBudget = FIXED_BUDGET): LinkHandler<undefined> {
+export function createFilterStore(clock: Clock, budget: StoreBudget = FIXED_BUDGET): LinkHandler<undefined> {
   /** The filters by id, in order of expiry. */
   const filters = new Map<string, Entry>()
   const quota = new Quota<CallerKey>(Math.max(FLOOR_BYTES, budget.retainedBytesMax / 2))
@@ -119,8 +121,12 @@ export function createFilterStore(clock: Clock, budget: MemoryBudget = FIXED_BUD
 }
 
 /** Returns a handler that serves the requests about filters from a new store, and passes on all others. */
-export function withFilterStore(clock: Clock, others: LinkHandler<undefined>): LinkHandler<undefined> {
-  const store = createFilterStore(clock)
+export function withFilterStore(
+  clock: Clock,
+  others: LinkHandler<undefined>,
+  budget?: StoreBudget,
+): LinkHandler<undefined> {
+  const store = createFilterStore(clock, budget)
   return (body, context) => {
     const isFilterRequest = equalBytes(body.subarray(0, REQUEST_PREFIX.length), REQUEST_PREFIX)
     return isFilterRequest ? store(body, context) : others(body, context)

@@ -158,6 +158,14 @@ test('any number of pendingLogs filters share one subscription, which ends with 
   assert.deepEqual(node.subscribed(), [])
 })
 
+test('a pendingLogs filter may be larger than a node would be sent', async () => {
+  const node = createNode('accepts', { greets: false })
+  await using cluster = await rig(node)
+  const address = Array.from({ length: 2_000 }, (_, i) => addressOf(i))
+  assert.ok((await cluster.connect().call('eth_subscribe', 'pendingLogs', { address })).result)
+  assert.deepEqual(node.subscribed(), ['["pendingLogs"]'])
+})
+
 test('a pendingLogs filter in an unknown form gets the error of the node', async () => {
   await using cluster = await rig(createNode('refuses'))
   const { error } = await cluster.connect().call('eth_subscribe', 'pendingLogs', { Address: addressOf(1) })

@@ -87,13 +87,13 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
       deps.masters.count() > 0 && isForwardedSubscription(name, [deps.forwardLists, keyLists]),
     open(given, consumer) {
       const text = wellFormed(JSON.stringify(given))
-      // Reject large parameters, because a node may close its connection for a large message, which would end
-      // everybody's subscriptions.
-      if (text.length > PARAMS_BYTES_MAX)
-        throw failed('invalidParams', `the parameters of this subscription exceed ${PARAMS_BYTES_MAX} bytes`)
-
       const criteria = pendingLogCriteria(given)
       const params = criteria === undefined ? text : ALL_PENDING_LOGS
+
+      // Reject large parameters, because a node may close its connection for a large message, which would end
+      // everybody's subscriptions.
+      if (params.length > PARAMS_BYTES_MAX)
+        throw failed('invalidParams', `the parameters of this subscription exceed ${PARAMS_BYTES_MAX} bytes`)
 
       // Only the first reader of a subscription counts towards the quota.
       if (!usage.has(params)) {

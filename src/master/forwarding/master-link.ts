@@ -11,6 +11,7 @@ import { type LinkServer, startLinkServer } from '#cluster/link/server.ts'
 import type { PendingSource } from '#cluster/link/server-deps.ts'
 import type { Subscribe } from '#cluster/link/shared-subscriptions.ts'
 import { orAborted } from '#base/lib/abort.ts'
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Random } from '#base/io/random.ts'
@@ -60,6 +61,8 @@ export interface MasterLinkDeps {
   /** Carries forwarded calls, whose responses would otherwise queue ahead of the master's own. */
   readonly pool?: ConnectionPool | undefined
   readonly spools?: Spools
+  /** The memory for the records of polling filters. */
+  readonly budget?: Pick<MemoryBudget, 'retainedBytesMax'>
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -132,7 +135,7 @@ export function startMasterLink(
       {
         ...deps,
         // Also store the records of callers' polling filters, which gateways keep on masters and replicas.
-        forward: withFilterStore(deps.clock, forwarderOf(options, deps, permits, portable)),
+        forward: withFilterStore(deps.clock, forwarderOf(options, deps, permits, portable), deps.budget),
         state: (request, peer) => serveClientEnode(client, peer, deps.log)(request),
         status,
         clientAgeMs,

@@ -3,9 +3,15 @@
  * and starts its threads. The main thread follows the node and publishes its blocks. An executor thread
  * verifies them, and two more threads may maintain a local store.
  */
+import { retainedBytesOf } from '#base/io/memory-budget.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
 import type { Invocation } from '#service/cluster-file/machine.ts'
-import { limitHeapGrowth } from '#base/io/node/memory/memory.ts'
+import {
+  createHeapMemory,
+  createProcessMemory,
+  joinMemories,
+  limitHeapGrowth,
+} from '#base/io/node/memory/memory.ts'
 import { createUsageReader } from '#base/io/node/process/listener.ts'
 import { redactUrl, urlOf } from '#base/lib/url-format.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
@@ -152,12 +158,14 @@ export async function runMaster({
       scope.spawn('receive pending transactions', task),
     )
 
+    const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: undefined }))
     drainLink = master.serveGateways(
       { id: values.id, link: port, secret, forwardedCallsMax: values.forwardedCallsMax },
       {
         client,
         pool: connectForForwarding(values, metrics, runtime),
         spools: openSpools(values),
+        budget: { retainedBytesMax: retainedBytesOf(memory.read()) },
         transport,
         pending,
         subscribe,
