@@ -10,16 +10,18 @@ import { parseGenesis } from '#ethereum/chain/fork/genesis-file.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
 import { deriveBlock } from '#ethereum/evm/block/derive-block.ts'
-import { fromHex, type Hex } from '#base/lib/bytes.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import { decodeOutcome } from '#master/client/fetch-outcome.ts'
+import { splitOutcome } from '#master/client/split-outcome.ts'
 import { createClaimSources } from '#master/prove/changes/claim-sources.ts'
 import { RethReplay } from '#test/e2e/execution-clients/replay.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import '#test/support/wasm.ts'
 
 test(
-  'every recorded outcome of reth yields the changes of execution, also after reorgs',
+  'every recorded outcome of reth yields the changes of execution, also if a reorg has merged several',
   needs('reth'),
   async () => {
     const genesis = parseGenesis(readFileSync(join(testData('reth'), 'genesis.json'), 'utf8'))
@@ -30,7 +32,9 @@ test(
       call: async (method, params) => resultOf(method, params),
       request: async (method, params) => ({ result: resultOf(method, params) }),
     } as ExecutionClient
-    const { outcome } = createClaimSources(client, {
+    const notified = notifiedOutcomes(reth)
+    const { outcome, notification } = createClaimSources(client, {
+      notifications: { accountsOf: async ({ stateRoot }) => decodeOutcome(notified.get(toHex(stateRoot))) },
       clock: createClock(),
       profile: { now: () => ({ witness: { kind: 'offered', method: 'debug_executionWitness' } }) },
     })
@@ -50,7 +54,9 @@ test(
         assert.ok('frame' in executed)
         const { delta, before } = executed.frame
         const block = { header, parent: headers.get(header.parentHash) ?? assert.fail(), body }
-        assert.deepEqual(await outcome.fetch(block, new AbortController().signal), { delta, before }, hash)
+        // Notifications were recorded only around the first reorg.
+        for (const source of notified.has(toHex(header.stateRoot)) ? [outcome, notification] : [outcome])
+          assert.deepEqual(await source.fetch(block, new AbortController().signal), { delta, before }, hash)
         seen.codes += delta.codes.length
         seen.slots += delta.slots.count
       }
@@ -58,3 +64,26 @@ test(
     assert.ok(headers.size > 34 && seen.codes > 0 && seen.slots > 100, JSON.stringify([headers.size, seen]))
   },
 )
+
+interface NotifiedChain {
+  readonly blocks: Record<string, { block: { header: { header: { stateRoot: string } } } }>
+  readonly execution_outcome: unknown
+}
+
+/** Returns the outcome of each block in the recorded chain notifications, by its state root. */
+function notifiedOutcomes(reth: RethReplay): Map<string, unknown> {
+  const outcomes = new Map<string, unknown>()
+  let merged = 0
+
+  for (const notification of reth.notificationsOf('chain')) {
+    const { result } = (notification as { params: { result: Record<string, { new: NotifiedChain }> } }).params
+    const { blocks, execution_outcome: outcome } = Object.values(result)[0]?.new ?? assert.fail()
+    const roots = Object.values(blocks).map(({ block }) => block.header.header.stateRoot)
+
+    for (const [i, own] of splitOutcome(outcome, roots.length).entries()) outcomes.set(roots[i] ?? '', own)
+    if (roots.length > 1) merged++
+  }
+
+  assert.ok(merged > 0, 'a notification has several blocks')
+  return outcomes
+}

@@ -20,7 +20,7 @@ function headerOf(number: number, branch = 0): Header {
 
 /** Builds a notification in which the account with the first block's number is deleted. */
 function notificationOf(kind: 'Commit' | 'Reorg', ...headers: Header[]): object {
-  return notificationWith({ info: null }, kind, headers)
+  return notificationWith({ info: null, storage: {} }, kind, headers)
 }
 
 function notificationWith(account: object, kind: 'Commit' | 'Reorg', headers: readonly Header[]): object {
@@ -29,7 +29,8 @@ function notificationWith(account: object, kind: 'Commit' | 'Reorg', headers: re
     return [number, { block: { header: { header } } }]
   })
   const state = { [toHex(bigintTo(BigInt(headers[0]?.number ?? 0), 20))]: account }
-  return { [kind]: { new: { blocks: Object.fromEntries(blocks), execution_outcome: { bundle: { state } } } } }
+  const bundle = { state, reverts: headers.map(() => []) }
+  return { [kind]: { new: { blocks: Object.fromEntries(blocks), execution_outcome: { bundle } } } }
 }
 
 /** Builds an account with new code, which the node has written as `json`. */
@@ -105,7 +106,7 @@ test('a new block waits for its notification, and one from before the subscripti
   assert.deepEqual(await ask(next), { isFound: true, ...AT_ONCE })
 })
 
-test('a block of a reorg gets its own outcome, and several blocks of one notification get none', async () => {
+test('a block of a reorg gets its own outcome, and so does each block of a merged notification', async () => {
   const { node, ask } = open()
   await ask(headerOf(HEAD))
 
@@ -116,10 +117,10 @@ test('a block of a reorg gets its own outcome, and several blocks of one notific
 
   const merged = [headerOf(12), headerOf(13)] as const
   assert.deepEqual(await ask(merged[0], () => node.notify(notificationOf('Commit', ...merged))), {
-    isFound: false,
+    isFound: true,
     ...AFTER_WAIT,
   })
-  assert.deepEqual(await ask(merged[1]), { isFound: false, ...AT_ONCE })
+  assert.deepEqual(await ask(merged[1]), { isFound: true, ...AT_ONCE })
 })
 
 test('a node that is silent, or sends an unknown form, delays only one block', async () => {

@@ -19,6 +19,7 @@ import { Fault, messageOf } from '#base/lib/fault.ts'
 import { CONNECT_TIMEOUT_MS, RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
 import { parseMessage } from './calls.ts'
 import { decodeOutcome, type OutcomeAccount } from './fetch-outcome.ts'
+import { splitOutcome } from './split-outcome.ts'
 
 const METHOD = 'reth_subscribeChainNotifications'
 /** The JSON-RPC ids of the two calls on the connection. */
@@ -125,7 +126,7 @@ export class ChainNotifications {
     while (header.number > this.#newest && !this.#blocks.has(key)) await this.#changed.promise
     timer.cancel()
 
-    return this.#blocks.get(key) ?? refusal ?? 'the node has sent none for this block alone'
+    return this.#blocks.get(key) ?? refusal ?? 'the node has sent none for this block'
   }
 
   /** Ends the subscription permanently. */
@@ -183,21 +184,21 @@ export class ChainNotifications {
     return promise.finally(() => timer.cancel())
   }
 
-  /** Caches the outcome in a notification, and wakes the waiting requests. A malformed one is logged, and ends all waits. */
+  /** Caches the outcomes in a notification, and wakes the waiting requests. A malformed one is logged, and ends all waits. */
   #receive(notification: unknown): void {
     try {
       const { Commit, Reorg } = jsonObject(notification, 'a notification')
       const chain = jsonObject(jsonObject(Commit ?? Reorg, 'a notification')['new'], 'new')
       const headers = Object.values(jsonObject(chain['blocks'], 'blocks')).map(headerOf)
 
-      // Cache the outcome only if it is that of a single block, because reth merges the outcomes of several.
-      // The master must get the changes of such blocks from another change source.
-      const [only, second] = headers
-      if (only !== undefined && second === undefined)
-        this.#blocks.set(keyOf(only), decodeOutcome(chain['execution_outcome']))
+      // A reorg to an ancestor has no new block.
+      const newest = headers.at(-1)
+      if (newest === undefined) return
 
-      // Wake the requests for these blocks. A reorg to an ancestor has no new block.
-      if (only !== undefined) this.#advance(Math.max(...headers.map(({ number }) => number)))
+      const outcomes = splitOutcome(chain['execution_outcome'], headers.length)
+      for (const [i, header] of headers.entries()) this.#blocks.set(keyOf(header), decodeOutcome(outcomes[i]))
+
+      this.#advance(newest.number)
       this.#undecodable.resolved()
     } catch (error) {
       if (!(error instanceof Fault)) throw error

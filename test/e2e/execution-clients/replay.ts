@@ -117,6 +117,13 @@ export class RethReplay {
     return this.#responses.get(keyOf(call))
   }
 
+  /** Returns the notifications of a subscription, from all steps. */
+  notificationsOf(subscription: string): object[] {
+    return this.#lines.flatMap((line) =>
+      'notification' in line && line.subscription === subscription ? [line.notification] : [],
+    )
+  }
+
   /** Returns the hashes of the current chain, indexed by number. */
   chain(): string[] {
     const hashes: string[] = []
