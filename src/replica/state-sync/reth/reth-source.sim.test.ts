@@ -178,6 +178,24 @@ test('a database that stays behind is reported, leaves the election, and is used
   await world.untilSynced()
 })
 
+test('a new replica waits for the blocks that reth keeps in memory, but not for ever', async () => {
+  const rig = new Rig(1, 3)
+  const { world, replica } = rig
+  const addBlocks = async (count: number): Promise<void> => {
+    for (let i = 0; i < count; i++) {
+      world.reorg(0)
+      await world.clock.advance(12_000)
+    }
+  }
+  rig.persist({ chain: world.chain.slice(0, 2) })
+  rig.start()
+
+  await addBlocks(80)
+  assert.equal(replica.problem?.reason, undefined)
+  await addBlocks(70)
+  assert.match(replica.problem?.reason ?? '', /only up to block 1/)
+})
+
 test('a copy that has lost the election in an outage of the database is resumed afterwards', async () => {
   const outages: Record<string, (rig: Rig) => Uint8Array> = {
     unreadable() {

@@ -23,7 +23,7 @@ import { createThrottle } from '#store/progress/throttle.ts'
 import { withView } from '#store/store.ts'
 import type { Source, SourceCandidate } from '#replica/state-sync/source.ts'
 import { createStagedLoader, pinHistory, shareDone } from '#replica/state-sync/staging/check.ts'
-import { notReady } from '#replica/state-sync/store-reads.ts'
+import { notReady, withSyncedState } from '#replica/state-sync/store-reads.ts'
 import { findDatabase, type FoundDatabase, type RethFiles } from './find-database.ts'
 import { damaged, readCommit } from './mdbx.ts'
 import { type StagingDeps, stageState } from './stage-state.ts'
@@ -32,10 +32,13 @@ import { readCode } from './tables.ts'
 const NAME = "reth's database"
 const SEARCH_INTERVAL_MS = 10_000
 const WAIT_INTERVAL_MS = 250
-/**
- * How long to wait for reth to write its database. It keeps up to 50 of its newest blocks in memory.
- */
+/** How long to wait for reth to write its database. */
 const WAIT_MS_MAX = 180_000
+/**
+ * How many blocks may pass before reth has written one in full, which takes 16 minutes on Ethereum. By default it keeps
+ * up to 50 in memory, and writes only part of the 30 before those.
+ */
+const UNWRITTEN_BLOCKS_MAX = 128
 /** How long a replica with a partial copy stays out of the election after it has failed to read the database. */
 const REJOIN_MS = 300_000
 /** Complete copies with a wrong root before the source gives up. Each may take hours. */
@@ -70,6 +73,8 @@ export class RethSource {
   #failedMs: number | undefined
   /** Since when staging has been waiting for reth or the feed, or undefined if it is making progress. */
   #waitingSinceMs: number | undefined
+  /** How many blocks had followed the start of state sync at the last wait. */
+  #waitedAt: number | undefined
   #wrongCopies = 0
 
   /** The first progress of the current run, from which the remaining time is extrapolated. */
@@ -164,9 +169,7 @@ export class RethSource {
       pinHistory(copy, sharedStatus)
 
       if (step.kind === 'waiting') {
-        this.#waitingSinceMs ??= clock.nowMs()
-        if (clock.nowMs() - this.#waitingSinceMs >= WAIT_MS_MAX)
-          throw new Fault('reth-db/behind', step.reason)
+        if (this.#waitedMs() >= WAIT_MS_MAX) throw new Fault('reth-db/behind', step.reason)
         this.#logRarely("waiting for reth's database", { path, reason: step.reason })
         // Sleep only a share of the interval, because the throttle counts the sleep as work and pauses for
         // the rest.
@@ -182,6 +185,17 @@ export class RethSource {
         this.#logRarely("copying state from reth's database", { path, ...this.#report() })
     }
     return undefined
+  }
+
+  /** Returns how long staging has waited. Each block restarts the wait until reth must have written the first one. */
+  #waitedMs(): number {
+    const { store, clock } = this.#deps
+    const blocks = withSyncedState(store, (view, { since }) => view.heads.head.number - since.number)
+
+    if (blocks !== this.#waitedAt && blocks <= UNWRITTEN_BLOCKS_MAX) this.#waitingSinceMs = undefined
+    this.#waitedAt = blocks
+    this.#waitingSinceMs ??= clock.nowMs()
+    return clock.nowMs() - this.#waitingSinceMs
   }
 
   /** Reads bytecode from the database, retrying while reth's commits overlap the read, and checks its hashes. */
