@@ -3,7 +3,8 @@
  * object. A *body* is the content of one request, which is a single call or a batch. Its *items* are calls,
  * or are `Settled` if they already have their response.
  */
-import { gatewayLimits } from '#gateway/limits.ts'
+import type { MemoryGuard } from '#base/io/memory-guard.ts'
+import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { CODE, resultText, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { type Call, failure, isSettled, ownCall, type Settled } from '#gateway/calls/calls.ts'
 import type { FilterLimits, FilterService, Poll } from './filters.ts'
@@ -13,8 +14,8 @@ const TOO_LARGE = {
   message: 'batch too large: the criteria of its filters exceed --max-request-size',
 }
 
-/** Total size of the filter changes in the responses to one body. Further polls are rejected with -32003. */
-const BODY_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+/** The size of the changes that one body may hold even while memory is low. */
+const ALWAYS_HELD_BYTES = 16 * 1024 * 1024
 const TOO_MANY_CHANGES = { code: CODE.tooLarge, message: 'response too large' }
 
 const NOT_FOUND = { code: CODE.server, message: 'filter not found' }
@@ -71,10 +72,13 @@ export function createFilterLogsRewriter(
  * Returns the handler for the calls of one body that install, poll or uninstall a filter. Their responses
  * stay in memory until the last one is ready, and a filter counts its changes as delivered only when they are
  * sent. Call the handler with one call at a time.
+ *
+ * @param room.bytesMax the size of the changes after which further polls are rejected with -32003
  */
 export function createFilterCallHandler(
   deps: Deps,
   isDenied: (method: string) => boolean,
+  room: { readonly bytesMax: number } & Pick<MemoryGuard, 'isLowOnMemory'>,
 ): (call: Call) => Promise<Settled> {
   const { filters, ...limits } = deps
   /**
@@ -85,7 +89,8 @@ export function createFilterCallHandler(
   let bytes = 0
 
   const poll = async (call: Call): Promise<Settled> => {
-    if (bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
+    if (bytes > room.bytesMax) return failure(call, TOO_MANY_CHANGES)
+    if (bytes > ALWAYS_HELD_BYTES && room.isLowOnMemory()) return failure(call, retryError('low_memory'))
 
     const id = filterIdOf(call)
     const changes = await filters.changes(call.params, limits, polls.get(id))

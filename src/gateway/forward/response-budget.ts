@@ -41,17 +41,14 @@ export class ResponseBudget {
   /** Aborts the heavy calls in flight when the budget is spent. */
   #spent: AbortController | undefined
   readonly #isLowOnMemory: MemoryGuard['isLowOnMemory']
-  readonly #bytesMax: number
+  readonly bytesMax: number
 
-  /** @param batchBytesMax `--batch-response-max-size`, or 0 for none. The budget has room for one stream beyond it. */
+  /** @param batchBytesMax `--batch-response-max-size`. The budget has room for one stream beyond it. */
   constructor(
     isLowOnMemory: MemoryGuard['isLowOnMemory'],
     batchBytesMax = DEFAULT_SETTINGS.batchResponseBytesMax,
   ) {
-    this.#bytesMax = Math.max(
-      gatewayLimits.forwardedBytesMax.value,
-      (batchBytesMax || Infinity) + STREAMED_BYTES_MIN,
-    )
+    this.bytesMax = Math.max(gatewayLimits.forwardedBytesMax.value, batchBytesMax + STREAMED_BYTES_MIN)
     this.#isLowOnMemory = isLowOnMemory
   }
 
@@ -115,7 +112,7 @@ export class ResponseBudget {
   }
 
   isSpent(): boolean {
-    return this.bytes > this.#bytesMax
+    return this.bytes > this.bytesMax
   }
 
   /**
@@ -145,7 +142,7 @@ export class ResponseBudget {
   ): Promise<Reply<ForwardResponse | ResponseItem>> {
     try {
       const isStream = typeof text !== 'string' && 'next' in text
-      const bytesLeft = Math.max(0, this.#bytesMax - this.bytes)
+      const bytesLeft = Math.max(0, this.bytesMax - this.bytes)
       const { pieces, rest } =
         isStream && isPassedOn
           ? await readUpTo(text, Math.min(bytesLeft, STREAMED_BYTES_MIN))

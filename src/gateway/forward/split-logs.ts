@@ -3,7 +3,8 @@
  * rest, at the request's head. The older part stays the same while the head moves, so a master can cache it.
  *
  * The replica has already checked the length of the whole range, and the limit on logs applies to the joined result.
- * Either part may be streamed, and the result then is too, so it may be as large as each server allows.
+ * Either part may be streamed, and the result then is too, so it may be as large as each server allows. A part that a
+ * replica streams cannot be counted before it is sent, so the limit applies to it separately.
  */
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'

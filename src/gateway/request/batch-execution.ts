@@ -176,6 +176,7 @@ export class BatchExecution {
     this.#filterCalls ??= createFilterCallHandler(
       { ...this.#limits, filters: this.#deps.filters, bound },
       (method) => denialOf({ method }, lists) !== undefined,
+      { bytesMax: this.#budget.bytesMax, isLowOnMemory: this.#deps.sources.isLowOnMemory },
     )
     return this.#filterCalls(call)
   }

@@ -6,7 +6,7 @@
  */
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
 import { type ByteStream, concatStreams } from '#base/lib/byte-stream.ts'
-import { type ByteParts, joinParts } from '#base/lib/bytes.ts'
+import { joinParts, sizeOf } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
@@ -30,7 +30,7 @@ export class BatchRemainder {
 
     for (const item of items) {
       if (item.kind === 'responded') this.#bytes += item.json.length
-      else if (item.kind === 'encoded') this.#bytes += lengthOf(item.parts)
+      else if (item.kind === 'encoded') this.#bytes += sizeOf(item.parts)
     }
   }
 
@@ -49,7 +49,7 @@ export class BatchRemainder {
     const { json = '' } = settled
     if (typeof json === 'object' && 'next' in json) return { ...settled, ...(await this.#buffer(call, json)) }
 
-    this.#bytes += typeof json === 'string' ? json.length : lengthOf(json)
+    this.#bytes += typeof json === 'string' ? json.length : sizeOf(json)
     return settled
   }
 
@@ -62,25 +62,21 @@ export class BatchRemainder {
         if (parts === undefined) return { json: pieces }
 
         // Copy the parts, because the stream reuses their buffers.
-        const piece = new Uint8Array(joinParts(parts))
+        const piece = joinParts(parts)
         pieces.push(piece)
         this.#bytes += piece.length
 
         if (this.#isLowOnMemory(piece.length)) {
           stream.cancel()
-          this.#bytes -= lengthOf(pieces)
+          this.#bytes -= sizeOf(pieces)
           return failure(call, retryError('low_memory'))
         }
       }
     } catch (error) {
       if (faultCode(error) === undefined) throw error
-      this.#bytes -= lengthOf(pieces)
+      this.#bytes -= sizeOf(pieces)
       return failure(call, retryError('no_replica'))
     }
     return { json: concatStreams([pieces, stream]) }
   }
-}
-
-function lengthOf(parts: ByteParts): number {
-  return parts.reduce((sum, { length }) => sum + length, 0)
 }
