@@ -33,11 +33,11 @@ function pairOf(more: Partial<ResponsePair>): ResponsePair {
 const withCode = { stateOverrides: { [ALICE]: { code: '0x00' } } }
 /** For each rule in docs/reference/forwarding.md: a call that is unbounded, and a similar one that is not. */
 const RULES: Readonly<Record<string, readonly [unbounded: Request, bounded: Request]>> = {
-  'a call tracer': [traceCall({ tracer: 'callTracer' }), traceCall({})],
-  'a tracer inside muxTracer': [traceCall(mux({ callTracer: {} })), traceCall(mux({ noopTracer: {} }))],
+  'a call tracer': [traceCall({ tracer: 'erc7562Tracer' }), traceCall({ tracer: 'callTracer' })],
+  'a tracer inside muxTracer': [traceCall(mux({ erc7562Tracer: {} })), traceCall(mux({ callTracer: {} }))],
   'the gas of 4byteTracer': [
-    traceCall({ tracer: '4byteTracer' }),
-    traceCall({ tracer: '4byteTracer' }, '0x7000000'),
+    call('debug_traceCall', {}, 'pending', { tracer: '4byteTracer' }),
+    call('debug_traceCall', { gas: '0x7000000' }, 'pending', { tracer: '4byteTracer' }),
   ],
   'the gas of a prestate': [
     traceCall({ tracer: 'prestateTracer' }, '0x100000'),
@@ -48,10 +48,7 @@ const RULES: Readonly<Record<string, readonly [unbounded: Request, bounded: Requ
     traceCall({ tracer: 'prestateTracer', tracerConfig: { disableCode: true } }),
   ],
   'a block in RLP': [call('debug_traceBlock', '0xc0'), call('debug_traceBlockByNumber', '0x1')],
-  "a caller's transactions": [
-    call('trace_call', {}, ['trace']),
-    call('trace_replayTransaction', SIDE, ['trace']),
-  ],
+  "a caller's transactions": [call('trace_callMany', [[{}, ['trace']]]), call('trace_call', {}, ['trace'])],
   'the pending block': [
     call('debug_traceBlockByNumber', 'pending'),
     call('debug_traceBlockByNumber', 'pending', { tracer: 'prestateTracer' }),
@@ -118,6 +115,13 @@ test('a refusal, or a retry without replicas, is excused only for a call that th
     assert.deepEqual(excuses(retry, WITHOUT_REPLICAS), ['unbounded-call', undefined], rule)
     assert.deepEqual(excuses(retry), [undefined, undefined], rule)
   }
+})
+
+test("the refusal of a call trace is excused if the node's own trace is large", () => {
+  const ours = failure('to send it there anyway, set --forward-methods unboundedCalls')
+  const geth = { result: { output: '0'.repeat(200_000) } }
+  for (const request of [traceCall({ tracer: 'callTracer' }), call('trace_call', {}, ['trace'])])
+    assert.equal(deviationOf(pairOf({ request, ours, geth })), 'unbounded-call')
 })
 
 const halted = (error: string, gasUsed = '0x1'): RpcReply => ({ result: { gasUsed, calls: [{ error }] } })

@@ -55,8 +55,8 @@ const DECODING_ERROR = /invalid argument \d|cannot unmarshal/
 export const DEVIATIONS = {
   ...KNOWN_DIFFERENCES,
   /** No replica can serve the call, and the node cannot limit its work. */
-  'unbounded-call': ({ request, ours, head, gasCap }) =>
-    isRefusal(ours) && isUnboundedCall(request, head, gasCap),
+  'unbounded-call': ({ request, geth, ours, head, gasCap }) =>
+    isRefusal(ours) && isUnboundedCall(request, head, gasCap, geth),
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
     by === 'replica' &&
@@ -169,15 +169,15 @@ export function deviationOf(responses: ResponsePair, more: Deviations = {}): Dev
 
 /** While all replicas are down, an unbounded call is to be retried (docs/concepts/architecture.md#the-life-of-a-request). */
 export const WITHOUT_REPLICAS: Deviations = {
-  'unbounded-call': ({ request, ours, head, gasCap }) =>
+  'unbounded-call': ({ request, geth, ours, head, gasCap }) =>
     (isRefusal(ours) || ours.error?.message === retryError('no_replica').message) &&
-    isUnboundedCall(request, head, gasCap),
+    isUnboundedCall(request, head, gasCap, geth),
 }
 
 /** Beside a node that does not limit struct logs in bytes, they are unbounded too. */
 export const WITHOUT_STRUCT_LOG_LIMIT: Deviations = {
-  'unbounded-call': ({ request, ours, head, gasCap }) =>
-    isRefusal(ours) && (isUnboundedCall(request, head, gasCap) || asksForStructLogs(request)),
+  'unbounded-call': ({ request, geth, ours, head, gasCap }) =>
+    isRefusal(ours) && (isUnboundedCall(request, head, gasCap, geth) || asksForStructLogs(request)),
 }
 
 /** On chains other than Ethereum, the rule set leaves some methods to a node, which a standalone replica does not have. */

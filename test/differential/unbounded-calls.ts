@@ -6,7 +6,7 @@ import { getContractAddress, isAddress } from 'viem'
 import { jsonText } from './json-text.ts'
 import type { Request } from './requests.ts'
 
-const ALWAYS_UNBOUNDED = /^(debug_traceBlock|trace_(call|callMany|rawTransaction))$/
+const ALWAYS_UNBOUNDED = /^(debug_traceBlock|trace_(callMany|rawTransaction))$/
 /** The position of the trace options among a method's parameters. */
 const OPTIONS_AT: Readonly<Record<string, number>> = {
   debug_traceCall: 2,
@@ -20,6 +20,13 @@ const OPTIONS_AT: Readonly<Record<string, number>> = {
 /** geth's default for `--rpc.gascap`. */
 const DEFAULT_GAS_CAP = 200_000_000
 const CALL_TRACER = /^(call|flatCall|parity|erc7562|keccak256Preimage)Tracer$/
+/** The tracers whose output a run at the node measures. */
+const MEASURED_TRACER = /^(call|flatCall|parity|prestate|4byte|noop|mux)Tracer$/
+
+interface NodeReply {
+  readonly result?: unknown
+  readonly error?: { readonly message?: string | undefined } | undefined
+}
 
 const SIMULATION_FIELD = /^(blockStateCalls|traceTransfers|validation|returnFullTransactions)$/i
 const BLOCK_FIELD = /^(calls|stateOverrides|blockOverrides)$/i
@@ -34,17 +41,24 @@ const RESERVED = /^0x(0000|000f3df6d732807ef1319fb7b8bb8522d0beac02|420{34}|f{38
  *
  * @param head the number of the latest block. Without it, a tag may stand for any block.
  * @param gasCap the node's, with which a call without gas runs
+ * @param node the node's own response, which shows whether a trace is small
  */
-export function isUnboundedCall(request: Request, head = Infinity, gasCap = DEFAULT_GAS_CAP): boolean {
+export function isUnboundedCall(
+  request: Request,
+  head = Infinity,
+  gasCap = DEFAULT_GAS_CAP,
+  node: NodeReply = {},
+): boolean {
   const { method } = request
   const params = paramsOf(request)
   if (params.length === 0) return false
 
   if (ALWAYS_UNBOUNDED.test(method)) return true
   if (method === 'eth_simulateV1') return !isAllowedSimulation(params[0])
+  if (method === 'trace_call') return isUnboundedTraceCall(params, gasCap, node)
   if (method === 'trace_filter') return isLongOrPending(params[0], head)
   if (method.startsWith('trace_')) return isPending(params[0]) || listOf(params[1]).includes('vmTrace')
-  return exceedsCallLimits(method, params, head) || isUnboundedTrace(request, gasCap)
+  return exceedsCallLimits(method, params, head) || isUnboundedTrace(request, gasCap, node)
 }
 
 /** Returns true if a request is for struct logs, which only some nodes can limit. */
@@ -81,7 +95,7 @@ export function field(object: unknown, name: string): unknown {
   return entriesOf(object).findLast(([key]) => key.toLowerCase() === name.toLowerCase())?.[1] ?? undefined
 }
 
-function isUnboundedTrace(request: Request, gasCap: number): boolean {
+function isUnboundedTrace(request: Request, gasCap: number, node: NodeReply): boolean {
   if (!(request.method in OPTIONS_AT)) return false
 
   const tracers = tracersOf(request)
@@ -90,10 +104,36 @@ function isUnboundedTrace(request: Request, gasCap: number): boolean {
   const hasVmTrace = tracers.some(({ name, config }) => name === 'parityTracer' && field(config, 'vmTrace'))
   if (isRepeated || hasVmTrace || jsonText(tracers[0]?.config).length > 4_096) return true
 
-  const [first] = paramsOf(request)
+  const [first, block] = paramsOf(request)
   const isCall = request.method === 'debug_traceCall'
-  if (isCall) return exceedsTraceGas(tracers, first, gasCap)
+  if (isCall) {
+    const isMeasured = !isPending(block) && names.every((name) => MEASURED_TRACER.test(String(name)))
+    const countsGas = tracers.some(
+      ({ name, config }) =>
+        name === 'prestateTracer' || field(config, 'stateDiff') || field(config, 'withLog'),
+    )
+    return exceedsTraceGas(tracers, first, gasCap) && (!isMeasured || countsGas || mayBeLarge(node))
+  }
   return isPending(first) && (names.length === 0 || names.some((name) => CALL_TRACER.test(String(name))))
+}
+
+function isUnboundedTraceCall(
+  [, types, block, , header]: unknown[],
+  gasCap: number,
+  node: NodeReply,
+): boolean {
+  const isMeasured = jsonText(types) === '["trace"]' && !isPending(block) && header == null && gasCap > 0
+  // Its errors are the node's only if they are about the call's funds, gas or fees.
+  return !isMeasured || node.error !== undefined || mayBeLarge(node)
+}
+
+/**
+ * Returns true if a measurement may have found a trace too large. It counts up to 65 times the size of a deep frame,
+ * and also the frames that a tracer omits.
+ */
+function mayBeLarge({ result, error }: NodeReply): boolean {
+  if (result === undefined) return /timeout|timed out|no response|too large/.test(error?.message ?? '')
+  return jsonText(result).length > 100_000 || Number(field(result, 'gasUsed')) > 10_000_000
 }
 
 /** Returns true if a call has more gas than its tracers allow. Those of a `muxTracer` share the allowance. */
