@@ -150,10 +150,9 @@ export class NodeGate {
   /**
    * Makes a call within its limits. The call must already be counted against the limit on concurrent calls.
    *
-   * A bounded call is sent as it is. An unbounded one is sent only for a trusted caller, or if its
-   * trace turns out to be small. A call with struct
-   * logs is sent with a size limit, and for an untrusted caller it fails if its output may have reached that
-   * limit.
+   * A bounded call is sent as it is. An unbounded one is sent only for a trusted caller, or if its trace turns out to
+   * be small. A call with struct logs is sent with a size limit, and for an untrusted caller it fails if its output may
+   * have reached that limit.
    *
    * @throws RpcFailure if the call is refused, or its output is over the limit; and the errors of the node
    */

@@ -113,6 +113,7 @@ test('a gateway responds like the node that has the data', {
           [MINT, { tracer: 'flatCallTracer' }, 'result'],
           [MINT, { tracer: 'prestateTracer', tracerConfig: { diffMode: true } }, 'result'],
           [MINT, { tracer: 'muxTracer', tracerConfig: { callTracer: {}, '4byteTracer': {} } }, 'result'],
+          [MINT, { tracer: 'parityTracer', tracerConfig: { stateDiff: true } }, 'result'],
           [{ data: '0xfe' }, CALL_TRACER, 'result'],
           [{ ...MINT, from: TOKEN, value: '0x1' }, CALL_TRACER, 'error'],
         ] as const) {
@@ -123,6 +124,18 @@ test('a gateway responds like the node that has the data', {
         }
       },
     )
+
+    await t.test(`a trace_call at a block that only ${source} has gets its response`, async () => {
+      for (const [call, field] of [
+        [MINT, 'result'],
+        [{ ...MINT, from: TOKEN, value: '0x1' }, 'error'],
+      ] as const) {
+        const params = [call, ['trace', 'stateDiff'], block]
+        const expected = await outcomeAt(archive.http, 'trace_call', params)
+        assert.ok(expected[field], JSON.stringify(expected))
+        assert.deepEqual(await outcomeAt(url, 'trace_call', params), expected)
+      }
+    })
 
     await t.test(`${source} is the source of such a trace`, async () => {
       const call = { jsonrpc: '2.0', id: 1, method: 'debug_traceCall', params: [MINT, block, CALL_TRACER] }

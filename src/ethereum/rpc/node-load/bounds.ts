@@ -40,6 +40,7 @@ const CONFIG_CHARACTERS_MAX = 4_096
 const VM_TRACE = fieldNames('vmTrace')
 const DISABLE_CODE = fieldNames('disableCode')
 const WITH_LOG = fieldNames('withLog')
+const STATE_DIFF = fieldNames('stateDiff')
 
 /** The most JSON that one unit of gas can add to each tracer's output. */
 const BYTES_PER_GAS: Readonly<Record<string, number>> = {
@@ -62,6 +63,8 @@ const BYTES_PER_GAS: Readonly<Record<string, number>> = {
 const KEYS_BYTES_PER_GAS = 0.1
 /** The most JSON that one unit of gas adds to the logs in a call trace. */
 const LOG_BYTES_PER_GAS = 0.5
+/** The most JSON that one unit of gas adds to a `stateDiff`, which has the code of each destroyed contract. */
+const STATE_DIFF_BYTES_PER_GAS = 16
 
 /**
  * The most gas with which a node may run `prestateTracer` without code to list the keys that a call reads.
@@ -110,7 +113,7 @@ const CHECKS = {
     const gas = Number((call.params[0] as { readonly gas?: unknown } | null)?.gas)
     return traceBound(call, { gas: Math.min(gas || Infinity, gasCap || Infinity) })
   },
-  // Work that a node cannot limit. A replica can measure the size of a `trace_call` or `trace_callMany` first,
+  // Work that a node cannot limit. A run can measure the size of a `trace_call` or `trace_callMany` first,
   // unless it asks for `vmTrace`.
   unbounded({ method, params }) {
     const what = `the time and output of ${method}`
@@ -206,7 +209,9 @@ export interface MeasuredRun {
 export function traceBytesOf(call: NodeCall, { frameBytes, gasUsed }: MeasuredRun): number {
   const bytesOf = (options: TraceOptions): number => {
     if (options.tracer === 'callTracer' || options.tracer === 'flatCallTracer')
-      return frameBytes + (mayHaveLogs(options) ? LOG_BYTES_PER_GAS * gasUsed : 0)
+      return frameBytes + (mayEnable(options, WITH_LOG) ? LOG_BYTES_PER_GAS * gasUsed : 0)
+    if (options.tracer === 'parityTracer')
+      return frameBytes + (mayEnable(options, STATE_DIFF) ? STATE_DIFF_BYTES_PER_GAS * gasUsed : 0)
 
     const bytesPerGas = bytesPerGasOf(options)
     return bytesPerGas === Infinity ? Infinity : bytesPerGas * gasUsed
@@ -214,9 +219,9 @@ export function traceBytesOf(call: NodeCall, { frameBytes, gasUsed }: MeasuredRu
   return tracersIn(traceOptionsOf(call) ?? {}).reduce((sum, one) => sum + bytesOf(one), 0)
 }
 
-function mayHaveLogs({ tracerConfig }: TraceOptions): boolean {
+function mayEnable({ tracerConfig }: TraceOptions, flag: ReturnType<typeof fieldNames>): boolean {
   if (!isPlainObject(tracerConfig)) return tracerConfig != null
-  return structFields(tracerConfig, WITH_LOG).some(([, value]) => value === true)
+  return structFields(tracerConfig, flag).some(([, value]) => value === true)
 }
 
 /** Lists a tracer, and those at any depth of a `muxTracer`. */

@@ -74,3 +74,59 @@ test("measureTrace returns the call's error, but none about its own tracers", as
   assert.equal(await outcomeOf({ [METER]: failed('too large') }), undefined)
   assert.equal(await outcomeOf({ [METER]: { result: { structLogs: [] } } }), undefined)
 })
+
+test("measureTrace gives its JavaScript tracer the default timeout, whatever the caller's", async () => {
+  const timeouts: unknown[] = []
+  const params = [{}, { blockHash }, { ...CALL_TRACER, timeout: '1h' }]
+  await measureTrace({ method: 'debug_traceCall', params }, 50e6, async (_, [, , options]) => {
+    timeouts.push((options as { timeout: unknown }).timeout)
+    return SMALL
+  })
+  assert.deepEqual(timeouts, ['1h', '5s'])
+})
+
+test('measureTrace measures a trace_call only where debug_traceCall runs it in the same way', async () => {
+  const to = `0x${'22'.repeat(20)}`
+  const overrides = { [to]: { code: '0x00' } }
+  const measureAt = async (
+    client: string,
+    {
+      types = ['trace'],
+      blockOverrides = [] as object[],
+      gasCap = 50e6,
+      outcome = SMALL as NodeOutcome,
+    } = {},
+  ) => {
+    const params = [{ to }, types, '0x5', overrides, ...blockOverrides]
+    const call = { method: 'trace_call', params, traceFormat: client === 'geth' ? 'geth' : 'reth' } as const
+
+    return measureTrace(call, gasCap, async (method, [traced, at, options]) => {
+      if (method === 'web3_clientVersion') return { result: `${client}/v2` }
+      if (method === 'eth_getBlockByNumber') return { result: { hash: blockHash } }
+
+      const { stateOverrides } = options as { stateOverrides: unknown }
+      assert.deepEqual(
+        [method, traced, at, stateOverrides],
+        ['debug_traceCall', { to }, { blockHash }, overrides],
+      )
+      return outcome
+    })
+  }
+  const small = { params: [{ to }, ['trace'], { blockHash }, overrides] }
+  const costly = { result: { frameBytes: 0, gasUsed: 10e6 } }
+  const failed = (message: string, code = -32000) => ({ outcome: { error: { code, message } } })
+
+  for (const [client, options, expected] of [
+    ['geth', {}, small],
+    ['reth', {}, small],
+    ['erigon', {}, undefined],
+    ['geth', { gasCap: 0 }, undefined],
+    ['geth', { blockOverrides: [{ number: '0x6' }] }, undefined],
+    ['geth', { outcome: costly }, small],
+    ['geth', { outcome: costly, types: ['stateDiff'] }, undefined],
+    ['geth', failed('tracing failed: insufficient funds for gas * price + value'), small],
+    ['geth', failed('unknown field "insufficient funds"', -32602), undefined],
+    ['geth', failed('execution timeout'), undefined],
+  ] as [string, Parameters<typeof measureAt>[1], unknown][])
+    assert.deepEqual(await measureAt(client, options), expected, JSON.stringify([client, options]))
+})

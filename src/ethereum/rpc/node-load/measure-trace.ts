@@ -6,16 +6,23 @@
  * 2. It runs with a tracer whose output is bounded. If it fails, that error is the node's response to the call.
  * 3. It runs with `METER`, which adds up the sizes of the call frames, and keeps none of them.
  */
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
+import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { needOf, withParam } from '#ethereum/rpc/methods/need.ts'
-import type { RpcError } from '#ethereum/rpc/server/errors.ts'
+import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
+import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { boundOf, type MeasuredRun, traceBytesOf } from './bounds.ts'
 import { nodeLimits } from './limits.ts'
-import { withTraceOptions } from './trace-options.ts'
+import { timeoutText, type TraceOptions, withTraceOptions } from './trace-options.ts'
 import type { NodeCall, NodeRequest } from './workload.ts'
 
 const BYTES_MAX = nodeLimits.nodeTraceBytesMax.value
+const DEBUG = 'debug_traceCall'
+const RETH = /^(op-)?reth\//i
+/** The words in which geth and reth reject a call before they execute it. */
+const INVALID_CALL = /insufficient funds|intrinsic gas too low|less than block base fee/
 
 /**
  * A JavaScript tracer that returns a `MeasuredRun`, and throws once the frames exceed the limit.
@@ -41,6 +48,9 @@ export const METER = `{
   }
 }`
 
+/** A call, and for trace_* the format of the node that gets it. */
+type TracedCall = NodeCall & { readonly traceFormat?: TraceFormat | undefined }
+
 export type Measured =
   /** The trace is small with exactly these parameters. */
   | { readonly params: readonly unknown[] }
@@ -48,40 +58,86 @@ export type Measured =
   | { readonly error: RpcError }
 
 /**
- * Measures a `debug_traceCall`. Returns undefined if its trace is too large, or if it cannot be measured, as for other
- * methods, or at a node without JavaScript tracers.
+ * Measures a `debug_traceCall` or `trace_call`. Returns undefined if its trace is too large, or if it cannot be
+ * measured, as for other methods, or at a node without JavaScript tracers.
  *
  * @param gasCap the node's, or 0 if it has none
  * @throws the errors of `request`
  */
 export async function measureTrace(
-  call: NodeCall,
+  call: TracedCall,
   gasCap: number,
   request: NodeRequest,
 ): Promise<Measured | undefined> {
-  const { method } = call
-  if (method !== 'debug_traceCall' || traceBytesOf(call, { frameBytes: 0, gasUsed: 0 }) > 0) return undefined
+  if (call.method === 'trace_call') return measureTraceCall(call, gasCap, request)
+  if (call.method !== DEBUG || traceBytesOf(call, { frameBytes: 0, gasUsed: 0 }) > 0) return undefined
 
-  const params = await pinnedParams(call, request)
+  const params = await pinnedParams({ method: DEBUG, params: withTraceOptions(call, {}) }, request)
+  return params && measurePinned(params, gasCap, request)
+}
+
+/** Measures a `trace_call` as a `debug_traceCall`, at the nodes that give both the same environment. */
+async function measureTraceCall(
+  { method, params: given, traceFormat }: TracedCall,
+  gasCap: number,
+  request: NodeRequest,
+): Promise<Measured | undefined> {
+  const canonical = toClientParams(method, given, traceFormat) as readonly unknown[]
+  const [call, types, , stateOverrides, blockOverrides] = canonical
+
+  // geth's two methods differ in the block hashes that an override yields, and in their gas without a cap.
+  if (blockOverrides != null || gasCap === 0 || !Array.isArray(types)) return undefined
+  if (traceFormat !== 'geth' && !RETH.test(String((await request('web3_clientVersion', [])).result)))
+    return undefined
+
+  const params = await pinnedParams({ method, params: canonical }, request)
   if (params === undefined) return undefined
-  const withTracer = (tracer: string) =>
-    withTraceOptions({ method, params }, { tracer, tracerConfig: undefined })
 
-  // Prefer 4byteTracer, which rules out huge inputs without copying them. reth copies each input for a JavaScript
-  // tracer, and has no timeout that would stop it.
-  const counting = withTracer('4byteTracer')
-  const mayCount = boundOf({ method, params: counting }, gasCap).kind === 'bounded'
-  const { result: selectors, error } = await request(method, mayCount ? counting : withTracer('noopTracer'))
-  if (error !== undefined) return /tracer/i.test(error.message) ? undefined : { error }
-  if (2 * inputBytesOf(selectors) > BYTES_MAX) return undefined
+  const tracerConfig = { stateDiff: types.some((type) => type !== 'trace') }
+  const options = { tracer: 'parityTracer', tracerConfig, stateOverrides }
+  const measured = await measurePinned([call, params[2], options], gasCap, request)
+  if (measured === undefined) return undefined
 
-  const { result: run } = await request(method, withTracer(METER))
+  // Send a call that is rejected before it runs, because `trace_call` has its own words for that.
+  const isSmall = 'params' in measured || isRejection(measured.error)
+  return isSmall ? { params } : undefined
+}
+
+/** Measures a `debug_traceCall` whose block is a hash. */
+async function measurePinned(
+  params: readonly unknown[],
+  gasCap: number,
+  request: NodeRequest,
+): Promise<Measured | undefined> {
+  const call = { method: DEBUG, params }
+  const withTracer = (options: TraceOptions) =>
+    withTraceOptions(call, { ...options, tracerConfig: undefined })
+
+  // Prefer 4byteTracer, which rules out most huge inputs without copying them, as reth does for a JavaScript tracer.
+  const counting = withTracer({ tracer: '4byteTracer' })
+  const mayCount = boundOf({ method: DEBUG, params: counting }, gasCap).kind === 'bounded'
+  const first = await request(DEBUG, mayCount ? counting : withTracer({ tracer: 'noopTracer' }))
+  if (first.error !== undefined)
+    return /tracer/i.test(first.error.message) ? undefined : { error: first.error }
+  if (2 * inputBytesOf(first.result) > BYTES_MAX) return undefined
+
+  // Ignore the caller's timeout. 4byteTracer skips precompiles, and reth goes on copying after `METER` has thrown.
+  const timeout = timeoutText(rpcLimits.traceTimeoutMs.value)
+  const { result: run } = await request(DEBUG, withTracer({ tracer: METER, timeout }))
   return isMeasuredRun(run) && traceBytesOf(call, run) <= BYTES_MAX ? { params } : undefined
 }
 
+/** Returns true if a node has found a call invalid. An error about parameters does not count, as it may quote them. */
+function isRejection({ code, message }: RpcError): boolean {
+  return code !== CODE.invalidParams && INVALID_CALL.test(message)
+}
+
 /** Returns the parameters with a hash for the block. Returns undefined for `pending`, or a block that the node lacks. */
-async function pinnedParams(call: NodeCall, request: NodeRequest): Promise<readonly unknown[] | undefined> {
-  const params = withTraceOptions(call, {})
+async function pinnedParams(
+  call: NodeCall & { readonly params: readonly unknown[] },
+  request: NodeRequest,
+): Promise<readonly unknown[] | undefined> {
+  const { params } = call
   const { blocks, named, isPending } = needOf(call)
   const [block] = blocks
   if (named !== undefined) return params
