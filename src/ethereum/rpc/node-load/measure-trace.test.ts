@@ -75,14 +75,16 @@ test("measureTrace returns the call's error, but none about its own tracers", as
   assert.equal(await outcomeOf({ [METER]: { result: { structLogs: [] } } }), undefined)
 })
 
-test("measureTrace gives its JavaScript tracer the default timeout, whatever the caller's", async () => {
+test('measureTrace gives its JavaScript tracer at most the default timeout', async () => {
   const timeouts: unknown[] = []
-  const params = [{}, { blockHash }, { ...CALL_TRACER, timeout: '1h' }]
-  await measureTrace({ method: 'debug_traceCall', params }, 50e6, async (_, [, , options]) => {
-    timeouts.push((options as { timeout: unknown }).timeout)
-    return SMALL
-  })
-  assert.deepEqual(timeouts, ['1h', '5s'])
+  for (const timeout of ['1h', '2s']) {
+    const params = [{}, { blockHash }, { ...CALL_TRACER, timeout }]
+    await measureTrace({ method: 'debug_traceCall', params }, 50e6, async (_, [, , options]) => {
+      timeouts.push((options as { timeout: unknown }).timeout)
+      return SMALL
+    })
+  }
+  assert.deepEqual(timeouts, ['1h', '5s', '2s', '2s'])
 })
 
 test('measureTrace measures a trace_call only where debug_traceCall runs it in the same way', async () => {

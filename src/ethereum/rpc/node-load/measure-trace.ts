@@ -15,10 +15,17 @@ import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { boundOf, type MeasuredRun, traceBytesOf } from './bounds.ts'
 import { nodeLimits } from './limits.ts'
-import { timeoutText, type TraceOptions, withTraceOptions } from './trace-options.ts'
+import {
+  timeoutMsOf,
+  timeoutText,
+  type TraceOptions,
+  traceOptionsOf,
+  withTraceOptions,
+} from './trace-options.ts'
 import type { NodeCall, NodeRequest } from './workload.ts'
 
 const BYTES_MAX = nodeLimits.nodeTraceBytesMax.value
+const TIMEOUT_MS = rpcLimits.traceTimeoutMs.value
 const DEBUG = 'debug_traceCall'
 const RETH = /^(op-)?reth\//i
 /** The words in which geth and reth reject a call before they execute it. */
@@ -94,7 +101,7 @@ async function measureTraceCall(
   if (params === undefined) return undefined
 
   const tracerConfig = { stateDiff: types.some((type) => type !== 'trace') }
-  const options = { tracer: 'parityTracer', tracerConfig, stateOverrides }
+  const options = { tracer: 'parityTracer', tracerConfig, stateOverrides, timeout: timeoutText(TIMEOUT_MS) }
   const measured = await measurePinned([call, params[2], options], gasCap, request)
   if (measured === undefined) return undefined
 
@@ -121,8 +128,8 @@ async function measurePinned(
     return /tracer/i.test(first.error.message) ? undefined : { error: first.error }
   if (2 * inputBytesOf(first.result) > BYTES_MAX) return undefined
 
-  // Ignore the caller's timeout. 4byteTracer skips precompiles, and reth goes on copying after `METER` has thrown.
-  const timeout = timeoutText(rpcLimits.traceTimeoutMs.value)
+  // Cap the caller's timeout. 4byteTracer skips precompiles, and reth goes on copying after `METER` has thrown.
+  const timeout = timeoutText(Math.min(timeoutMsOf(traceOptionsOf(call) ?? {}), TIMEOUT_MS))
   const { result: run } = await request(DEBUG, withTracer({ tracer: METER, timeout }))
   return isMeasuredRun(run) && traceBytesOf(call, run) <= BYTES_MAX ? { params } : undefined
 }
