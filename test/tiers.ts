@@ -63,6 +63,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/cli/package.e2e.test.ts',
   'test/e2e/control/etcd-gateways.e2e.test.ts',
   'test/e2e/deploy/deploy.e2e.test.ts',
+  'test/e2e/execution-clients/base-node.e2e.test.ts',
   'test/e2e/execution-clients/reth-notifications.e2e.test.ts',
   'test/e2e/execution-clients/reth-outage.e2e.test.ts',
   'test/e2e/execution-clients/reth-state.e2e.test.ts',

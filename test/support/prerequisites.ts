@@ -34,6 +34,10 @@ export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', 'geth')
 /** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/internals/testing.md). */
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
+/** A binary of Base's node, `base-reth-node`. */
+export const BASE_RETH = process.env['DROVER_BASE_RETH']
+  ? resolve(process.env['DROVER_BASE_RETH'])
+  : undefined
 /** A proxyd binary, for `npm run bench -- proxies`. */
 export const PROXYD = process.env['DROVER_PROXYD'] ? resolve(process.env['DROVER_PROXYD']) : undefined
 
@@ -51,7 +55,6 @@ const SUITES = [
   'porcupine',
   'precompiles',
   'reth',
-  'base-reth',
   'state-tests',
 ] as const
 export type Suite = (typeof SUITES)[number]
@@ -119,6 +122,10 @@ const PEERS = {
   'reth-binary': {
     remedy: 'DROVER_RETH does not name a reth binary: see docs/internals/testing.md',
     isInstalled: () => RETH !== undefined && existsSync(RETH),
+  },
+  'base-binary': {
+    remedy: "DROVER_BASE_RETH does not name a binary of Base's node: see docs/internals/testing.md",
+    isInstalled: () => BASE_RETH !== undefined && existsSync(BASE_RETH),
   },
   // Only benchmarks need the rest.
   proxyd: {

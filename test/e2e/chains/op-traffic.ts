@@ -28,12 +28,19 @@ export function opAlloc(geth: string): Alloc {
   })
   const { alloc } = JSON.parse(dumped.toString()) as { alloc: Alloc }
   const real = [ORACLE.slice(2), implementationOf(ORACLE), implementationOf(L1_BLOCK)]
+  return {
+    ...Object.fromEntries(real.map((address) => [`0x${address}`, alloc[address] ?? {}])),
+    ...standInAlloc(),
+  }
+}
+
+/** Returns the accounts that `deposits` and `userTransactions` need. None of them comes from a public chain. */
+export function standInAlloc(): Alloc {
   const file = readFileSync(new URL('../geth/system-contracts.json', import.meta.url), 'utf8')
   const system = Object.entries(JSON.parse(file) as Record<string, { code: string }>)
   const contract = (code: string) => ({ balance: '0x0', nonce: '0x1', code })
   return {
     ...Object.fromEntries(system.map(([address, { code }]) => [address, contract(code)])),
-    ...Object.fromEntries(real.map((address) => [`0x${address}`, alloc[address] ?? {}])),
     ...fund(opUser),
     [L1_BLOCK]: contract(l1BlockCode()),
     // Stores NUMBER, GASPRICE and the caller's balance, and logs.
@@ -92,18 +99,21 @@ export function deposits({ fork, parentFork }: Record<'fork' | 'parentFork', OpF
     { to: opUser.address, data: toHex(prng.bytes(900)), gas: prng.pick([40_000, 90_000]) }, // the floor of EIP-7623
   ]
   return [first, ...others.filter(() => prng.chance(0.3))].map((deposit: Deposit) => {
-    const {
-      from = number(0xde0 + prng.between(0, 3), 20),
-      to = '0x',
-      mint = 0n,
-      value = 0n,
-      gas = 900_000,
-    } = deposit
-    const numbers = [mint, value, gas, deposit.isSystem ? 1 : 0].map(
-      (one): Hex => (one > 0 ? toHex(one) : '0x'),
-    )
-    return concat(['0x7e', toRlp([toHex(prng.bytes(32)), from, to, ...numbers, deposit.data ?? '0x'])])
+    const from = deposit.from ?? number(0xde0 + prng.between(0, 3), 20)
+    return encodeDeposit(toHex(prng.bytes(32)), { ...deposit, from })
   })
+}
+
+/** Returns a deposit as a raw transaction. By default it is from the account that sends the L1 attributes. */
+export function encodeDeposit(sourceHash: Hex, deposit: Deposit): Hex {
+  const { from = DEPOSITOR, to = '0x', mint = 0n, value = 0n, gas = 900_000, data = '0x' } = deposit
+  const numbers = [mint, value, gas, deposit.isSystem ? 1 : 0].map(rlpNumber)
+  return concat(['0x7e', toRlp([sourceHash, from, to, ...numbers, data])])
+}
+
+/** Returns a number in the form that `toRlp` takes. */
+export function rlpNumber(value: number | bigint): Hex {
+  return value > 0 ? toHex(value) : '0x'
 }
 
 function attributes(fork: OpFork, prng: Prng): Hex {

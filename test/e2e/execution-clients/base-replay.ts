@@ -1,5 +1,6 @@
 /**
- * Replays the exchanges that were recorded from Base's node on its default flags (the `base-reth` suite of outside data).
+ * Replays the exchanges that were recorded from Base's node on its default flags: from its release of March 2026
+ * (the `base-reth` suite of outside data), or from 1.8.0-rc.1 (base-node.e2e.test.ts).
  *
  * A call gets the last response recorded for it up to the current step. The recording has few plain reads, so those are
  * derived from the genesis and the recorded chain notifications, and blocks by number from those by hash. Any other call
@@ -8,8 +9,8 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { gunzipSync } from 'node:zlib'
-import { toHex } from '#test/e2e/geth/devnet.ts'
+import { gunzipSync, zstdDecompressSync } from 'node:zlib'
+import { type Alloc, toHex } from '#test/e2e/geth/devnet.ts'
 import { testData } from '#test/support/prerequisites.ts'
 import {
   type Call,
@@ -25,8 +26,28 @@ export type Via = 'ipc' | 'ws'
 const WS_NAMESPACES = ['web3', 'debug', 'eth', 'net', 'txpool']
 const NOT_FOUND = failure(-32601, 'Method not found')
 
-interface Line {
+const TESTDATA = join(import.meta.dirname, '..', '..', 'conformance', 'testdata')
+export const RECORDED_EXCHANGES = join(TESTDATA, 'base-1.8-exchanges.jsonl.zst')
+export const RECORDED_DATABASE = join(TESTDATA, 'base-1.8-mdbx.dat.zst')
+/** A cluster starts so many blocks after the finalized one, and must catch up without notifications. */
+export const MISSED_BLOCKS = 4
+
+/** The methods whose first parameter is a block. They are recorded by its hash. */
+export const BY_BLOCK = /^(eth_get(Block|Header)By|debug_getRaw|debug_executionWitness|eth_getBlockReceipts)/
+/** How to subscribe, and the method of the notifications. The head comes first, as it may from the node. */
+export const SUBSCRIPTIONS = {
+  newHeads: { call: { method: 'eth_subscribe', params: ['newHeads'] }, method: 'eth_subscription' },
+  chain: {
+    call: { method: 'reth_subscribeChainNotifications', params: [] },
+    method: 'reth_subscribeChainNotifications',
+  },
+} as const
+const SUBSCRIPTION_ID = '0x1'
+
+export interface Line {
   readonly step: number
+  /** Only in the first line. */
+  readonly genesis?: Record<string, unknown>
   readonly head?: { readonly hash: string }
   readonly via?: string
   readonly request?: Call
@@ -50,7 +71,7 @@ interface Account {
   readonly storage: ReadonlyMap<bigint, bigint>
 }
 
-/** revm's `BundleAccount` and `Bytecode`, as far as they are read here. */
+/** reth's `BundleAccount` and revm's `Bytecode`, as far as they are read here. */
 interface Written {
   readonly info: {
     readonly balance: string
@@ -80,6 +101,17 @@ const REVIVERS: Record<Form, ((key: string, value: unknown) => unknown) | undefi
   },
 }
 
+export type Release = keyof typeof RECORDINGS
+/** Each function returns the lines of a recording as JSON. */
+const RECORDINGS = {
+  'March 2026'() {
+    const read = (name: string) => gunzipSync(readFileSync(join(testData('base-reth'), name))).toString()
+    const first = JSON.stringify({ step: 0, genesis: JSON.parse(read('genesis.json.gz')) })
+    return [first, ...read('exchanges.jsonl.gz').trimEnd().split('\n')]
+  },
+  '1.8': () => zstdDecompressSync(readFileSync(RECORDED_EXCHANGES)).toString().split('\n'),
+}
+
 const ABSENT: Account = { balance: '0x0', nonce: '0x0', code: '0x', storage: new Map() }
 
 export class BaseReplay {
@@ -93,23 +125,21 @@ export class BaseReplay {
   readonly #blocks = new Map<string, Block>()
   /** The state after each block, by its hash. */
   readonly #states = new Map<string, ReadonlyMap<string, Account>>()
-  readonly #subscribers = { newHeads: new Set<Connection>(), chain: new Set<Connection>() }
+  readonly #subscribers = new Subscribers()
   #step = -1
   #head = ''
 
   /** Loads the recording, and enters step 0. */
-  constructor(via: Via, form: Form = 'recorded') {
-    const read = (name: string) => gunzipSync(readFileSync(join(testData('base-reth'), name))).toString()
-    const lines = read('exchanges.jsonl.gz').trimEnd().split('\n')
+  constructor(via: Via, form: Form) {
     this.#via = via
-    this.#lines = lines
+    this.#lines = RECORDINGS['March 2026']()
       .map((line) => JSON.parse(line, REVIVERS[form]) as Line)
       .filter((line) => line.via !== 'window')
     this.advance()
 
     const genesis = this.recorded({ method: 'eth_getBlockByNumber', params: ['0x0', false] })?.result as Block
     this.#blocks.set(genesis.hash, genesis)
-    this.#states.set(genesis.hash, stateOfAlloc(JSON.parse(read('genesis.json.gz')).alloc))
+    this.#states.set(genesis.hash, stateOfAlloc(this.#lines[0]?.genesis?.['alloc'] as Alloc))
   }
 
   get isOver(): boolean {
@@ -126,18 +156,13 @@ export class BaseReplay {
       const isOffered = this.#via === 'ipc' || WS_NAMESPACES.includes(call.method.split('_')[0] ?? '')
       if (!isOffered) return NOT_FOUND
 
-      if (connection && call.method === 'eth_subscribe' && call.params[0] === 'newHeads')
-        this.#subscribers.newHeads.add(connection)
-      if (connection && call.method === 'reth_subscribeChainNotifications')
-        this.#subscribers.chain.add(connection)
-
-      const reply = this.recorded(call) ?? this.#derive(call)
+      const reply = this.#subscribers.accept(call, connection) ?? this.recorded(call) ?? this.#derive(call)
       if (reply === undefined) this.gaps.add(call.method)
       return reply ?? failure(-32099, `${call.method} is not in the recording`)
     })
   }
 
-  /** Enters the next step, and sends its notifications. The head comes first, as it may from the node. */
+  /** Enters the next step, and sends its notifications. */
   advance(): void {
     const lines = this.#lines.filter(({ step }) => step === this.#step + 1)
     this.#step++
@@ -151,12 +176,9 @@ export class BaseReplay {
         this.#blocks.set(String(request.params[0]), response.result as Block)
     }
 
-    const notified = (name: string) =>
-      lines.filter(({ subscription }) => subscription === name).map((line) => line.notification)
-    for (const chain of notified('chain')) this.#applyOutcome(chain)
-    for (const result of notified('newHeads')) send(this.#subscribers.newHeads, 'eth_subscription', result)
-    for (const result of notified('chain'))
-      send(this.#subscribers.chain, 'reth_subscribeChainNotifications', result)
+    for (const { subscription, notification } of lines)
+      if (subscription === 'chain') this.#applyOutcome(notification)
+    this.#subscribers.notify(lines)
   }
 
   /** Returns the node's response to exactly this call at the current step, if it was recorded. */
@@ -199,10 +221,11 @@ export class BaseReplay {
     if (method === 'eth_blockNumber') return { result: this.head.number }
     if (method === 'eth_syncing') return { result: false }
 
-    const isByBlock =
-      /^(eth_get(Block|Header)By|debug_getRaw|debug_executionWitness|eth_getBlockReceipts)/.test(method)
+    const isByBlock = BY_BLOCK.test(method)
     const selector = isByBlock ? params[0] : params.at(-1)
     const block = this.#blockOf(selector)
+    const header = block && this.recorded({ method: 'eth_getHeaderByHash', params: [block.hash] })
+    if (header && method.startsWith('eth_getHeaderBy')) return header
     if (/^eth_get(Block|Header)By/.test(method))
       return { result: block ? blockJson(block, params[1] === true) : null }
     if (block === undefined) return undefined
@@ -246,9 +269,29 @@ export class BaseReplay {
   }
 }
 
-function stateOfAlloc(
-  alloc: Record<string, Partial<Record<'balance' | 'nonce' | 'code', string>> & { storage?: object }>,
-) {
+/** The connections that have one of `SUBSCRIPTIONS`. */
+export class Subscribers {
+  readonly #all: { readonly name: string; readonly connection: Connection }[] = []
+
+  /** Adds a subscriber and returns its reply, or returns undefined if the call is not such a subscription. */
+  accept(call: Call, connection: Connection | undefined): Reply | undefined {
+    const [name] = Object.entries(SUBSCRIPTIONS).find(([, one]) => keyOf(one.call) === keyOf(call)) ?? []
+    if (name === undefined || connection === undefined) return undefined
+
+    this.#all.push({ name, connection })
+    return { result: SUBSCRIPTION_ID }
+  }
+
+  /** Sends the notifications among the lines of a step. */
+  notify(lines: readonly Line[]): void {
+    for (const [name, { method }] of Object.entries(SUBSCRIPTIONS))
+      for (const { notification: result } of lines.filter(({ subscription }) => subscription === name))
+        for (const { connection } of this.#all.filter((one) => one.name === name))
+          connection.send({ jsonrpc: '2.0', method, params: { subscription: SUBSCRIPTION_ID, result } })
+  }
+}
+
+function stateOfAlloc(alloc: Alloc) {
   const accounts = Object.entries(alloc).map(([address, { storage = {}, ...fields }]): [string, Account] => {
     const slots = Object.entries(storage).map(([key, value]) => [BigInt(key), BigInt(value)] as const)
     return [address.toLowerCase(), { ...ABSENT, ...fields, storage: new Map(slots) }]
@@ -268,11 +311,6 @@ function blockJson(block: Block, isFull: boolean): object {
     ...block,
     transactions: block.transactions.map((one) => (typeof one === 'string' ? one : one.hash)),
   }
-}
-
-function send(subscribers: ReadonlySet<Connection>, method: string, result: unknown): void {
-  for (const subscriber of subscribers)
-    subscriber.send({ jsonrpc: '2.0', method, params: { subscription: '0x1', result } })
 }
 
 function keyOf({ method, params }: Call): string {

@@ -35,6 +35,8 @@ export interface NodeSettings {
    * instead of geth, also on default flags.
    */
   readonly kind?: 'archive' | 'ordinary' | 'reth'
+  /** For the kind `reth`: a node that is built on reth, to run instead of DROVER_RETH. */
+  readonly reth?: string
   readonly args: readonly string[]
   /** A simulated host to run on (test/chaos/hosts/host.ts). Default: this machine, on loopback. */
   readonly host?:
@@ -103,7 +105,7 @@ export class GethNode {
     const { settings, ports } = this
     const log = openSync(join(settings.dir, 'geth.log'), 'a')
     const isReth = settings.kind === 'reth'
-    const binary = isReth ? (RETH ?? assert.fail('DROVER_RETH is not set')) : settings.geth
+    const binary = isReth ? (settings.reth ?? RETH ?? assert.fail('DROVER_RETH is not set')) : settings.geth
     const args = [
       ...(isReth ? this.#rethFlags : this.#gethFlags),
       ...['--datadir', settings.dir, '--http', '--http.port', String(ports.http)],

@@ -1,0 +1,175 @@
+/**
+ * `drover doctor`, `drover dev` and `drover compare` beside a real Base node, all on default settings. With UPDATE=1
+ * the recordings of that node in test/conformance/testdata are made again.
+ */
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { join } from 'node:path'
+import test from 'node:test'
+import { pad } from 'viem'
+import type { Finding } from '#master/profile/findings.ts'
+import { fetchStatus } from '#service/dashboard/gateway-status.ts'
+import { type Alloc, toHex } from '#test/e2e/geth/devnet.ts'
+import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+import { BaseDevnet } from './base-devnet.ts'
+import { BaseRecorder, compress } from './base-recorder.ts'
+import { MISSED_BLOCKS, RECORDED_DATABASE, RECORDED_EXCHANGES } from './base-replay.ts'
+import { BLOCKS_BEFORE_EVEREST, playTraffic, TRAFFIC_ALLOC } from './base-traffic.ts'
+import { runDoctor } from './refusal.ts'
+
+const WAIT_MS = 60_000
+/** The node writes its database once it has more than so many blocks in memory. */
+const PERSISTENCE_BLOCKS = 70
+/** The cluster attaches at the first of these blocks, and the traffic follows the second. */
+const ATTACH_BLOCK = PERSISTENCE_BLOCKS + 7
+const TRAFFIC_BLOCK = ATTACH_BLOCK + 3
+/** More than a recorded database uses of its file, which is gigabytes long. */
+const DATABASE_BYTES_MAX = 2 ** 24
+const PAGE_BYTES = 4_096
+
+test("a cluster on default settings follows Base's node", {
+  ...needs('base-binary'),
+  timeout: scaled(600_000),
+}, async (t) => {
+  await using stack = new AsyncDisposableStack()
+  const net = await BaseDevnet.start(stack, allocWith(2_000), TRAFFIC_BLOCK + BLOCKS_BEFORE_EVEREST + 1)
+  net.finalityDepth = 10
+  const client = `ipc:${net.node.ipc}`
+  t.diagnostic(String(await net.node.rpc('web3_clientVersion')))
+  while (net.head.number < ATTACH_BLOCK) await net.produce()
+
+  await t.test('doctor finds the notifications and the database', async () => {
+    const { code, output } = await runDoctor(client)
+    const { findings }: { findings: Finding[] } = JSON.parse(output)
+    const findingOn = (topic: string) => JSON.stringify(findings.find((one) => one.topic === topic))
+    assert.equal(code, 0, output)
+    assert.match(findingOn('state changes'), /"ok".*by chain notifications/)
+    assert.match(findingOn('state sync'), /"ok".*from reth's database/)
+  })
+
+  const cluster = await attach(stack, net, { client })
+  const step = async (): Promise<void> => {
+    await net.produce()
+    await untilServed(cluster, net)
+  }
+  while (net.head.number < TRAFFIC_BLOCK) await step()
+
+  await t.test('the master proves every block from its notification, also across a reorg', async () => {
+    const expected = await provenBySource(cluster)
+    for await (const _ of playTraffic(net)) {
+      await untilServed(cluster, net)
+      expected['notification'] = (expected['notification'] ?? 0) + 1
+    }
+    assert.deepEqual(await provenBySource(cluster), expected)
+    assert.doesNotMatch(cluster.process.log, /cannot decode a chain notification/)
+  })
+
+  const compare = async (part: test.TestContext): Promise<void> => {
+    const args = ['--client', client, '--gateway', cluster.url, '--requests', '600']
+    const { code, output } = await DroverProcess.run('compare', ...args)
+    part.diagnostic(output)
+    assert.equal(code, 0, output)
+  }
+  await t.test('compare finds no difference in those blocks', compare)
+
+  await t.test('a block that shares its notification with another is proven from its outcome', async () => {
+    const ancestor = net.head
+    await step()
+    const unseen = await net.build([], net.head)
+    await net.produce([], ancestor)
+    await untilServed(cluster, net)
+
+    const before = await provenBySource(cluster)
+    await net.setHead(unseen)
+    await untilServed(cluster, net)
+    assert.equal((await provenBySource(cluster))['outcome'], (before['outcome'] ?? 0) + 1)
+  })
+
+  await t.test("the replicas copy the full state from the node's database", async () => {
+    // The database must first reach the block at which the cluster started.
+    while (net.head.number < ATTACH_BLOCK + PERSISTENCE_BLOCKS) await step()
+    await waitFor('the full state', WAIT_MS, async () => {
+      const { replicas } = await fetchStatus(cluster.url)
+      return replicas.every(({ hasPartialState }) => !hasPartialState) || undefined
+    })
+    assert.match(cluster.process.log, /state sync complete.*reth's database/)
+  })
+  await t.test('compare finds no difference with the full state', compare)
+})
+
+test("records Base's node", {
+  ...(process.env['UPDATE'] ? needs('base-binary') : { skip: 'only with UPDATE=1' }),
+  timeout: scaled(300_000),
+}, async () => {
+  await using stack = new AsyncDisposableStack()
+  const net = await BaseDevnet.start(stack, allocWith(20), BLOCKS_BEFORE_EVEREST + 1)
+  const recorder = await BaseRecorder.start(stack, net)
+  const proxy = stack.adopt(await recorder.listen(), (one) => one.stop())
+
+  let cluster: AttachedCluster | undefined
+  for await (const { number } of playTraffic(net)) {
+    await recorder.advance()
+    if (cluster !== undefined) await untilServed(cluster, net)
+    if (number !== MISSED_BLOCKS) continue
+
+    await runDoctor(proxy.url)
+    const more = ['--replicas', '1', '--state', 'on-demand']
+    cluster = await attach(stack, net, { client: proxy.url, more })
+  }
+  await cluster?.stop()
+  recorder.save(RECORDED_EXCHANGES)
+
+  // The node writes all its blocks when it stops.
+  await net.node.stop()
+  await using file = await open(join(net.node.settings.dir, 'db', 'mdbx.dat'))
+  const { buffer } = await file.read(new Uint8Array(DATABASE_BYTES_MAX))
+  const pages = Math.ceil((buffer.findLastIndex((byte) => byte !== 0) + 1) / PAGE_BYTES)
+  writeFileSync(RECORDED_DATABASE, compress(buffer.subarray(0, pages * PAGE_BYTES)))
+})
+
+/** Returns the accounts of the traffic, and so many other accounts and slots. */
+function allocWith(count: number): Alloc {
+  const numbers = Array.from({ length: count }, (_, i) => toHex(0x10_000 + i))
+  const storage = Object.fromEntries(numbers.map((number) => [pad(number), pad(number)]))
+  return {
+    ...TRAFFIC_ALLOC,
+    ...Object.fromEntries(numbers.map((number) => [pad(number, { size: 20 }), { balance: number }])),
+    [`0x${'5a'.repeat(20)}`]: { balance: '0x0', code: '0x00', storage },
+  }
+}
+
+async function attach(
+  stack: AsyncDisposableStack,
+  net: BaseDevnet,
+  options: { readonly client: string; readonly more?: readonly string[] },
+): Promise<AttachedCluster> {
+  const isRight = (url: string) => isAtHead(url, net)
+  const cluster = await startAttached({ ...options, isRight, firstResponseMsMax: WAIT_MS })
+  stack.defer(cluster.stop)
+  return cluster
+}
+
+async function untilServed({ url, process }: AttachedCluster, net: BaseDevnet): Promise<void> {
+  const probe = async () => (await isAtHead(url, net)) || undefined
+  await waitFor(`block ${net.head.number}`, WAIT_MS, probe).catch((cause: unknown) => {
+    throw new Error(process.log.slice(-4_000), { cause })
+  })
+}
+
+/** Returns whether the gateway serves the node's head, and every replica has it. */
+async function isAtHead(url: string, { head }: BaseDevnet): Promise<boolean> {
+  const latest = (await result(url, 'eth_getBlockByNumber', ['latest', false])) as { hash: string }
+  const { replicas } = await fetchStatus(url)
+  return latest.hash === head.hash && replicas.length > 0 && replicas.every((one) => one.head === head.number)
+}
+
+async function provenBySource(cluster: AttachedCluster): Promise<Record<string, number>> {
+  const text = await (await fetch(`http://127.0.0.1:${cluster.masterPort()}/metrics`)).text()
+  const series = text.matchAll(/^drover_master_blocks_proven_total\{.*source="(\w+)".*\} (\d+)$/gm)
+  return Object.fromEntries(series.map(([, source, count]) => [source, Number(count)]))
+}
