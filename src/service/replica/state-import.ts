@@ -11,7 +11,6 @@ import { existsSync, readdirSync, readFileSync, renameSync, rmdirSync, rmSync, s
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describeBlock } from '#ethereum/chain/block/block-ref.ts'
-import type { Header } from '#ethereum/chain/header/header.ts'
 import { datadirOption } from '#service/options/datadir.ts'
 import { progressBar, startProgress, timeLeft } from '#service/runtime/output/progress.ts'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
@@ -27,13 +26,12 @@ import { openScope, type Scope } from '#base/lib/scope.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { lockHolderPid } from '#base/io/node/disk/directory-lock.ts'
 import { openReadable } from '#base/io/node/disk/readable-file.ts'
-import { findDumpBlock } from '#replica/state-sync/import/dump-block.ts'
 import type { DumpFile } from '#replica/state-sync/import/dump-file.ts'
 import { type Dump, DUMP_TABLES, type DumpTable } from '#replica/state-sync/import/dump-tables.ts'
 import { markVerified } from '#replica/state-sync/import/import-source.ts'
-import { resetStaging, stageDump } from '#replica/state-sync/import/stage-dump.ts'
+import { type MatchedDump, matchDump } from '#replica/state-sync/import/match-dump.ts'
+import { resetStaging } from '#replica/state-sync/import/stage-dump.ts'
 import { settledNumber } from '#replica/state-sync/source.ts'
-import type { StateRoot } from '#store/trie/compute-root.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
 import { openStore } from '#store/open-store.ts'
@@ -202,8 +200,8 @@ async function verify(
       replaceFile(join(paths.staging, ORIGIN_FILE), origin)
     }
 
-    const state = await stageDump(dump, { staging, onProgress: show })
-    const header = await waitUntilFinalized(store, state, values)
+    const match = () => matchDump(dump, { store, staging, onProgress: show })
+    const { header, state } = await waitUntilFinalized(store, match, values)
     markVerified(staging, header)
     printLine(
       `block ${describeBlock(header)}: ${state.accounts} accounts and ${state.slots} slots match the header's state root ${toHex(state.root)}`,
@@ -224,22 +222,27 @@ async function verify(
 }
 
 /**
- * Finds the block whose state root matches the dump, waits until that block is finalized, and returns its
- * header. If finality is far behind, a block deep below the head counts as finalized too (`settledNumber`).
+ * Matches the dump to a block, and waits until that block is finalized.
+ * If finality is far behind, a block deep below the head counts as finalized too (`settledNumber`).
  */
-async function waitUntilFinalized(store: Store, state: StateRoot, values: Values): Promise<Header> {
+async function waitUntilFinalized(
+  store: Store,
+  match: () => Promise<MatchedDump>,
+  values: Values,
+): Promise<MatchedDump> {
+  let matched = await match()
   const untilMs = performance.now() + values.waitMs
-  let header = findDumpBlock(store, state)
   let hasPrinted = false
 
   for (;;) {
+    const { header } = matched
     const { hash, settled } = withView(store, (storeView) => ({
       hash: storeView.hashAt(header.number),
       settled: settledNumber(storeView),
     }))
     // Search again if a reorg has removed the block.
-    if (hash !== header.hash) header = findDumpBlock(store, state)
-    else if (header.number <= settled) return header
+    if (hash !== header.hash) matched = await match()
+    else if (header.number <= settled) return matched
 
     const status = `the dump is the state of block ${header.number}, but the chain is finalized only up to block ${settled}`
     const isRunning = hasWriter(join(values.dataPath, 'store'))

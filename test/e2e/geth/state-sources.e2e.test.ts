@@ -35,8 +35,8 @@ import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
 
 const WAIT_MS = 180_000
 const FINALITY_LAG = 9
-/** reth keeps up to 7 blocks only in memory. */
-const UNPERSISTED_BLOCKS = 8
+/** reth keeps up to 50 blocks in memory. It has then written only some changes of 30 others, which the import must correct. */
+const UNPERSISTED_BLOCKS = RETH === undefined ? 8 : 51
 
 test(
   'a cluster beside a node without snap says so, and gets the state from a dump or a peer',

@@ -8,7 +8,7 @@ import { concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import type { KeyValue } from '#base/io/storage/key-value.ts'
+import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { findDumpBlock } from '#replica/state-sync/import/dump-block.ts'
 import {
   decodeAccountRow,
@@ -16,12 +16,14 @@ import {
   type Dump,
   DUMP_TABLES,
 } from '#replica/state-sync/import/dump-tables.ts'
-import { stageDump } from '#replica/state-sync/import/stage-dump.ts'
+import { matchDump } from '#replica/state-sync/import/match-dump.ts'
+import { readDumpRange, stageDump } from '#replica/state-sync/import/stage-dump.ts'
 import { createChangingChain, type TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
 import { byTable, dumpOf, rowsOf, textsOf } from '#replica/state-sync/testing/dump.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
 import { FIRST_KEY } from '#store/base-state/entries.ts'
-import { readRange } from '#store/base-state/synced-state.ts'
+import { hasCode } from '#store/base-state/synced-state.ts'
+import { codeHashIn } from '#store/rows/rows.ts'
 import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -57,7 +59,7 @@ async function blockOf(dump: Dump, deps: Partial<Parameters<typeof stageDump>[1]
 }
 
 function entriesIn(staging: KeyValue) {
-  return readRange(staging, { from: FIRST_KEY, packsMax: 1_000 }).entries
+  return readDumpRange(staging, { from: FIRST_KEY, packsMax: 1_000 }).entries
 }
 
 test('a dump is recognized by its root, however it is indented, split into files and preceded by log lines', () =>
@@ -175,6 +177,34 @@ test('a dump of a block that the replica cannot use is refused with a remedy', a
     assert.throws(() => findDumpBlock(store, state), { message })
   }
   assert.equal(findDumpBlock(store, await stateAt(2)).number, 2)
+})
+
+test('a dump whose tables are of different blocks is corrected to the state of one, unless it is also damaged', async () => {
+  const rowsAt = (number: number) => rowsOf(chain[number] as TestBlock)
+  const match = (rows: typeof ROWS, staging = memoryKeyValue()) =>
+    matchDump(dumpOf(textsOf(rows)), { store, staging, onProgress() {} })
+
+  for (const accounts of [2, 3, 4, 5, 6])
+    for (const slots of [2, 3, 4, 5, 6]) {
+      const rows = { ...rowsAt(accounts), HashedStorages: rowsAt(slots).HashedStorages }
+      const staging = memoryKeyValue()
+      const intact = memoryKeyValue()
+      await match(rows, staging)
+      const { header } = await match(rows, staging) // as after an interruption
+      await match(rowsAt(header.number), intact)
+
+      const entries = entriesIn(staging)
+      assert.deepEqual(entries, entriesIn(intact), `accounts of ${accounts}, slots of ${slots}`)
+      for (const { slot, value } of entries) {
+        const hash = slot.length === 0 ? codeHashIn(value) : undefined
+        assert.ok(!hash || reading(staging, (tx) => hasCode(tx, hash)))
+      }
+
+      const stray = [`0x${'ff'.repeat(32)}`, { nonce: 1, balance: '0x1', bytecode_hash: null }] as const
+      await assert.rejects(match({ ...rows, HashedAccounts: [...rows.HashedAccounts, [...stray]] }), {
+        code: 'state-import/mismatch',
+      })
+    }
 })
 
 test('a dump may hold the largest nonce, plain code and a delegation', async () => {

@@ -9,11 +9,11 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type KeyValue, reading } from '#base/io/storage/key-value.ts'
 import { putSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
-import { readRange } from '#store/base-state/synced-state.ts'
 import { getParts } from '#store/parts.ts'
 import type { Store } from '#store/store.ts'
 import type { SourceCandidate } from '#replica/state-sync/source.ts'
 import { withSyncedState } from '#replica/state-sync/store-reads.ts'
+import { readDumpRange } from './stage-dump.ts'
 
 /**
  * The most packs (database rows of consecutive accounts and slots) in one range: 512 × 1,900 bytes ≈ 1 MB.
@@ -83,7 +83,7 @@ export function importSource(
         origin: { kind: 'dump' },
         async *ranges(from) {
           await clock.sleep(0, signal) // lets this thread serve other members
-          yield { ...readRange(staged, { from, packsMax: PACKS_MAX }), readAt }
+          yield { ...readDumpRange(staged, { from, packsMax: PACKS_MAX }), readAt }
         },
         slotCount: async () => undefined,
         codes: async (hashes) =>

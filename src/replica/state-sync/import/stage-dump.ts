@@ -22,8 +22,10 @@ import {
   fractionBelow,
   isEnd,
   keyOf,
+  type Range,
   splitKey,
 } from '#store/base-state/entries.ts'
+import { applyOverlay, clearOverlay } from '#store/base-state/local-layer.ts'
 import { readSyncMarker, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { addCodes, addRange, hasCode, readRange, resetSyncedState } from '#store/base-state/synced-state.ts'
 import { malformed } from './dump-file.ts'
@@ -74,6 +76,9 @@ export async function stageDump(dump: Dump, deps: StagingDeps): Promise<StateRoo
   const { staging } = deps
   const marker = reading(staging, readSyncMarker) ?? resetSyncedState(staging, NO_BLOCK)
   if (!isEnd(marker.next)) await copyTables(dump, marker, deps)
+
+  // Drop the corrections of an earlier run (match-dump.ts), because the root is that of the dump alone.
+  clearOverlay(staging)
 
   // Reuse the root if an earlier run has computed it.
   const known = reading(staging, (tx) => tx.get('meta', ROOT_KEY)?.slice())
@@ -161,11 +166,20 @@ async function copyTables(
 }
 
 /** Yields all staged entries in key order, and reports the progress of verification. */
-function* stagedEntries({ staging, onProgress }: StagingDeps): Generator<Entry> {
+export function* stagedEntries({ staging, onProgress }: StagingDeps): Generator<Entry> {
   for (let from = FIRST_KEY; !isEnd(from);) {
     onProgress('verifying', fractionBelow(from))
-    const range = readRange(staging, { from, packsMax: PACKS_AT_ONCE })
+    const range = readDumpRange(staging, { from, packsMax: PACKS_AT_ONCE })
     yield* range.entries
     from = range.to
   }
+}
+
+/** Reads a range of a staged dump, with any corrections (match-dump.ts). */
+export function readDumpRange(
+  staging: Pick<KeyValue, 'read'>,
+  wanted: Parameters<typeof readRange>[1],
+): Range {
+  const range = readRange(staging, wanted)
+  return reading(staging, (tx) => applyOverlay(tx, range, RANGE_ENTRIES))
 }

@@ -70,7 +70,7 @@ export function blockOfCommit(commit: Commit, storeView: StoreView, since: Block
   const { number, written, isSyncing } = readCheckpoint(commit)
   if (isSyncing) return 'reth is in a staged sync'
   if (written < since.number)
-    return `reth has written its database only up to block ${written}, and this replica needs block ${since.number}. reth writes it every few blocks, and when it stops`
+    return `reth has written its database only up to block ${written}, and this replica needs block ${since.number}. reth writes it up to 50 blocks late, and in full when it stops`
 
   const hash = storeView.hashAt(number)
   if (hash === undefined) return `reth's database is at block ${number}, which this replica does not have`
