@@ -7,6 +7,7 @@ import { catchUpInLittleMemory } from './generated-feed/catch-up.ts'
 import { sendHeavyRequests } from './generated-feed/heavy.ts'
 import { hostile } from './loopback/hostile.ts'
 import { largeResponses } from './loopback/memory.ts'
+import { neverRead } from './loopback/never-read.ts'
 import { onLoopback } from './loopback/rig.ts'
 import { manySubscribers } from './loopback/subscribers.ts'
 import { cgroupsMissing } from './memory-cgroup.ts'
@@ -16,9 +17,9 @@ const withGeth = () => needs('geth').skip
 export const overload: readonly FaultTable[] = [
   {
     name: 'callers',
-    minutes: 5,
+    minutes: 6,
     missing: withGeth,
-    ...onLoopback({ hostile, subscribers: manySubscribers }),
+    ...onLoopback({ hostile, subscribers: manySubscribers, 'never-read': neverRead }),
   },
   { name: 'dos', minutes: 1, missing: withGeth, ...onLoopback(DOS_FAULTS) },
   {

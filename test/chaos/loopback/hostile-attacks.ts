@@ -27,7 +27,7 @@ const ATTEMPTS_MAX = 20
  * more.
  */
 const NOT_JSON_CHANCE = 0.03
-/** With their padding, they exceed the bytes that a caller's subscriptions may take. */
+/** With their padding, they count as 250 MB of the memory budget. */
 const SUBSCRIPTIONS_PER_FLOOD = 6_000
 const PADDING = 'x'.repeat(5_000)
 const SUBSCRIBING_AT_ONCE = 100
