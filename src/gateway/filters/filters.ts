@@ -100,7 +100,7 @@ export class Filters {
   }
 
   /** Installs a filter and returns its id. */
-  async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
+  async install(method: string, params: unknown, limits: FilterLimits): Promise<string> {
     const { known, pending, newId, clock } = this.#deps
     const wanted = wantedBy(method, params, this.#deps.settings().logQueryLimit)
 
@@ -110,7 +110,7 @@ export class Filters {
       wanted.kind === 'transactions' ? pending.subscribe(wanted.param === true ? 'full' : 'hash') : () => {}
     try {
       await pending.whenStarted()
-      const at = await bound()
+      const at = await limits.bound()
       if (at === undefined) throw retryFailure('no_replica')
 
       const from = servedPositionOf(at)
@@ -123,7 +123,7 @@ export class Filters {
       }
 
       const id = newId()
-      const stored = await this.#keep(id, this.#record(filter), caller)
+      const stored = await this.#keep(id, this.#record(filter), limits)
       if (typeof stored !== 'object') throw retryFailure('filter_store')
 
       known.put(id, filter)
@@ -178,7 +178,7 @@ export class Filters {
     const at = await limits.bound()
     if (at === undefined) throw retryFailure('no_replica')
 
-    const stored = await this.#begin(id, filter, limits.caller)
+    const stored = await this.#begin(id, filter, limits)
     if (stored === 'unknown') throw retryFailure('filter_store')
     if (stored === 'ended') {
       known.drop(id)
@@ -221,12 +221,12 @@ export class Filters {
    * Marks the filter's record as being polled by this process. If another gateway has served a poll in the meantime,
    * the cached filter first takes over that gateway's cursor.
    */
-  async #begin(id: string, filter: CachedFilter, caller: Caller): ReturnType<FilterRecords['keep']> {
+  async #begin(id: string, filter: CachedFilter, limits: FilterLimits): ReturnType<FilterRecords['keep']> {
     const { name, clock } = this.#deps
     const untilMs = clock.nowMs() + SENDING_MS_MAX
     for (;;) {
       const marked = { ...this.#record(filter), reads: filter.reads + 1, poller: name }
-      const stored = await this.#keep(id, marked, caller)
+      const stored = await this.#keep(id, marked, limits)
       if (typeof stored === 'string' || stored.poller === name) return stored
 
       // The stored record is another gateway's. Wait if that gateway is still polling, or else adopt its cursor.
@@ -252,9 +252,13 @@ export class Filters {
    * Stores a record as `FilterRecords.keep` does. While no replica responds, it treats the record as stored, so that
    * polls continue with the gateway's own copy.
    */
-  async #keep(id: string, record: FilterRecord, caller: Caller): ReturnType<FilterRecords['keep']> {
+  async #keep(
+    id: string,
+    record: FilterRecord,
+    { caller, untilMs }: FilterLimits,
+  ): ReturnType<FilterRecords['keep']> {
     const { records } = this.#deps
-    const stored = await records.keep(id, record, caller)
+    const stored = await records.keep(id, record, caller, untilMs)
     return stored === 'unknown' && records.isOffline() ? record : stored
   }
 

@@ -118,3 +118,35 @@ test("a new filter gets a final error only if every member finds its caller's ow
   await assert.rejects(keep(refused, refused), /too many/)
   assert.equal(await keep(refused, { kind: 'overloaded' }), 'unknown')
 })
+
+test('a filter waits for a busy replica until its request times out', async () => {
+  const record = { reads: 0 } as never
+  const items = [{ kind: 'responded', json: JSON.stringify({ result: record }) }]
+  const outcomesAfter = async (takesMs: number): Promise<unknown[]> => {
+    const clock = createVirtualClock()
+    const link = {
+      address: 'r1',
+      group: 'r1',
+      member: { streams: 1 },
+      roundTrip: new RoundTrip(),
+      lastStatus: () => ({ atMs: clock.nowMs(), status: { phase: 'ready' } }),
+      async request({ deadlineMs }: { deadlineMs: number }) {
+        await clock.sleep(Math.min(deadlineMs, takesMs))
+        return deadlineMs < takesMs ? { kind: 'late' } : { kind: 'response', response: { items } }
+      },
+    } as never
+    const links = { all: (role: string) => (role === 'replica' ? [link] : []), members: () => ['r1'] }
+    const records = createFilterRecords({ clock, times: createStatusTimestamps(clock), links })
+
+    const caller = new AbortController()
+    const outcomes = Promise.all([
+      records.keep('0x1', record, caller, 30_000),
+      records.find('0x1', caller, 30_000),
+    ])
+    await clock.advance(35_000)
+    return await outcomes
+  }
+
+  assert.deepEqual(await outcomesAfter(4_000), [record, record])
+  assert.deepEqual(await outcomesAfter(60_000), ['unknown', 'unknown'])
+})

@@ -40,21 +40,34 @@ const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 export interface FilterRecords {
   /**
    * Returns the newest record, or `unknown` if too few replicas are reachable to rule out that one exists.
-   * Until `untilMs`, it waits for replicas that have stalled.
+   * Until `untilMs`, it waits for replicas that are busy or have stalled.
    */
   find(id: string, caller: Caller, untilMs?: number): Promise<FilterStatus | 'unknown'>
   /**
    * Stores the record on two replicas, or on one if there is no other, and returns the newest record that
    * they have. Returns `ended` if the filter was uninstalled, and `unknown` if no member has stored the
-   * record.
+   * record. Until `untilMs`, it waits for members that are busy.
    *
    * @throws RpcFailure if the filter is new, and its caller's other filters leave no room for it on any member
    */
-  keep(id: string, record: FilterRecord, caller: Caller): Promise<FilterRecord | 'ended' | 'unknown'>
+  keep(
+    id: string,
+    record: FilterRecord,
+    caller: Caller,
+    untilMs?: number,
+  ): Promise<FilterRecord | 'ended' | 'unknown'>
   /** Deletes a filter and returns whether it existed, or `unknown` as `find` does. */
   end(id: string, caller: Caller, untilMs?: number): Promise<boolean | 'unknown'>
   /** Returns true while no replica responds at all. */
   isOffline(): boolean
+}
+
+/** One attempt at an operation, which may ask several members. */
+interface Attempt {
+  readonly caller: Caller
+  readonly timeoutMs: number
+  /** Set if a member has not responded in time, although it still sends its status. */
+  isBusy: boolean
 }
 
 interface Reply {
@@ -85,31 +98,41 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
 
   /**
    * Retries while the result is `unknown`, because a gateway that has just started is not yet connected to all
-   * replicas. Until `stallUntilMs`, a stalled replica extends the retries.
+   * replicas. A member that is busy extends the retries until `busyUntilMs`, and gets twice the time in each. A
+   * stalled replica extends them until `stallUntilMs`.
    */
   const withRetries = async <T>(
-    attempt: () => Promise<T>,
-    { signal }: Caller,
-    stallUntilMs = 0,
+    run: (attempt: Attempt) => Promise<T>,
+    caller: Caller,
+    {
+      busyUntilMs = 0,
+      stallUntilMs = 0,
+    }: { busyUntilMs?: number | undefined; stallUntilMs?: number | undefined },
   ): Promise<T> => {
     let untilMs = clock.nowMs() + WAIT_MS
+    let timeoutMs = RECORD_TIMEOUT_MS
     for (let attempts = 1; ; attempts++) {
-      const reply = await attempt()
+      const attempt: Attempt = { caller, timeoutMs, isBusy: false }
+      const reply = await run(attempt)
       if (clock.nowMs() < stallUntilMs && hasStalled()) untilMs = clock.nowMs() + SILENT_MS
 
-      const isExhausted = attempts >= ATTEMPTS_MIN && clock.nowMs() >= untilMs
-      if (reply !== 'unknown' || isExhausted || signal.aborted) return reply
+      const leftMs = attempt.isBusy ? Math.floor(busyUntilMs - clock.nowMs()) : 0
+      timeoutMs = Math.max(RECORD_TIMEOUT_MS, Math.min(2 * timeoutMs, leftMs))
+      const isExhausted = attempts >= ATTEMPTS_MIN && clock.nowMs() >= untilMs && leftMs <= 0
+      if (reply !== 'unknown' || isExhausted || caller.signal.aborted) return reply
 
       await clock.sleep(RETRY_INTERVAL_MS)
     }
   }
 
   /** Sends one request to a member. Its reply is empty if it does not respond. */
-  const send = async (link: Link, request: FilterRequest, caller: Caller): Promise<Reply> => {
+  const send = async (link: Link, request: FilterRequest, attempt: Attempt): Promise<Reply> => {
     const outcome = await link.request(
-      { body: utf8(JSON.stringify(request)), deadlineMs: RECORD_TIMEOUT_MS + link.roundTrip.timeoutMs() },
-      caller,
+      { body: utf8(JSON.stringify(request)), deadlineMs: attempt.timeoutMs + link.roundTrip.timeoutMs() },
+      attempt.caller,
     )
+    if (outcome.kind === 'late' && isResponsive(link, clock)) attempt.isBusy = true
+
     const text = outcome.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? {} : (JSON.parse(text) as Reply)
   }
@@ -123,9 +146,11 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
     1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterTimeoutMs.value
 
   /** Sends a request to all members, and returns the newest record, or `unknown` if its absence is not certain. */
-  const queryAll = async (request: FilterRequest, caller: Caller): Promise<FilterStatus | 'unknown'> => {
+  const queryAll = async (request: FilterRequest, attempt: Attempt): Promise<FilterStatus | 'unknown'> => {
     const streams = [...new Set([...alive(), ...responsive('master')])]
-    const replies = await Promise.all(streams.map(async (link) => (await send(link, request, caller)).result))
+    const replies = await Promise.all(
+      streams.map(async (link) => (await send(link, request, attempt)).result),
+    )
     const newest = newestOf(replies)
     if (newest !== null) return newest
 
@@ -146,11 +171,16 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
   const copyToMasters = (id: string, record: FilterRecord | 'ended', { callerKey }: Caller): void => {
     const request: FilterRequest =
       record === 'ended' ? { request: 'end', id } : { request: 'keep', id, record }
+    const caller = { callerKey, signal: new AbortController().signal }
     for (const link of rankForFilter(id, responsive('master')).slice(0, COPIES))
-      void send(link, request, { callerKey, signal: new AbortController().signal })
+      void send(link, request, { caller, timeoutMs: RECORD_TIMEOUT_MS, isBusy: false })
   }
 
-  const keep: FilterRecords['keep'] = async (id, record, caller) => {
+  const keep = async (
+    id: string,
+    record: FilterRecord,
+    attempt: Attempt,
+  ): ReturnType<FilterRecords['keep']> => {
     // Go through the members in their order for this filter, until enough of them have responded.
     const untried = rankForFilter(id, alive())
     const replies: FilterStatus[] = []
@@ -158,7 +188,7 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
     while (replies.length < COPIES && untried.length > 0) {
       const targets = untried.splice(0, COPIES - replies.length)
       const results = await Promise.all(
-        targets.map((link) => send(link, { request: 'keep', id, record }, caller)),
+        targets.map((link) => send(link, { request: 'keep', id, record }, attempt)),
       )
       for (const { result, error } of results) {
         if (result !== undefined) replies.push(result)
@@ -174,19 +204,25 @@ export function createFilterRecords({ links, clock, times }: FilterRecordsDeps):
 
     // Write again if one of the replicas lacks the newest record.
     const isSame = newest === 'ended' || replies.every((reply) => readsOf(reply) === newest.reads)
-    if (!isSame) return keep(id, newest, caller)
+    if (!isSame) return keep(id, newest, attempt)
 
-    if (responsive().length > 0) copyToMasters(id, newest, caller)
+    if (responsive().length > 0) copyToMasters(id, newest, attempt.caller)
     return newest
   }
 
+  const query = (request: FilterRequest, caller: Caller, untilMs: number | undefined) =>
+    withRetries((attempt) => queryAll(request, attempt), caller, {
+      busyUntilMs: untilMs,
+      stallUntilMs: untilMs,
+    })
+
   return {
-    keep: (id, record, caller) => withRetries(() => keep(id, record, caller), caller),
-    find: (id, caller, untilMs) =>
-      withRetries(() => queryAll({ request: 'find', id }, caller), caller, untilMs),
+    keep: (id, record, caller, untilMs) =>
+      withRetries((attempt) => keep(id, record, attempt), caller, { busyUntilMs: untilMs }),
+    find: (id, caller, untilMs) => query({ request: 'find', id }, caller, untilMs),
     isOffline: () => responsive().length === 0,
     async end(id, caller, untilMs) {
-      const reply = await withRetries(() => queryAll({ request: 'end', id }, caller), caller, untilMs)
+      const reply = await query({ request: 'end', id }, caller, untilMs)
       return reply === 'unknown' ? reply : reply !== null && reply !== 'ended'
     },
   }
