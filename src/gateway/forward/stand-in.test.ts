@@ -250,6 +250,14 @@ test('the node decides whether a third parameter is valid, but reveals no later 
   }
 })
 
+test('the node gets the nonce key of a call, also at pending', async () => {
+  await using stage = await withoutReplicas((_, params) => ({ result: params }))
+  const sentFor = async (tag: string) =>
+    (await stage.post(rpc('eth_getTransactionCount', [ADDRESS, tag, '0x5']))).json.result
+  assert.deepEqual(await sentFor('latest'), [ADDRESS, { blockHash: block(105).hash }, '0x5'])
+  assert.deepEqual(await sentFor('pending'), [ADDRESS, 'pending', '0x5'])
+})
+
 test('a call that the node cannot serve waits for a stalled replica', async () => {
   const geth: StubHandler = () => ({
     error: { code: -32601, message: 'the method does not exist/is not available' },

@@ -5,6 +5,7 @@
 import { toHex } from '#base/lib/bytes.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import { callObject } from '#ethereum/rpc/decode/call-object.ts'
+import { hasNonceKey } from '#ethereum/rpc/decode/nonce-key.ts'
 import { RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
 
@@ -16,10 +17,12 @@ export interface NonceRequest {
 
 /**
  * Returns the account whose next nonce a call needs. That applies to `eth_getTransactionCount` at `pending`,
- * and to `eth_fillTransaction` with a sender but no nonce. Returns undefined for other calls, and for one
- * that a node will reject.
+ * and to `eth_fillTransaction` with a sender but no nonce. Returns undefined for other calls, for one
+ * with a nonce key, and for one that a node will reject.
  */
 export function nonceRequestOf(call: ForwardRequest): NonceRequest | undefined {
+  if (hasNonceKey(call.method, call.params)) return undefined
+
   const [first] = Array.isArray(call.params) ? (call.params as unknown[]) : []
   if (call.method === 'eth_getTransactionCount')
     return needOf(call).blocks[0]?.value === 'pending' ? { address: first as string } : undefined

@@ -36,3 +36,12 @@ test('toClientParams keeps the meaning of overrides that spell an address or a s
     }),
   )
 })
+
+test("toClientParams keeps a call's type only if Ethereum does not have it", () => {
+  const isKept = (type: unknown): boolean => {
+    const [call] = toClientParams('eth_estimateGas', [{ type }]) as [object]
+    return 'type' in call
+  }
+  const types = ['0x0', '0x02', '0x4', '0x5', '0x79', '0x7E', '0x80', 'eip1559', 2, null]
+  assert.deepEqual(types.filter(isKept), ['0x5', '0x79', '0x7E'])
+})

@@ -3,8 +3,8 @@
  * do. Otherwise a result would depend on who served it: reth ignores `To` where geth takes it for `to`, reads
  * the storage key `"10"` as decimal, and applies block overrides under names that geth ignores.
  *
- * The rewrite never changes what a request means to geth. Fields that neither execution client knows are kept,
- * because a fork that this release does not implement may have added them.
+ * The rewrite never changes what a request means to geth. Fields and transaction types that neither execution client
+ * knows are kept, because a fork that this release does not implement may have added them.
  */
 import { fieldNames, isPlainObject, nameOf } from '#ethereum/rpc/decode/go-struct.ts'
 import { type Method, METHODS } from '#ethereum/rpc/methods/method-table.ts'
@@ -60,6 +60,9 @@ const slot: Rewrite = (value) => {
   return digits === undefined ? value : `0x${digits.padStart(digits.length > 62 ? 64 : 1, '0')}`
 }
 
+/** The transaction types (EIP-2718) beyond Ethereum's, such as Base's 0x79, for which its node estimates otherwise. */
+const LATER_TYPE = /^0x(0?[5-9a-f]|[1-7][\da-f])$/i
+
 /** Returns a rewrite that gives an object's fields their exact names, and drops the fields that only reth reads. */
 const struct: ValueRewrites['struct'] = (fields, rethOnly = {}) => {
   const names = fieldNames(...Object.keys(fields))
@@ -68,7 +71,8 @@ const struct: ValueRewrites['struct'] = (fields, rethOnly = {}) => {
     const entries = Object.entries(value).flatMap(([given, each]) => {
       const name = nameOf(names, given)
       if (name !== undefined) return [[name, (fields[name] as Rewrite)(each)]]
-      return Object.hasOwn(rethOnly, given) ? [] : [[given, each]]
+      const isLaterType = given === 'type' && typeof each === 'string' && LATER_TYPE.test(each)
+      return Object.hasOwn(rethOnly, given) && !isLaterType ? [] : [[given, each]]
     })
     return Object.fromEntries(entries)
   }

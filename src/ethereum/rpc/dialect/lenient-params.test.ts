@@ -82,3 +82,13 @@ test('canonicalBody accepts any JSON as parameters, and a second pass changes no
     { numRuns: 200 },
   )
 })
+
+test('canonicalBody keeps a nonce key, and drops any other surplus parameter', () => {
+  const thirdOf = (method: string, third: unknown) =>
+    (paramsOf(method, [ADDRESS, 'latest', third]) as unknown[])[2]
+  assert.deepEqual(
+    ['0x05', 5, null, {}].map((third) => thirdOf('eth_getTransactionCount', third)),
+    ['0x5', '0x5', undefined, undefined],
+  )
+  assert.equal(thirdOf('eth_getBalance', '0x5'), undefined)
+})

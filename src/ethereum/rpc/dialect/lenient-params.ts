@@ -9,6 +9,7 @@
 import { utf8 } from '#base/lib/bytes.ts'
 import { decodeUtf8Lossy } from '#base/lib/utf8-lossy.ts'
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
+import { hasNonceKey } from '#ethereum/rpc/decode/nonce-key.ts'
 import { type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
 import { type Method, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { type Signature, signatureOf } from '#ethereum/rpc/methods/signature.ts'
@@ -64,6 +65,8 @@ const PARAMS: ReadonlyMap<string, Params> = new Map([
     ([name, params]) => [name, signatureOf({ about: `${params} → text: id` }).params] as const,
   ),
 ])
+
+const [NONCE_KEY] = signatureOf({ about: 'key:quantity → quantity: nonce' }).params as [Params[number]]
 
 /** Rewrites the calls of a JSON-RPC body into geth's form. Returns the same bytes if nothing changes. */
 export function canonicalBody(bytes: Uint8Array): Uint8Array {
@@ -126,7 +129,10 @@ export function canonicalParams(method: string, given: unknown): unknown {
   if (method === 'eth_subscribe' && subscription === 'logs') values[1] ??= {}
   // Keep Drover's own `cursor` option, which would otherwise be dropped as a surplus parameter.
   if (method === 'eth_subscribe' && isPlainObject(list[1]) && 'cursor' in list[1]) values[1] ??= list[1]
-  return values
+
+  // Keep a nonce key too, because the call would otherwise return another nonce.
+  const withKey = method === 'eth_getTransactionCount' && [...values, rewriteOf(NONCE_KEY)(list[2])]
+  return hasNonceKey(method, withKey) ? withKey : values
 }
 
 /** Puts named parameters in order. Like reth, it takes snake case and camel case, and ignores unknown names. */

@@ -13,6 +13,7 @@ import { feeHistoryParams } from '#ethereum/rpc/decode/fee-history.ts'
 import { logFilter } from '#ethereum/rpc/decode/filter.ts'
 import { anyBytes } from '#ethereum/rpc/decode/geth-hex.ts'
 import { nearestRulesParams } from '#ethereum/rpc/decode/nearest-rules.ts'
+import { hasNonceKey } from '#ethereum/rpc/decode/nonce-key.ts'
 import { blockOverrides, stateOverrides } from '#ethereum/rpc/decode/overrides.ts'
 import {
   address,
@@ -70,7 +71,7 @@ const READERS: Readonly<Record<string, Read>> = {
   text: string,
 }
 
-/** Returns true if only the node can check a call: bor accepts a third parameter for a block. */
+/** Returns true if only the node can check a call: bor accepts a third parameter for a block, and Base for a nonce. */
 export function hasClientParams({
   method,
   params,
@@ -78,6 +79,7 @@ export function hasClientParams({
   readonly method: string
   readonly params?: unknown
 }): boolean {
+  if (hasNonceKey(method, params)) return true
   return /^eth_getBlockBy(Hash|Number)$/.test(method) && Array.isArray(params) && params.length > 2
 }
 

@@ -212,3 +212,11 @@ test('only drover_callWithNearestRules runs a call after an unknown fork, and no
   assert.equal(other.outcome('drover_callWithNearestRules', 'eth_call', [CALL]), 'answered-32000')
   assert.equal(other.outcome('eth_getBalance', WHO), 'answered')
 })
+
+test('a nonce key is left to the node, and any other third parameter is rejected', () => {
+  const { outcome } = replica([])
+  assert.deepEqual(
+    ['0x5', '0x0', 'key', 5].map((third) => outcome('eth_getTransactionCount', WHO, 'latest', third)),
+    ['client_only', 'client_only', 'answered-32602', 'answered-32602'],
+  )
+})

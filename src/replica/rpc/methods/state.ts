@@ -3,6 +3,7 @@ import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereu
 import { type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import { hasNonceKey } from '#ethereum/rpc/decode/nonce-key.ts'
 import {
   address,
   type BlockSelector,
@@ -18,7 +19,7 @@ import {
 } from '#ethereum/rpc/decode/params.ts'
 import { type Json, quantityOfBytes } from '#ethereum/rpc/encode/encode.ts'
 import { jsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
-import { type RpcContext, notSynced, viewAt } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, needsExecutionClient, notSynced, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const NO_CODE = new Uint8Array(0)
@@ -33,6 +34,7 @@ export function stateMethods() {
       return quantityOfBytes(record, 8, 40)
     },
     eth_getTransactionCount: (params, context) => {
+      if (hasNonceKey('eth_getTransactionCount', params)) throw needsExecutionClient('nonce keys')
       const { record } = accountOf(readParams(params, ADDRESS, AT), context)
       return quantityOfBytes(record, 0, 8)
     },

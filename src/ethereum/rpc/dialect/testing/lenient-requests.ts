@@ -33,7 +33,8 @@ const FORMS: Readonly<Record<string, Form>> = {
   },
   'a tag in upper case': { tag: 'LATEST' },
   'named parameters': { params: named },
-  'a surplus parameter': { params: (list) => [...list, 7] },
+  // A number would be a nonce key in `eth_getTransactionCount`.
+  'a surplus parameter': { params: (list) => [...list, true] },
   'all at once': { quantity: String, blockNumber: padded, bytes: (text) => text.slice(2), params: named },
 }
 
