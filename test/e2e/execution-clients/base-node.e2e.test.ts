@@ -11,6 +11,7 @@ import { pad } from 'viem'
 import type { Finding } from '#master/profile/findings.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { type Alloc, toHex } from '#test/e2e/geth/devnet.ts'
+import type { Json } from '#test/e2e/geth/node.ts'
 import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -69,6 +70,35 @@ test("a cluster on default settings follows Base's node", {
     assert.doesNotMatch(cluster.process.log, /cannot decode a chain notification/)
   })
 
+  await t.test('transactions of type 0x79, their nonces and their estimates are as at the node', async () => {
+    const assertSame = async (method: string, ...params: unknown[]): Promise<unknown> => {
+      const expected = await net.node.rpc(method, ...params)
+      assert.deepEqual(await result(cluster.url, method, params), expected, method)
+      return expected
+    }
+
+    const number = toHex(TRAFFIC_BLOCK + BLOCKS_BEFORE_EVEREST + 2)
+    const block = (await assertSame('eth_getBlockByNumber', number, true)) as { transactions: Json[] }
+    const ofType = block.transactions.filter(({ type }) => type === '0x79')
+    assert.equal(ofType.length, 3)
+    for (const method of [
+      'eth_getTransactionByHash',
+      'eth_getRawTransactionByHash',
+      'eth_getTransactionReceipt',
+    ])
+      for (const { hash } of ofType) await assertSame(method, hash)
+    await assertSame('eth_getLogs', { fromBlock: number, toBlock: number })
+
+    const from = ofType[0]?.['from']
+    for (const tag of ['latest', 'pending'])
+      assert.equal(await assertSame('eth_getTransactionCount', from, tag, '0x5'), '0x1')
+    const call = { from, to: pad('0x0dd0', { size: 20 }) }
+    assert.notEqual(
+      await assertSame('eth_estimateGas', { ...call, type: '0x79' }, 'latest'),
+      await assertSame('eth_estimateGas', call, 'latest'),
+    )
+  })
+
   const compare = async (part: test.TestContext): Promise<void> => {
     const args = ['--client', client, '--gateway', cluster.url, '--requests', '600']
     const { code, output } = await DroverProcess.run('compare', ...args)
@@ -77,7 +107,7 @@ test("a cluster on default settings follows Base's node", {
   }
   await t.test('compare finds no difference in those blocks', compare)
 
-  await t.test('a block that shares its notification with another is proven from its outcome', async () => {
+  await t.test('a block that shares its notification with another is proven from it', async () => {
     const ancestor = net.head
     await step()
     const unseen = await net.build([], net.head)
@@ -87,7 +117,9 @@ test("a cluster on default settings follows Base's node", {
     const before = await provenBySource(cluster)
     await net.setHead(unseen)
     await untilServed(cluster, net)
-    assert.equal((await provenBySource(cluster))['outcome'], (before['outcome'] ?? 0) + 1)
+    const { notification = 0, ...others } = await provenBySource(cluster)
+    assert.deepEqual({ ...others, notification: before['notification'] }, before)
+    assert.ok(notification > (before['notification'] ?? 0))
   })
 
   await t.test("the replicas copy the full state from the node's database", async () => {
