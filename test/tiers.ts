@@ -66,6 +66,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/execution-clients/base-node.e2e.test.ts',
   'test/e2e/execution-clients/reth-notifications.e2e.test.ts',
   'test/e2e/execution-clients/reth-outage.e2e.test.ts',
+  'test/e2e/execution-clients/reth-probes.e2e.test.ts',
   'test/e2e/execution-clients/reth-state.e2e.test.ts',
   'test/e2e/geth/network.e2e.test.ts',
   'test/e2e/kafka/attached.e2e.test.ts',
