@@ -168,25 +168,25 @@ test('a reload of a grown trial restarts one process at a time, and fails no req
   await untilHealthy(3)
   assert.match(await dryRun(), /would restart nothing/)
 
-  // A replica that cannot open its port does not come back, so the others must keep running.
-  const busy = createServer().listen(await freePort(), '127.0.0.1')
-  t.after(() => busy.close())
-  await once(busy, 'listening')
+  // Whichever replica restarts first cannot open its port, so the others must keep running.
   const working = readFileSync(config, 'utf8')
-  edit('stateHistory: 888', 'stateHistory: 999')
-  edit(/(id: r1\b[^]*?\bport: )\d+/, `$1${(busy.address() as AddressInfo).port}`)
+  for (const id of ['r1', 'r2', 'r3']) {
+    const busy = createServer().listen(await freePort(), '127.0.0.1')
+    t.after(() => busy.close())
+    await once(busy, 'listening')
+    edit(new RegExp(`(id: ${id}\\b.*?\\bport: )\\d+`), `$1${(busy.address() as AddressInfo).port}`)
+  }
   run.signal('SIGHUP')
-  await run.waitForLog(/the reload waits for a process.*"unready":\["r1"\],"outdated":\["r2","r3"\]/)
-  assert.match(await dryRun(), /time:\n +restart r2\n +restart r3\n$/)
+  await run.waitForLog(/the reload waits for a process.*"unready":\["r\d"\],"outdated":\["r\d","r\d"\]/)
+  assert.match(await dryRun(), /time:\n +restart r\d\n +restart r\d\n$/)
 
   // Undoing the edit restarts only that replica.
   writeFileSync(config, working)
   run.signal('SIGHUP')
-  await waitFor(
-    'r1',
-    WAIT_MS,
-    async () => /^r1\b.* ready /m.test((await command('status')).output) || undefined,
-  )
+  await waitFor('all replicas', WAIT_MS, async () => {
+    const { output } = await command('status')
+    return output.match(/^r\d +ready /gm)?.length === 3 || undefined
+  })
   assert.equal(run.log.match(/drain requested/g)?.length, 4)
   assert.deepEqual(failures, [], `of ${polls} polls`)
   assert.doesNotMatch(run.log, /the chain is stalled/)
