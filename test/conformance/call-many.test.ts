@@ -44,8 +44,8 @@ test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'),
     const codeOf = async (call: object, length: number) =>
       (await send('eth_callMany', [[{ transactions: Array(length).fill(call) }]])).error?.code
     assert.equal(await codeOf({ to: OTHER }, 10_001), -38026)
-    assert.equal(await codeOf({ input: '0x621000005ffd' }, 16), undefined) // each reverts with 1 MiB
-    assert.equal(await codeOf({ input: '0x621000005ffd' }, 17), -32003)
+    assert.equal(await codeOf({ input: '0x621000005ffd' }, 17), undefined) // each reverts with 1 MiB
+    assert.equal(await codeOf({ input: '0x621000005ffd' }, 29), -32003) // this replica cannot spool
   })
 
   await t.test(`${DRAWN} drawn requests`, needs('reth-binary'), async (part) => {

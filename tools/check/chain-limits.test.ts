@@ -11,7 +11,7 @@ import { loadCommands } from '#cli/command.ts'
 
 /** The limits of each row of that page. A constant has the name of its file in front. */
 const ON_CHAIN_DATA = {
-  'trace of mined transactions': 'spoolsBytesMax',
+  'trace or simulation': 'spoolsBytesMax',
   "tracer's other memory": 'traceBytesMax',
   'forwarded response': 'unspooledResponseBytesMax large-responses:STREAMED_BYTES_MIN',
   "upstream's response": 'upstreamResponseBytesMax',
@@ -41,8 +41,8 @@ const ON_CHAIN_DATA = {
 const OTHERS = {
   requests: `headBytesMax scarceHeadBytesMax http2HeadBytesMax
     nodeTraceBlocksMax nodeBundleCallsMax bodyValuesMax receiptHashesMax storageSlotsMax
-    proofKeysMax simulatedBlocksMax simulatedBlockCallsMax simulatedCallsMax simulatedBytesMax
-    traceStepsBytesMax rangeSlotsMax clientSubscriptionBytesMax txPoolSearchesMax
+    proofKeysMax simulatedBlocksMax simulatedBlockCallsMax simulatedCallsMax
+    rangeSlotsMax clientSubscriptionBytesMax txPoolSearchesMax
     gethTraceFilterBlocksMax gethTraceFilterTracesMax gethTracedCallsMax nodeSimulatedBlocksMax
     nodeSimulatedEntriesMax nodeOverridesMax nodeOverrideDepthMax nodeAuthorizationsMax nodeBlobsMax
     exchange:REQUEST_BYTES_MAX settings:BATCH_RESPONSE_BYTES_MAX`,

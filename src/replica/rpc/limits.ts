@@ -70,14 +70,8 @@ export const replicaRpcLimits = {
   traceBytesMax: {
     value: 56 * 1024 * 1024, // with the rest of its response, less than a connection may leave unread
     unit: 'bytes',
-    what: "memory for the trace of a caller's own call",
-    over: 'rejected with -32003',
-  },
-  traceStepsBytesMax: {
-    value: 256 * 1024 * 1024,
-    unit: 'bytes',
-    what: "struct logs or vmTrace of a caller's own call",
-    over: 'rejected with -32003',
+    what: 'memory that a tracer may take without a check, and size of a trace or simulation in a batch',
+    over: 'the tracer grows while memory is free (see --max-memory). A gateway repeats the call of a batch alone; a direct caller gets -32003',
   },
   ...spoolLimits,
   fetchedStateBytesMax: {

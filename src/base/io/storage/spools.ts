@@ -46,7 +46,7 @@ export const responseSizeOptions = {
     default: '1GiB',
     min: 64 * 1024 * 1024,
     group: 'Limits',
-    help: 'Maximum size of a trace of mined transactions, and of a response from a node or an upstream',
+    help: 'Maximum size of a trace or a simulation, and of a response from a node or an upstream',
     over: 'rejected with -32003; a block with such a witness is proven with `eth_getProof`',
   },
 } as const satisfies OptionTable

@@ -35,7 +35,6 @@ export type CallManyOutcome =
   | { readonly kind: 'executed'; readonly results: readonly (readonly BundleCallResult[])[] }
   /** A call could not start, which fails the whole request. */
   | (RethError & { readonly bundle: number; readonly call: number })
-  | { readonly kind: 'tooLarge' }
   | MissingOutcome
 
 type Context = Pick<CallContext, 'view' | 'header' | 'rules' | 'gasMax' | 'pace'>
@@ -47,13 +46,13 @@ const DELEGATION_BYTES = 23
 /**
  * Executes bundles of calls in order, and discards their changes at the end.
  *
- * @param context.outputBytesMax the maximum total size of all calls' output
- * @throws Fault wasm/trap, and anything that `view` or `pace` throws
+ * @param context.chargeOutput is called with the size of each call's output
+ * @throws Fault wasm/trap, and anything that `view`, `chargeOutput` or `pace` throws
  */
 export function callMany(
   bundles: readonly Bundle[],
   overrides: StateOverrides,
-  context: Context & { readonly outputBytesMax: number },
+  context: Context & { readonly chargeOutput: (bytes: number) => void },
 ): CallManyOutcome {
   const first = bundles.findIndex(({ calls }) => calls.length > 0)
   if (first < 0) return { kind: 'executed', results: [] }
@@ -66,7 +65,6 @@ export function callMany(
 
   const baseEnvironment = environmentOf(context.header, context.rules, 'call')
   const results: BundleCallResult[][] = []
-  let outputBytes = 0
   for (const [bundle, { calls, block, blockHashes }] of bundles.entries()) {
     if (calls.length === 0) continue
     for (const [number, hash] of blockHashes) hashes.set(number, hash)
@@ -79,8 +77,7 @@ export function callMany(
       if (result.kind === 'missing') return result
       if (result.kind === 'rejected') return { ...result, bundle, call }
 
-      if (result.kind !== 'halted') outputBytes += result.output.length
-      if (outputBytes > context.outputBytesMax) return { kind: 'tooLarge' }
+      if (result.kind !== 'halted') context.chargeOutput(result.output.length)
       ofBundle.push(result)
     }
     results.push(ofBundle)

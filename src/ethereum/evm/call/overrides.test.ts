@@ -51,7 +51,7 @@ function lastWord(inputs: readonly CallInput[], overrides: Overrides, fork: Fork
   const calls = inputs.map((input) => ({ from: SENDER, ...input }))
   const outcome = callMany([{ calls, block: {}, blockHashes: new Map() }], byAddress(overrides), {
     ...contextAt(fork),
-    outputBytesMax: 1_000,
+    chargeOutput() {},
   })
   const last = outcome.kind === 'executed' ? outcome.results[0]?.at(-1) : undefined
   assert.ok(last?.kind === 'returned')

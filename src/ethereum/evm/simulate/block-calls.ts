@@ -28,8 +28,8 @@ export interface SimulatedCall {
 /** The remaining budget that all calls of a request share. */
 export interface Budget {
   gas: bigint
-  /** Bytes of return data and logs. */
-  bytes: number
+  /** Charges for bytes of return data and logs. It may throw to abort the simulation. */
+  readonly chargeOutput: (bytes: number) => void
 }
 
 /** The options of `eth_simulateV1`. */
@@ -142,8 +142,7 @@ export class BlockCalls {
 
     const logs = watcher?.logs ?? (outcome.kind === 'returned' ? outcome.logs : [])
     const call = { outcome, logs, isGasCapped }
-    this.#budget.bytes -= bytesOf(call)
-    if (this.#budget.bytes < 0) return failure('resultSize', 'response too large')
+    this.#budget.chargeOutput(bytesOf(call))
 
     this.#spend(outcome)
     this.results.push(call)

@@ -69,7 +69,7 @@ function rig(fork: Fork, helperWei = 5n) {
     simulatedRules: (block) => ({ ...config.simulatedRules(block), depositContract: DEPOSITS }),
   }
   CONFIGS.set(fork, withDeposits)
-  const limits = { blocksMax: 256, gasMax: 50_000_000n, bytesMax: 1_000_000, pace: unpaced }
+  const limits = { blocksMax: 256, gasMax: 50_000_000n, chargeOutput() {}, pace: unpaced }
   const context = { base: { header, view, trie }, config: withDeposits, ...limits }
   const run = (simulation: Simulation, emptyBlockCache?: EmptyBlockCache, other = context.config) =>
     simulate(simulation, { ...context, config: other, ...(emptyBlockCache && { emptyBlockCache }) })

@@ -82,7 +82,7 @@ function runEmpty(
 
   const read: Address[] = []
   const chain = new SimulatedChain({ ...base, view: recordReads(base.view, read) }, options.pace)
-  const run = { ...options, chain, budget: { gas: 0n, bytes: 0 } }
+  const run = { ...options, chain, budget: { gas: 0n, chargeOutput() {} } }
   const empty = simulateBlock({ ...first, state: new Map(), calls: [] }, run)
 
   if ('kind' in empty || read.length > READ_ACCOUNTS_MAX) return undefined

@@ -11,7 +11,6 @@ export type FailureCause =
   | 'blockGas'
   | 'blockDifficulty'
   | 'clientLimit'
-  | 'resultSize'
   /** A call, override or system contract that would be invalid in any block. */
   | 'impossible'
 

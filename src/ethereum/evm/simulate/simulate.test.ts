@@ -38,7 +38,7 @@ function outcomeOn(
       config,
       blocksMax: 256,
       gasMax: 50_000_000n,
-      bytesMax: 1_000_000,
+      chargeOutput() {},
       pace: unpaced,
       ...more,
     },
@@ -126,7 +126,7 @@ test('simulate assigns ascending numbers and timestamps, and fills gaps with emp
   ])
 })
 
-test('all calls of a simulation share one gas limit and one result size limit', () => {
+test('all calls of a simulation share one gas limit, and are charged for their output', () => {
   const world = createWorld({ 2: { code: code('INVALID') }, 3: { code: code('1000 0 RETURN') } })
   const burn = { calls: [{ from: SENDER, to: address(2) }] }
   assert.deepEqual(rejection(world, [burn, burn], { gasMax: 100_000n }), [
@@ -134,11 +134,9 @@ test('all calls of a simulation share one gas limit and one result size limit', 
     'err: intrinsic gas too low: have 0, want 21000 (supplied gas 0)',
   ])
   const large = { calls: [{ from: SENDER, to: address(3) }] }
-  assert.equal(simulated(world, [large, large], { bytesMax: 2_000 }).length, 2)
-  assert.deepEqual(rejection(world, [large, large], { bytesMax: 1_999 }), [
-    'resultSize',
-    'response too large',
-  ])
+  const charged: number[] = []
+  simulated(world, [large, large], { chargeOutput: (bytes) => void charged.push(bytes) })
+  assert.deepEqual(charged, [1_000, 1_000])
 })
 
 test('simulate rejects fees too large for revm instead of truncating them', () => {

@@ -27,8 +27,8 @@ export interface SimulationContext {
   readonly blocksMax: number
   /** Maximum gas of all calls together. */
   readonly gasMax: bigint
-  /** Maximum bytes of return data and logs. */
-  readonly bytesMax: number
+  /** Called with the bytes of each call's return data and logs. It may throw to abort the simulation. */
+  readonly chargeOutput: (bytes: number) => void
   /** Called periodically during execution. It may throw to abort the simulation. */
   readonly pace: Pace
   /**
@@ -44,7 +44,7 @@ type Outcome = readonly SimulatedBlock[] | SimulationFailure | MissingOutcome
  * Runs a simulation on top of the base block without storing anything.
  *
  * @returns the simulated blocks, a failure of the entire request, or the keys of missing state
- * @throws Fault wasm/trap, and anything that the base state or `pace` throws
+ * @throws Fault wasm/trap, and anything that the base state, `chargeOutput` or `pace` throws
  */
 export function simulate(simulation: Simulation, context: SimulationContext): Outcome {
   const { base, config, blocksMax, pace, emptyBlockCache } = context
@@ -68,10 +68,10 @@ function simulateAll(
     simulation,
     cached,
   }: { readonly simulation: SimulationOptions; readonly cached: CachedEmptyBlock | undefined },
-  { base, config, gasMax, bytesMax, pace }: SimulationContext,
+  { base, config, gasMax, chargeOutput, pace }: SimulationContext,
 ): Outcome {
   const chain = new SimulatedChain(base, pace, cached?.changes)
-  const run = { chain, config, simulation, budget: { gas: gasMax, bytes: bytesMax }, pace }
+  const run = { chain, config, simulation, budget: { gas: gasMax, chargeOutput }, pace }
 
   const out: SimulatedBlock[] = []
   for (const block of blocks) {

@@ -68,12 +68,6 @@ export const rpcLimits = {
     what: 'calls in one eth_simulateV1 or eth_callMany',
     over: 'rejected with -38026',
   },
-  simulatedBytesMax: {
-    value: 16 * 1024 * 1024, // encoded as JSON, this data is more than twice as large
-    unit: 'bytes',
-    what: 'return data and logs of one eth_simulateV1 or eth_callMany',
-    over: 'rejected with -32003',
-  },
   cachedTraceBlocksMax: {
     value: 128,
     unit: 'blocks',

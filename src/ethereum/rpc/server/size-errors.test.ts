@@ -43,7 +43,8 @@ const CASES = {
   tooManyBlocks: [errors.tooManyBlocks(16, 16), ['erpc', 'ponder', 'graphNode', 'envio']],
   overRangeLimit: [errors.overRangeLimit(16), ['erpc']],
   traceRangeTooLarge: [errors.traceRangeTooLarge(100), ['erpc', 'ponder', 'envio']],
-  traceTooLarge: [errors.traceTooLarge(1_000), ['erpc', 'envio']],
+  traceTooLarge: [errors.traceTooLarge(1_000, 'option'), ['erpc', 'envio']],
+  resultsTooLarge: [errors.resultsTooLarge(1_000, 'memory'), ['erpc', 'envio']],
 } as const satisfies Record<Exclude<keyof typeof errors, 'isSizeError'>, unknown>
 
 test('indexers and proxies split a query on each size error, and no library repeats it', () => {

@@ -37,11 +37,28 @@ export function traceRangeTooLarge(blocksMax: number): RpcFailure {
   return failed('invalidParams', `Block range too large; currently limited to ${blocksMax} blocks`)
 }
 
+/** The limits on a trace or a simulation, as their errors name them. */
+const SIZE_LIMITS = {
+  option: 'the limit of --max-response-size',
+  memory: 'and the replica has no memory for more (see --max-memory)',
+  unstreamed: 'the limit of a response that is not streamed, as in a batch',
+} as const
+
+export type SizeLimit = keyof typeof SIZE_LIMITS
+
 /** Rejects a trace that needs more than `bytesMax` bytes. */
-export function traceTooLarge(bytesMax: number): RpcFailure {
+export function traceTooLarge(bytesMax: number, limit: SizeLimit): RpcFailure {
   return failed(
     'tooLarge',
-    `response too large: the trace has more than ${bytesMax} bytes. Trace fewer blocks or a single transaction, or leave out memory, stack or subcalls`,
+    `response too large: the trace has more than ${bytesMax} bytes, ${SIZE_LIMITS[limit]}. Trace fewer blocks or a single transaction, or leave out memory, stack or subcalls`,
+  )
+}
+
+/** Rejects a sequence of calls whose results need more than `bytesMax` bytes. */
+export function resultsTooLarge(bytesMax: number, limit: SizeLimit): RpcFailure {
+  return failed(
+    'tooLarge',
+    `response too large: the results have more than ${bytesMax} bytes, ${SIZE_LIMITS[limit]}. Send fewer calls`,
   )
 }
 

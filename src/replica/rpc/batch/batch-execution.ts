@@ -84,7 +84,7 @@ const SEARCH_WAIT_MS_MAX = 50
  * The methods whose result is streamed if the call is sent alone, and is rejected as too large if it is in a
  * batch.
  */
-const STREAMED = /^(eth_getLogs|debug_trace(Block|Transaction)|trace_(?!call))/
+const STREAMED = /^(eth_(getLogs|simulateV1|callMany)|debug_trace(Block|Transaction|Call)|trace_)/
 /** The time for trying later calls during one wait for the disk, and how often each of them is tried. */
 const LOOK_AHEAD = { msMax: 8, triesMax: 4 }
 

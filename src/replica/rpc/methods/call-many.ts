@@ -9,11 +9,11 @@ import { toHex } from '#base/lib/bytes.ts'
 import { type CallManyRequest, callManyParams } from '#ethereum/rpc/decode/bundles.ts'
 import type { Json } from '#ethereum/rpc/encode/encode.ts'
 import { rethRevertMessage } from '#ethereum/rpc/encode/revert.ts'
-import { CODE, failed, RpcFailure } from '#ethereum/rpc/server/errors.ts'
-import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
+import { CODE, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import { replayOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
+import { CallResults } from '#replica/rpc/view/call-results.ts'
 import {
   type BlockState,
   findNumber,
@@ -27,11 +27,18 @@ import { evmPace } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
 import { requireBlock } from '#replica/rpc/tracers/parity-sources.ts'
 
+/** The results of a run. They are encoded only once the run is final, because a discarded one would leave its spool. */
+interface Run {
+  readonly output: CallResults
+  readonly json: Json
+}
+
 export const ethCallMany: Handler = (params, context) => {
   const request = callManyParams(params)
   try {
     const inside = stateInsideBlock(request, context)
-    return inside === undefined ? callAfterBlock(request, context) : resultsAt(inside, request, context)
+    const { output, json } = inside ? resultsAt(inside, request, context) : callAfterBlock(request, context)
+    return output.encode(json)
   } catch (error) {
     throw error instanceof ForwardRequired ? withOwnFallback(error, context) : error
   }
@@ -65,35 +72,35 @@ function stateInsideBlock(
 /**
  * Runs the bundles on the state after a whole block, which `withSourceAt` takes from the store or the node.
  */
-function callAfterBlock(request: CallManyRequest, context: RpcContext): Json {
+function callAfterBlock(request: CallManyRequest, context: RpcContext): Run {
   const { bundles, where, rawOverrides: stateOverrides } = request
   const calls = bundles.flatMap(({ raw }) =>
     raw.calls.map((call) => ({ call, stateOverrides, blockOverrides: raw.block })),
   )
 
   return withSourceAt(context, where, (source) => {
-    let results: Json = null
+    let run: Run | undefined
     source.withState(requireBlock(source, where), calls, (state) => {
-      results = resultsAt(state, request, context)
+      run = resultsAt(state, request, context)
     })
-    return results
+    return run as Run
   })
 }
 
 /** Runs the bundles on a state, and returns the result of each call. */
-function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, context: RpcContext): Json {
-  const outputBytesMax = rpcLimits.simulatedBytesMax.value
+function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, context: RpcContext): Run {
+  const output = new CallResults(context)
   const outcome = callMany(bundles, overrides, {
     ...state,
     view: guardPrecompiles(context, state, [overrides]),
     gasMax: context.gasMax,
     pace: evmPace(context),
-    outputBytesMax,
+    chargeOutput: (bytes) => output.charge(bytes),
   })
 
   switch (outcome.kind) {
     case 'executed':
-      return outcome.results.map((results) => results.map(resultJson))
+      return { output, json: outcome.results.map((results) => results.map(resultJson)) }
     case 'rejected': {
       const { code, bundle, call, message } = outcome
       throw new RpcFailure({
@@ -101,8 +108,6 @@ function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, c
         message: `call_many error in bundle ${bundle} and transaction ${call}: ${message}`,
       })
     }
-    case 'tooLarge':
-      throw failed('tooLarge', `response too large: the calls may return ${outputBytesMax} bytes in all`)
     case 'missing':
       throw missingState(context)
   }

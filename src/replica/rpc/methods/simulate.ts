@@ -21,7 +21,8 @@ import { checkSimulationSize, simulationRequest } from '#ethereum/rpc/decode/sim
 import { type CODE, failed, UnsupportedInput } from '#ethereum/rpc/server/errors.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import type { Hex } from '#base/lib/bytes.ts'
-import type { Handler } from '#replica/rpc/call/handler.ts'
+import type { Handler, Result } from '#replica/rpc/call/handler.ts'
+import { CallResults } from '#replica/rpc/view/call-results.ts'
 import {
   type RpcContext,
   forwardByRules,
@@ -50,7 +51,6 @@ const CODE_OF = {
   blockDifficulty: 'invalidParams',
   clientLimit: 'clientLimit',
   impossible: 'server',
-  resultSize: 'tooLarge',
   invalidParams: 'invalidParams',
   floorGas: 'internal',
   other: 'internal',
@@ -61,7 +61,7 @@ export function createSimulate(): Handler {
   return (params, context) => simulateV1(params, context, blockCache)
 }
 
-function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCache: EmptyBlockCache): Json {
+function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCache: EmptyBlockCache): Result {
   const [request, where] = readParams(
     params,
     required(simulationRequest),
@@ -88,12 +88,13 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   context.offloadNow?.()
 
   const { config, gasMax } = context
+  const output = new CallResults(context)
   const simulated = simulate(request, {
     base: { header, view, trie, throwIfGuessed: () => context.storeView.pageCache.endIfMissed() },
     config,
     blocksMax: rpcLimits.simulatedBlocksMax.value,
     gasMax,
-    bytesMax: rpcLimits.simulatedBytesMax.value,
+    chargeOutput: (bytes) => output.charge(bytes),
     pace,
     emptyBlockCache: blockCache,
   })
@@ -111,10 +112,11 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
     throw failed(CODE_OF[simulated.cause], simulated.reason)
   }
 
-  return simulated.map((block, i): Json => {
+  const blocks = simulated.map((block, i): Json => {
     if (i > 0) pace()
     return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes', context.settings.dialect)
   })
+  return output.encode(blocks)
 }
 
 /**

@@ -58,8 +58,7 @@ export function traceMethods() {
     debug_traceBlockByHash: (params, context) => traceStored(context, ...readParams(params, HASH, CONFIG)),
     debug_traceBlock: (params, context) => {
       const [rlp, config] = readParams(params, RLP, CONFIG)
-      // Apply the size limits for a caller's own calls, not those for mined transactions, because nobody has
-      // paid for the gas of a block that the caller supplies.
+      // Count these as the caller's own calls, because nobody has paid for the gas of a block that it supplies.
       return traceBlock(context, replayOfRlp(context, rlp), { config, of: 'calls' })
     },
     debug_traceBadBlock: (params) => {

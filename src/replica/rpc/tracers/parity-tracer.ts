@@ -135,7 +135,6 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
           text(piece) {
             start.raw(piece)
             if (isNested) budget.reserve(piece.length)
-            else budget.recordOutput(piece.length)
           },
         },
       }),

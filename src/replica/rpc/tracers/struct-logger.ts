@@ -10,7 +10,7 @@ import type { Tracer, TracerDeps } from './tracer.ts'
  * Creates the struct logger. The EVM emits the steps as JSON during execution, and they are copied into the
  * result unchanged, so `structLogs` comes first.
  */
-export function createStructLogger(options: StepOptions, { traced, budget, out }: TracerDeps): Tracer {
+export function createStructLogger(options: StepOptions, { traced, out }: TracerDeps): Tracer {
   out.text('{"structLogs":[')
   return {
     watcher: {
@@ -20,10 +20,7 @@ export function createStructLogger(options: StepOptions, { traced, budget, out }
         hasStorage: options.disableStorage !== true,
         hasReturnData: options.enableReturnData === true,
         textBytesMax: options.limit ?? 0,
-        text(piece) {
-          out.raw(piece)
-          budget.recordOutput(piece.length)
-        },
+        text: (piece) => void out.raw(piece),
       },
     },
     write({ gasUsed, settlement: { regular, state, refund }, isFailed, output }) {

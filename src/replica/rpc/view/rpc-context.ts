@@ -260,7 +260,7 @@ export interface RpcContext {
 
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
-  /** Lets the tracer of a mined transaction grow as far as the memory allows. */
+  /** Lets a tracer or a simulation grow as far as the memory allows. */
   readonly hasFreeMemory?: MemoryCheck | undefined
   /**
    * Present if the call traces a whole block for the trace cache. `spans` receives the position of each

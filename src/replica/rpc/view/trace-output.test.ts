@@ -3,6 +3,7 @@ import test from 'node:test'
 import type { Spools } from '#base/io/storage/spools.ts'
 import { concatBytes } from '#base/lib/bytes.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import type { SpillState } from '#ethereum/rpc/server/spill-buffer.ts'
 import { ForwardRequired } from './rpc-context.ts'
 import { SpooledResult, writeTrace } from './trace-output.ts'
@@ -43,7 +44,6 @@ function rig({
           for (let i = 0; i < pieces; i++) {
             const { length } = out
             assert.equal(out.raw(MIB).length, length + MIB.length, 'tracers compare lengths to place commas')
-            budget.recordOutput(MIB.length)
           }
           budget.endTransaction()
         }
@@ -60,11 +60,28 @@ test('writeTrace keeps a small trace in memory and spools a large one completely
   assert.deepEqual([...sizes.values()], [301 * MIB.length])
 })
 
+test("only --max-response-size limits the struct logs and the frames' data of a caller's own call", () => {
+  const { sizes, trace } = rig({ of: 'calls' })
+  trace(400)
+  assert.deepEqual([...sizes.values()], [RESPONSE_BYTES_MAX])
+
+  const hold = (frames: number) => () =>
+    writeTrace(
+      rig().context,
+      ({ budget }) => {
+        for (let i = 0; i < frames; i++) budget.hold({ input: MIB }, 'input')
+      },
+      { of: 'calls' },
+    )
+  hold(200)()
+  assert.throws(hold(201), /--max-response-size/)
+})
+
 test('writeTrace fails as a whole and removes its spool if a later transaction exceeds a limit', () => {
-  const { traceStepsBytesMax, traceBytesMax } = replicaRpcLimits
+  const { traceBytesMax } = replicaRpcLimits
   const cases = [
-    [rig({ of: 'calls' }), [30, 300], `more than ${traceStepsBytesMax.value} bytes`],
-    [rig(), [200, 201], `more than ${RESPONSE_BYTES_MAX} bytes`],
+    [rig({ of: 'calls' }), [30, 371], 'the limit of --max-response-size'],
+    [rig(), [200, 201], `more than ${RESPONSE_BYTES_MAX} bytes, the limit of --max-response-size`],
     [rig({ isInBatch: true }), [30, 30], `more than ${traceBytesMax.value} bytes`],
     [rig({ hasDiskSpace: false }), [1, 30], 'not enough disk space'],
   ] as const
@@ -86,7 +103,7 @@ test('the data of frames moves to disk, reads back unchanged, and is deleted wit
   assert.equal(sizes.size, 0)
 })
 
-test('the tracer of a mined transaction grows while there is memory, and then leaves the call to a node', () => {
+test('a tracer grows while there is memory, and then leaves only a mined transaction to a node', () => {
   const grow = (hasFreeMemory: boolean, of: 'mined' | 'calls') => () =>
     writeTrace(
       { ...rig().context, hasFreeMemory: () => hasFreeMemory },
@@ -95,7 +112,9 @@ test('the tracer of a mined transaction grows while there is memory, and then le
     )
   grow(true, 'mined')()
   assert.throws(grow(false, 'mined'), ForwardRequired)
-  assert.throws(grow(true, 'calls'), /response too large/)
+  grow(true, 'calls')()
+  assert.throws(grow(false, 'calls'), RpcFailure)
+  assert.throws(grow(false, 'calls'), /response too large.*--max-memory/)
 })
 
 test('a suspended trace resumes in its spool, without what it has taken back', () => {
