@@ -47,7 +47,7 @@ export const gatewayLimits = {
   clientSubscriptionsMax: {
     value: 1_024,
     unit: 'subscriptions',
-    what: 'subscriptions that only the node has, counting equal ones once, and all filters of pendingLogs as one; one caller may open 80 %',
+    what: 'subscriptions that only the node has (geth has none), counting equal ones once, and all filters of pendingLogs as one; one caller may open 80 %',
     over: "rejected with -32000 if the caller's own are too many, or else with -32005",
   },
   clientSubscriptionBytesMax: {
@@ -95,8 +95,8 @@ export const gatewayLimits = {
   forwardedBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'responses from masters, upstreams and further replicas for one request body (or 40 MiB more than a higher --batch-response-max-size), and as much for its filter changes',
-    over: 'the remaining such calls are rejected with -32003. A streamed response counts as 40 MiB, whatever its size',
+    what: 'responses from masters, upstreams and further replicas for one request body (at least 40 MiB more than --batch-response-max-size), and as much for its filter changes',
+    over: 'the remaining such calls are rejected with -32003, as in geth. A streamed response counts as 40 MiB, whatever its size',
   },
   txPoolSearchesMax: {
     value: 200,
@@ -125,8 +125,8 @@ export const gatewayLimits = {
   pendingTransactionsMax: {
     value: 16_384,
     unit: 'transactions',
-    what: 'recent pending transactions buffered for filters, or waiting for a lookup',
-    over: 'a filter that has not been polled misses the oldest, and a subscription the newest',
+    what: 'recent pending transactions that wait for a lookup, or are buffered. For filters, those of the last ten minutes are buffered too, up to the memory budget at 512 bytes each',
+    over: 'a subscription misses the newest, and a filter that has not been polled the oldest',
   },
   filterChangesBytesMax: {
     value: 4 * 1024 * 1024, // viem 2.57 drops a response above 10 MiB, and the filter has advanced by then

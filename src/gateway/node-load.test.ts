@@ -586,6 +586,21 @@ test("a node gets a trace_filter by block hash only in geth's format, which defi
   }
 })
 
+test("struct logs that are too large for an upstream's limit fail with the option that lifts it", async () => {
+  await using stage = await openHarness({
+    replicas: [{ respond: () => undefined }],
+    upstream: [
+      (method, params) => {
+        if (method === 'debug_traceCall') throw new Fault('net/response-too-large', 'too large')
+        return { result: method === 'eth_chainId' ? '0x539' : usualResult(method, params) }
+      },
+    ],
+  })
+  const { error } = (await stage.post(rpc('debug_traceCall', [{}, '0x5', {}]))).json
+  assert.equal(error.code, -32003)
+  assert.match(error.message, /16777216 bytes of struct logs.*--forward-methods unboundedCalls/)
+})
+
 test('an upstream gets the same limits', async () => {
   const received: ReceivedCall[] = []
   await using stage = await openHarness({

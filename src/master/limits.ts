@@ -97,7 +97,7 @@ export const masterLimits = {
     value: 16_384,
     unit: 'transactions',
     what: 'recent pending transactions buffered for gateways that read slowly or reconnect',
-    over: 'the oldest are skipped and counted',
+    over: 'the oldest are skipped and counted. A filter misses them too, if it moves to a gateway that was not listening',
   },
   sentTransactionsMax: {
     value: 65_536,
@@ -114,7 +114,7 @@ export const masterLimits = {
   clientSubscriptionsMax: {
     value: 1_024,
     unit: 'subscriptions',
-    what: 'distinct subscriptions that only the node has, for all gateways',
+    what: 'distinct subscriptions that only the node has, for all gateways, as on one connection to reth',
     over: 'another master is tried, or the subscription is rejected with -32005',
   },
   historyCacheBytesMax: {

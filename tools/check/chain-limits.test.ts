@@ -40,7 +40,7 @@ const ON_CHAIN_DATA = {
 /** The others, by what they bound. */
 const OTHERS = {
   requests: `headBytesMax scarceHeadBytesMax http2HeadBytesMax
-    nodeTraceBlocksMax nodeBundleCallsMax bodyValuesMax receiptHashesMax storageSlotsMax
+    nodeTraceBlocksMax nodeBundleCallsMax bodyContainersMax receiptHashesMax storageSlotsMax
     proofKeysMax simulatedBlocksMax simulatedBlockCallsMax simulatedCallsMax
     rangeSlotsMax clientSubscriptionBytesMax txPoolSearchesMax
     gethTraceFilterBlocksMax gethTraceFilterTracesMax gethTracedCallsMax nodeSimulatedBlocksMax

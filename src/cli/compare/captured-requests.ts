@@ -10,7 +10,7 @@ const LINE_CHARACTERS_MAX = 15 * 1024 * 1024
  * The limits on a request's JSON. The depth is limited because `JSON.stringify` is recursive. It exceeds a
  * gateway's limit, so that the run still reports a request that only the node accepts.
  */
-const JSON_LIMITS = { depthMax: 1_024, elementsMax: Infinity, valuesMax: Infinity }
+const JSON_LIMITS = { depthMax: 1_024, elementsMax: Infinity, containersMax: Infinity }
 
 /**
  * Yields the request of each line: a call, a batch, or a JSON string that contains either, as a proxy logs a body.

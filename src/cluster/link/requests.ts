@@ -44,7 +44,7 @@ const REQUESTS_PER_LINK_MAX = 1_000
  * Maximum size of a request's body, which leaves headroom for the envelope. It must be checked here because a
  * body can grow when it is re-encoded for a master.
  */
-const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
+export const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 /** The number of distinct request ids, which wrap around as a u32. */
 const IDS = 4_294_967_296
 /** A request that is pending for this long counts as slow, and only then is its abort signal watched. */

@@ -48,8 +48,9 @@ async function rig({ masters = 1 } = {}) {
   const nodes: ((hash: Hex) => void)[] = []
   const masterAddresses = ['master:1', 'master:2'].slice(0, masters)
   const [master = assert.fail()] = await Promise.all(masterAddresses.map(startMaster))
+  const announceNow = (n: number, at = 0): void => nodes[at]?.(`0x${(n * 16).toString(16).padStart(64, '0')}`)
   const announce = async (n: number, { at = 0, ms = 1_500 } = {}): Promise<void> => {
-    nodes[at]?.(`0x${(n * 16).toString(16).padStart(64, '0')}`)
+    announceNow(n, at)
     await clock.advance(ms)
   }
   const replicas: StubReplica[] = []
@@ -76,6 +77,7 @@ async function rig({ masters = 1 } = {}) {
     move,
     grow,
     announce,
+    announceNow,
     master,
     links,
     clock,
@@ -466,6 +468,25 @@ test('a long list of full pending transactions is returned in pages', async () =
   assert.equal((await poll()).length, 16)
   assert.deepEqual(await poll(other), [37, 38, 39, 40], 'another gateway has the rest')
   await other.close()
+  await user.close()
+})
+
+test('a filter loses none of 70,000 pending transactions between two polls, and returns them in pages', async () => {
+  const { open, announceNow, clock } = await rig()
+  const user = await open()
+  const id = (await user.call('eth_newPendingTransactionFilter')).result
+  const numbers = Array.from({ length: 70_000 }, (_, i) => i + 1)
+  for (const number of numbers) {
+    announceNow(number)
+    if (number % 1_000 === 0) await clock.advance(50)
+  }
+
+  const pages = [await user.poll(id), await user.poll(id), await user.poll(id)]
+  assert.deepEqual(
+    pages.map(({ length }) => length),
+    [60_787, 9_213, 0],
+  )
+  assert.deepEqual(pages.flat(), numbers)
   await user.close()
 })
 

@@ -50,6 +50,8 @@ const STALLED_TIMEOUT_MS = 60_000
 const SENDING_MS_MAX = 500
 /** The interval at which the waiting poll reads the record again. */
 const SENDING_CHECK_MS = 10
+/** The hashes that fit into one result, each with its quotes and a comma. */
+const HASHES_MAX = Math.floor(RESPONSE_CHARACTERS_MAX / 69)
 /** The form of the filter ids that gateways generate. */
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
@@ -332,7 +334,7 @@ export class Filters {
     const texts =
       param === true
         ? await pendingObjects(unreported, limits, RESPONSE_CHARACTERS_MAX)
-        : unreported.map(({ hash }) => JSON.stringify(hash))
+        : unreported.slice(0, HASHES_MAX).map(({ hash }) => JSON.stringify(hash))
     if (texts.some((json) => json === null)) throw retryFailure('no_master')
 
     // Move the cursor to the first transaction that did not fit into the response, or else to the end of the buffer.

@@ -38,7 +38,7 @@ import {
 /** The error codes with which providers report that a quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 /** The deepest valid response is a call trace, with two levels for each of the EVM's 1,025 frames. */
-const JSON_LIMITS = { depthMax: 2_100, elementsMax: Infinity, valuesMax: Infinity }
+const JSON_LIMITS = { depthMax: 2_100, elementsMax: Infinity, containersMax: Infinity }
 
 export interface EndpointDeps {
   readonly http: HttpClient

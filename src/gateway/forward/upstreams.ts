@@ -19,10 +19,16 @@ import { isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
 import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { Source } from '#gateway/routing/plan.ts'
-import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
+import { type ForwardRequest, type ForwardResponse, TOO_LARGE, toForwardResponse } from './master-request.ts'
 import type { Endpoint } from './endpoint.ts'
 import { SKEW_BLOCKS } from '#cluster/link/client-data.ts'
-import { type Bound, boundOf, refusal, withStructLogLimit } from '#ethereum/rpc/node-load/bounds.ts'
+import {
+  type Bound,
+  boundOf,
+  refusal,
+  UNBOUNDED_CALLS,
+  withStructLogLimit,
+} from '#ethereum/rpc/node-load/bounds.ts'
 import { measureTrace } from '#ethereum/rpc/node-load/measure-trace.ts'
 import { missingDataOutcome } from '#ethereum/rpc/node-load/missing-data.ts'
 import type { NodeRequest } from '#ethereum/rpc/node-load/workload.ts'
@@ -30,7 +36,7 @@ import { withTraceOptions } from '#ethereum/rpc/node-load/trace-options.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { hasTraceFormat, probeTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
-import { type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
+import { CODE, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
@@ -38,6 +44,15 @@ const INFO_TTL_MS = 600_000
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** The timeout of a call at an upstream that is not the last one. */
 const FAILOVER_MS = routingLimits.upstreamTimeoutMs.value
+
+const STRUCT_LOGS_BYTES_MAX = routingLimits.upstreamResponseBytesMax.value
+const STRUCT_LOGS_TOO_LARGE: ForwardResponse = {
+  ...TOO_LARGE,
+  json: JSON.stringify({
+    code: CODE.tooLarge,
+    message: `response too large: an upstream may return ${STRUCT_LOGS_BYTES_MAX} bytes of struct logs. Trace less at once, or set --forward-methods ${UNBOUNDED_CALLS} for the gateway or an API key`,
+  }),
+}
 const PROBE_TIMEOUT_MS = 3_000
 /** The gas cap that an upstream is assumed to have. */
 const GAS_CAP = DEFAULT_SETTINGS.callGasMax
@@ -167,7 +182,7 @@ export class Upstream {
    * Sends a call, and limits its work as a master does for its node, because an upstream may be the operator's own
    * archive node. A call is left unchanged if the operator lets its caller send unlimited work (`isTrusted`).
    */
-  #callWithinBounds(call: ForwardRequest, limits: CallLimits): Promise<ForwardResponse | undefined> {
+  async #callWithinBounds(call: ForwardRequest, limits: CallLimits): Promise<ForwardResponse | undefined> {
     const { method, params, mayStream } = call
     const bound = boundOf({ ...call, blockNumber: call.blockNumber ?? call.head?.head.number }, GAS_CAP)
 
@@ -179,8 +194,9 @@ export class Upstream {
 
     // Limit the struct logs to the largest response that is accepted. Do not stream them, so that a truncated
     // trace is rejected as too large.
-    const limited = withStructLogLimit(call, routingLimits.upstreamResponseBytesMax.value)
-    return this.#call(method, limited ?? withTraceOptions(call, {}), limits)
+    const limited = withStructLogLimit(call, STRUCT_LOGS_BYTES_MAX)
+    const response = await this.#call(method, limited ?? withTraceOptions(call, {}), limits)
+    return response === TOO_LARGE ? STRUCT_LOGS_TOO_LARGE : response
   }
 
   /**

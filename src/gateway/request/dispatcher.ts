@@ -44,6 +44,7 @@ import { OwnCalls } from '#gateway/routing/own-calls.ts'
 import { runInOrder } from './batch-order.ts'
 import { limitRanges, queriesRange } from '#gateway/auth/key-limits.ts'
 import type { ResponseCache } from '#gateway/cache/cache.ts'
+import { exceedsLink, limitToLink } from './link-size.ts'
 import { mayBeListed } from '#gateway/forward/prefer-node.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
@@ -105,7 +106,7 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
       )
       const needsParsing =
         isRestricted || mayPreferNode || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart
-      if (needsParsing) return parseAndDispatch(deps, input, { limits })
+      if (needsParsing || exceedsLink(input)) return parseAndDispatch(deps, input, { limits })
 
       // Fast path: send the body to a replica unparsed, and parse it only if the response cannot be passed through.
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
@@ -184,6 +185,8 @@ async function dispatchCalls(
   // Rewrite each `eth_getFilterLogs` as an `eth_getLogs`, and start over with the new body.
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
+
+  if (exceedsLink(calls)) calls = limitToLink(calls)
 
   // Apply the API key's limit on block ranges, which needs the head to resolve tags.
   if (limits.caller.sizes?.rangeBlocks && calls.items.some(queriesRange)) {

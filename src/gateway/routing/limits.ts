@@ -50,7 +50,7 @@ export const routingLimits = {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
     what: 'size of a response from an upstream or private relay that is parsed',
-    over: "an upstream's result is passed on as it is, if there is memory for it; struct logs are rejected with -32003",
+    over: "an upstream's result is passed on as it is, if there is memory for it; struct logs are rejected with -32003, unless `--forward-methods` has `unboundedCalls`",
   },
   ...linkClientLimits,
 } as const satisfies LimitTable

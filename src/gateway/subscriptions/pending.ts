@@ -11,6 +11,7 @@ import { LRUCache } from 'lru-cache'
 import type { Hex } from '#base/lib/bytes.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { Clock } from '#base/io/clock.ts'
+import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
 import type { PendingBatch, PendingForm } from '#cluster/link/codec/master-status.ts'
 import type { StreamOffsets } from '#cluster/link/filter-records.ts'
 import { RecentTransactions } from '#cluster/link/recent-transactions.ts'
@@ -21,6 +22,9 @@ import { isResponsive } from '#gateway/routing/members.ts'
 import { createAnnouncements } from './announcements.ts'
 
 const KEPT_MAX = gatewayLimits.pendingTransactionsMax.value
+/** The estimated memory of a buffered transaction, without its JSON. */
+const ANNOUNCED_BYTES = 512
+const FILTER_TIMEOUT_MS = gatewayLimits.filterTimeoutMs.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Polling interval while waiting for each master to confirm the subscription. */
 const POLL_INTERVAL_MS = 5
@@ -40,7 +44,10 @@ export interface Announced {
 }
 
 export interface Pending {
-  /** Subscribes to pending transactions until the returned function is called. */
+  /**
+   * Subscribes to pending transactions until the returned function is called. A subscriber without a callback is a
+   * filter. Transactions are then buffered for as long as it may go unpolled, within the memory budget.
+   */
   subscribe(form: PendingForm, onAnnounced?: (announced: readonly Announced[]) => void): () => void
   /**
    * Resolves when every master has started reporting, or has had half a second to do so. Returns undefined if
@@ -70,14 +77,22 @@ export interface Pending {
   lost(link: Link): void
 }
 
-export function createPending(deps: { readonly clock: Clock; readonly metrics: GatewayMetrics }): Pending {
-  const { clock, metrics } = deps
+export function createPending(deps: {
+  readonly budget?: MemoryBudget | undefined
+  readonly clock: Clock
+  readonly metrics: GatewayMetrics
+}): Pending {
+  const { budget = FIXED_BUDGET, clock, metrics } = deps
 
   /** For each master, until when callers wait for it to start reporting. */
   const masters = new Map<Link, number>()
   const subscribers = new Set<(announced: readonly Announced[]) => void>()
   let announcements = createAnnouncements<Link, Announced>(KEPT_MAX)
-  const kept = new RecentTransactions<Announced>(KEPT_MAX)
+  let filters = 0
+  const kept = new RecentTransactions<Announced>(KEPT_MAX, {
+    countMax: Math.floor(budget.retainedBytesMax / ANNOUNCED_BYTES),
+    isWanted: ({ atMs }) => filters > 0 && clock.nowMs() - atMs < FILTER_TIMEOUT_MS,
+  })
   /** The master of each stream, and the offset up to which the stream was received. */
   const streams = new LRUCache<number, { readonly by: Link; readonly end: number }>({ max: STREAMS_MAX })
   let fullSubscribers = 0
@@ -107,15 +122,17 @@ export function createPending(deps: { readonly clock: Clock; readonly metrics: G
   }
 
   return {
-    subscribe(form, onAnnounced = () => {}) {
+    subscribe(form, onAnnounced) {
       // Wrap the callback, so that each subscription has its own entry even if two share a callback.
-      const subscriber = (announced: readonly Announced[]): void => onAnnounced(announced)
+      const subscriber = (announced: readonly Announced[]): void => onAnnounced?.(announced)
       subscribers.add(subscriber)
+      if (onAnnounced === undefined) filters++
       if (form === 'full') fullSubscribers++
       updateWanted()
 
       return () => {
         if (!subscribers.delete(subscriber)) return
+        if (onAnnounced === undefined) filters--
         if (form === 'full') fullSubscribers--
         updateWanted()
         if (subscribers.size > 0) return

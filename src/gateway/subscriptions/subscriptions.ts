@@ -62,7 +62,7 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
     scope,
   )
 
-  const pending = createPending({ clock, metrics })
+  const pending = createPending({ budget, clock, metrics })
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
 
   return {

@@ -142,6 +142,30 @@ test('--max-response-size applies at replicas and masters', { ...OPTIONS, ...FUL
   assert.deepEqual(globSync(`${dir}/*/spool/*`), [])
 })
 
+test("a caller's own large traces and simulations equal those of geth", OPTIONS, async (t) => {
+  const returner = 0x2005
+  const { node, attach } = await startChain(t, { [returner]: `0x62${word(INPUT_BYTES).slice(-6)}5ff3` })
+  const cluster = await attach(node.webSocket, '--trie')
+  const simulation = (count: number) =>
+    call('eth_simulateV1', { blockStateCalls: [{ calls: Array(count).fill({ to: addressOf(returner) }) }] })
+  const isForwarded = async (body: unknown): Promise<boolean> => {
+    const response = await post(cluster.url, body)
+    await response.body?.cancel()
+    return response.headers.has('x-drover-forwarded')
+  }
+  await waitFor('the trie', WAIT_MS, async () => !(await isForwarded(simulation(1))) || undefined)
+
+  // Each response is larger than a link carries at once.
+  const data = `0x${[400, INPUT_BYTES, CALLEE].map(word).join('')}`
+  const trace = call('debug_traceCall', { to: addressOf(CALLER), data }, 'latest', CALL_TRACER)
+  for (const body of [trace, simulation(500)]) {
+    const expected = await parsed(node.http, body)
+    assert.ok(isDeepStrictEqual(await parsed(cluster.url, body), expected), body.method)
+    assert.ok(isDeepStrictEqual(await parsed(cluster.url, [body]), expected), `${body.method} in a batch`)
+  }
+  assert.ok(peaksMib(t, cluster).every((peak, i) => peak < Number(PEAKS_MIB_MAX[i])))
+})
+
 test('a cluster serves blocks with many frames, a large witness or large logs', {
   ...OPTIONS,
   ...FULL_SIZE_ONLY,

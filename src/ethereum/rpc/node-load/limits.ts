@@ -55,7 +55,7 @@ export const nodeLimits = {
   nodeBlobsMax: {
     value: 9, // the most that any fork has allowed in one transaction
     unit: 'values',
-    what: 'blobs of one transaction for which the node computes proofs, or of a forwarded eth_simulateV1',
+    what: 'blobs of one transaction for which the node computes proofs (geth allows 6), or of a forwarded eth_simulateV1',
     over: 'rejected with -32000, though a simulation passes with unboundedCalls',
   },
 } as const satisfies LimitTable

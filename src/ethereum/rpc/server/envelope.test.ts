@@ -149,7 +149,7 @@ test('readBody checks the body limits before parsing', () => {
   const one = '{"jsonrpc":"2.0","id":3,"method":"m"}'
   const elementsMax = 1_000
   const depthMax = 128
-  const valuesMax = 200_000
+  const containersMax = 200_000
   const batch = (count: number): string => `[${Array.from({ length: count }, () => one).join(',')}]`
   assert.equal(calls(read(batch(elementsMax))).length, elementsMax)
   assert.deepEqual(rejection(read(batch(elementsMax + 1))), [
@@ -168,8 +168,14 @@ test('readBody checks the body limits before parsing', () => {
     rejection(read(nested(1_000_000))),
     rejected(-32600, `the request is nested deeper than ${depthMax} levels`),
   )
-  const wide = `{"jsonrpc":"2.0","id":1,"method":"m","params":[${'{},'.repeat(valuesMax)}{}]}`
-  assert.deepEqual(rejection(read(wide)), rejected(-32600, `the request has more than ${valuesMax} values`))
+  const wide = `{"jsonrpc":"2.0","id":1,"method":"m","params":[${'{},'.repeat(containersMax)}{}]}`
+  assert.deepEqual(
+    rejection(read(wide)),
+    rejected(-32600, `the request has more than ${containersMax} arrays and objects`),
+  )
+  const percentiles = Array.from({ length: 100 }, (_, i) => i)
+  const history = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'm', params: [1, 'latest', percentiles] })
+  assert.equal(calls(readBody(utf8(`[${Array(10_000).fill(history).join()}]`))).length, 10_000)
   const dense = '{"jsonrpc":"2.0","id":1,"method":"eth_getBlockByNumber","params":["0x1",false]}'
   assert.equal(calls(readBody(utf8(`[${Array(30_000).fill(dense).join()}]`))).length, 30_000)
 })

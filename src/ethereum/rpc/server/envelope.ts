@@ -11,11 +11,12 @@ import { outline, trimJson } from './outline.ts'
 import { rpcLimits } from './limits.ts'
 
 const DEPTH_MAX = rpcLimits.bodyDepthMax.value
+const CONTAINERS_MAX = rpcLimits.bodyContainersMax.value
 /**
- * A large body may have one JSON value for each this many bytes, which bounds what parsing it allocates. Real
- * requests have more bytes per value, so only `--max-request-size` limits them.
+ * A large body may have one array or object for each this many bytes, which bounds what parsing it allocates. Real
+ * requests have more bytes for each, so only `--max-request-size` limits them.
  */
-const BYTES_PER_VALUE = 8
+const BYTES_PER_CONTAINER = 8
 /** Longest method name, as in geth. */
 const METHOD_LENGTH_MAX = 2_048
 /** The bytes with which a JSON text can begin. */
@@ -61,8 +62,12 @@ export function readBody(bytes: Uint8Array, batchCallsMax = 0): Body {
   if (!JSON_STARTS.has(bytes[0])) return rejected({ code: CODE.parse, message: 'parse error' })
 
   const text = decodeUtf8Lossy(bytes)
-  const valuesMax = Math.max(rpcLimits.bodyValuesMax.value, Math.floor(bytes.length / BYTES_PER_VALUE))
-  const found = outline(text, { elementsMax: batchCallsMax || valuesMax, depthMax: DEPTH_MAX, valuesMax })
+  const containersMax = Math.max(CONTAINERS_MAX, Math.floor(bytes.length / BYTES_PER_CONTAINER))
+  const found = outline(text, {
+    elementsMax: batchCallsMax || containersMax,
+    depthMax: DEPTH_MAX,
+    containersMax,
+  })
   switch (found.kind) {
     case 'single':
       return readSingle(text)
@@ -77,10 +82,10 @@ export function readBody(bytes: Uint8Array, batchCallsMax = 0): Body {
         code: CODE.invalidRequest,
         message: `the request is nested deeper than ${DEPTH_MAX} levels`,
       })
-    case 'tooManyValues':
+    case 'tooManyContainers':
       return rejected({
         code: CODE.invalidRequest,
-        message: `the request has more than ${valuesMax} values`,
+        message: `the request has more than ${containersMax} arrays and objects`,
       })
   }
 }

@@ -39,7 +39,7 @@ export const gateOptions = {
     aliases: { 0: 5 * 1024 * 1024, max: Number.MAX_SAFE_INTEGER }, // geth reads 0 as its default
     group: 'Limits',
     help: 'Maximum size of an HTTP request body',
-    over: 'the request is rejected with HTTP 413. In a batch of eth_getFilterLogs whose criteria are larger, the remaining calls get -32003',
+    over: 'the request is rejected with HTTP 413. Calls get -32003 where the criteria of a batch of eth_getFilterLogs exceed it. Whatever its value, so do those that take a call, or the reads of a batch, beyond 64 MiB at a gateway',
   },
   messageBytesMax: {
     flag: 'max-message-size',

@@ -3,69 +3,69 @@ import type { LimitTable } from '#base/lib/limit.ts'
 
 export const rpcLimits = {
   bodyDepthMax: {
-    value: 128, // as in reth
+    value: 128,
     unit: 'levels',
-    what: 'nesting depth of a request body',
+    what: 'nesting depth of a request body, as in reth',
     over: 'rejected with -32600',
   },
-  bodyValuesMax: {
+  bodyContainersMax: {
     value: 200_000,
     unit: 'values',
-    what: 'JSON values in a request body, if it has fewer than 8 bytes for each',
+    what: 'JSON arrays and objects in a request body, if it has fewer than 8 bytes for each',
     over: 'rejected with -32600',
   },
   receiptHashesMax: {
-    value: 200, // as in geth
+    value: 200,
     unit: 'transactions',
-    what: 'transaction hashes in one receipts subscription',
+    what: 'transaction hashes in one receipts subscription, as in geth',
     over: 'rejected with -32000',
   },
   storageSlotsMax: {
-    value: 1_024, // as in geth
+    value: 1_024,
     unit: 'values',
-    what: 'slots in one eth_getStorageValues',
+    what: 'slots in one eth_getStorageValues, as in geth',
     over: 'rejected with -38026',
   },
   proofKeysMax: {
-    value: 1_024, // as in geth
+    value: 1_024,
     unit: 'values',
-    what: 'slots in one eth_getProof',
+    what: 'slots in one eth_getProof, as in geth',
     over: 'rejected with -32602',
   },
   gethTraceFilterBlocksMax: {
-    value: 1_000, // as in geth
+    value: 1_000,
     unit: 'blocks',
-    what: "blocks in one trace_filter in geth's format, unless --max-trace-filter-blocks is set",
+    what: "blocks in one trace_filter in geth's format, as in geth, unless --max-trace-filter-blocks is set",
     over: 'rejected with -32602',
   },
   gethTraceFilterTracesMax: {
-    value: 10_000, // as in geth
+    value: 10_000,
     unit: 'values',
-    what: "traces that one trace_filter returns in geth's format",
+    what: "traces that one trace_filter returns in geth's format, as in geth",
     over: 'rejected with -32000; page with count and after',
   },
   gethTracedCallsMax: {
-    value: 10_000, // as in geth
+    value: 10_000,
     unit: 'calls',
-    what: "calls in one trace_callMany in geth's format",
+    what: "calls in one trace_callMany in geth's format, as in geth",
     over: 'rejected with -38026',
   },
   simulatedBlocksMax: {
-    value: 256, // as in geth
+    value: 256,
     unit: 'blocks',
-    what: 'blocks in one eth_simulateV1, including those that fill gaps',
+    what: 'blocks in one eth_simulateV1, including those that fill gaps, as in geth',
     over: 'rejected with -38026',
   },
   simulatedBlockCallsMax: {
-    value: 5_000, // as in geth
+    value: 5_000,
     unit: 'calls',
-    what: 'calls in one block of an eth_simulateV1',
+    what: 'calls in one block of an eth_simulateV1, as in geth',
     over: 'rejected with -38026',
   },
   simulatedCallsMax: {
-    value: 10_000, // as in geth
+    value: 10_000,
     unit: 'calls',
-    what: 'calls in one eth_simulateV1 or eth_callMany',
+    what: 'calls in one eth_simulateV1 or eth_callMany, as in geth',
     over: 'rejected with -38026',
   },
   cachedTraceBlocksMax: {
@@ -75,9 +75,9 @@ export const rpcLimits = {
     over: 'the block is traced for each request, and cached only for requests for its transactions',
   },
   traceTimeoutMs: {
-    value: 5_000, // as in geth
+    value: 5_000,
     unit: 'ms',
-    what: 'default time to trace one transaction, except a mined one in trace_*',
+    what: 'default time to trace one transaction, as in geth, except a mined one in trace_*',
     over: 'rejected with -32000, `execution timeout`',
   },
   largeBodiesBytesMax: {

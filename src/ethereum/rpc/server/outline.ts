@@ -6,7 +6,8 @@
 export interface OutlineLimits {
   readonly elementsMax: number
   readonly depthMax: number
-  readonly valuesMax: number
+  /** The number of arrays and objects. Any other value takes memory only in proportion to its text. */
+  readonly containersMax: number
 }
 
 export type Outline =
@@ -15,7 +16,7 @@ export type Outline =
   | { readonly kind: 'batch'; readonly ranges: readonly (readonly [from: number, to: number])[] }
   /** The ranges of the elements up to the limit. */
   | { readonly kind: 'tooManyElements'; readonly ranges: readonly (readonly [from: number, to: number])[] }
-  | { readonly kind: 'malformed' | 'tooDeep' | 'tooManyValues' }
+  | { readonly kind: 'malformed' | 'tooDeep' | 'tooManyContainers' }
 
 // The classes of the characters that give JSON its structure.
 const OTHER = 0
@@ -30,16 +31,13 @@ for (const open of '[{') CLASS[open.charCodeAt(0)] = OPENING
 for (const close of ']}') CLASS[close.charCodeAt(0)] = CLOSING
 CLASS[','.charCodeAt(0)] = COMMA
 
-/**
- * Scans a body, and returns whether it is a single call or a batch, or else why it must be rejected. The
- * number of values is estimated as that of the opening brackets and commas.
- */
+/** Scans a body, and returns whether it is a single call or a batch, or else why it must be rejected. */
 export function outline(text: string, limits: OutlineLimits): Outline {
   let i = skipSpace(text, 0)
   const isBatch = text[i] === '['
   const ranges: [number, number][] = []
   let depth = 0
-  let values = 0
+  let containers = 0
   let elementStart = i + 1
   const hasEscapes = text.includes('\\')
 
@@ -55,13 +53,12 @@ export function outline(text: string, limits: OutlineLimits): Outline {
     }
 
     if (kind === OPENING) {
-      if (++values > limits.valuesMax) return { kind: 'tooManyValues' }
+      if (++containers > limits.containersMax) return { kind: 'tooManyContainers' }
       if (++depth > limits.depthMax) return { kind: 'tooDeep' }
       continue
     }
 
     if (kind === COMMA) {
-      if (++values > limits.valuesMax) return { kind: 'tooManyValues' }
       if (!isBatch || depth > 1) continue
 
       // This comma ends an element of the batch.

@@ -61,7 +61,11 @@ export function createSimulate(): Handler {
   return (params, context) => simulateV1(params, context, blockCache)
 }
 
-function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCache: EmptyBlockCache): Result {
+function simulateV1(
+  params: Parameters<Handler>[0],
+  context: RpcContext,
+  blockCache: EmptyBlockCache,
+): Result {
   const [request, where] = readParams(
     params,
     required(simulationRequest),

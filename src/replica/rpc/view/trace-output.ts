@@ -75,10 +75,7 @@ type Traced = 'mined' | 'calls'
 export function writeTrace(
   context: OutputContext,
   write: (output: TraceOutput, buffer: SpillBuffer) => void,
-  {
-    of = 'mined',
-    resumed,
-  }: { readonly of?: Traced; readonly resumed?: SpillState | undefined } = {},
+  { of = 'mined', resumed }: { readonly of?: Traced; readonly resumed?: SpillState | undefined } = {},
 ): TraceResult {
   const { paging, callerKey } = context
 
