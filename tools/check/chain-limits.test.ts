@@ -54,7 +54,7 @@ const OTHERS = {
     trackedTransactionsMax trackedTransactionsBytesMax pendingTransactionsMax upstreamCallsMax
     linkCallsMax linkTransactionsMax auditQueueBytesMax links:QUEUED_BYTES_MAX
     segmented-log:PENDING_BYTES_MAX caller:OUTBOX_BYTES_MAX
-    request-slots:LATE_BYTES_MAX inbox:WINDOW_BYTES socket-session:BUFFERED_BYTES_MAX`,
+    filter-methods:ALWAYS_HELD_BYTES request-slots:LATE_BYTES_MAX inbox:WINDOW_BYTES socket-session:BUFFERED_BYTES_MAX`,
   caches: `sentTransactionsMax sentTransactionsPerCallerMax historyCacheBytesMax fetchedStateBytesMax
     host:EMPTY filter-cache:CHARACTERS_MAX recent-transactions:CHARACTERS_MAX
     diff-states:CACHE_BYTES_MAX code-cache:BYTES_MAX subscriptions:CACHE_CHARACTERS_MAX

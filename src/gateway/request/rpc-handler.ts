@@ -76,7 +76,7 @@ export interface RpcHandlerDeps {
   readonly tracer?: Tracer | undefined
 }
 
-const TOO_MANY = retryError('gateway_busy')
+const TOO_MANY = retryError('gateway_busy', 'the queue for --max-in-flight is full')
 const TOO_OLD = retryError('head_too_old')
 
 export interface RpcHandler {

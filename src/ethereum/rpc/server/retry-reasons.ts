@@ -125,7 +125,7 @@ export const RETRY_REASONS = {
     message: 'not enough disk space for a large response',
     cause:
       'Replicas and masters buffer large responses on disk, and those in flight fill their quota or the disk.',
-    remedy: 'Free disk space, or add replicas.',
+    remedy: 'Free disk space, add replicas, or raise the quota with `--max-response-size`.',
   },
   client_unavailable: {
     message: 'the node is unavailable',
