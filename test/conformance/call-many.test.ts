@@ -41,11 +41,14 @@ test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'),
     await t.test(name, async () => assert.deepEqual(await ours(method, params), recorded[name]))
 
   await t.test('the number of calls and their output are limited', async () => {
-    const codeOf = async (call: object, length: number) =>
-      (await send('eth_callMany', [[{ transactions: Array(length).fill(call) }]])).error?.code
-    assert.equal(await codeOf({ to: OTHER }, 10_001), -38026)
-    assert.equal(await codeOf({ input: '0x621000005ffd' }, 17), undefined) // each reverts with 1 MiB
-    assert.equal(await codeOf({ input: '0x621000005ffd' }, 29), -32003) // this replica cannot spool
+    const overrides = { [OTHER]: { code: '0x621000005ff3' } } // returns 1 MiB
+    const codeOf = async (length: number) => {
+      const transactions = Array(length).fill({ to: OTHER })
+      return (await send('eth_callMany', [[{ transactions }], {}, overrides])).error?.code
+    }
+    assert.equal(await codeOf(10_001), -38026)
+    assert.equal(await codeOf(27), undefined)
+    assert.equal(await codeOf(29), -32003) // this replica cannot spool
   })
 
   await t.test(`${DRAWN} drawn requests`, needs('reth-binary'), async (part) => {
