@@ -183,10 +183,7 @@ test('a reload of a grown trial restarts one process at a time, and fails no req
   // Undoing the edit restarts only that replica.
   writeFileSync(config, working)
   run.signal('SIGHUP')
-  await waitFor('all replicas', WAIT_MS, async () => {
-    const { output } = await command('status')
-    return output.match(/^r\d +ready /gm)?.length === 3 || undefined
-  })
+  await untilHealthy(3)
   assert.equal(run.log.match(/drain requested/g)?.length, 4)
   assert.deepEqual(failures, [], `of ${polls} polls`)
   assert.doesNotMatch(run.log, /the chain is stalled/)

@@ -26,7 +26,7 @@ function write(name: string, text: string | Buffer): string {
 const settingsOf = (...args: string[]) => parseOptions(kafkaOptions, { args, environment: {} }).values
 const withFiles = (...paths: string[]) => settingsOf('--kafka-tls', '--kafka-ca', paths.join(','))
 
-test("securityOf trusts only the certificates before the client certificate, in one file or several", () => {
+test('securityOf trusts only the certificates before the client certificate, in one file or several', () => {
   const tlsClient = { cert: pem.cert.trim(), key: pem.key.trim() }
   for (const paths of [[CA, CERT, KEY], [CA, KEY, CERT], [write('all', pem.ca + pem.cert + pem.key)]])
     assert.deepEqual(securityOf(withFiles(...paths)), {
