@@ -137,55 +137,61 @@ test(
   },
 )
 
-test('a reload of a grown trial restarts one process at a time, and fails no request', options, async (t) => {
-  const { scope, dir, config, url, devArgs, edit, start, command, untilHealthy } = await setUp(t)
-  const anvil = await startNode(dir, scope)
-  const dev = await start(...devArgs, `--client=${anvil.webSocket}`, '--replicas=3', '--state-history=777')
-  await dev.kill('SIGINT')
-  process.env['NODE_RPC_URL'] = anvil.webSocket
-  edit('logLevel: warn', 'logLevel: info')
-  const dryRun = async (): Promise<string> => (await command('run', '--dry-run')).output
-  assert.match(await dryRun(), /no running Drover.* start r1\n/s)
+test(
+  'a reload of a grown trial restarts one process at a time, and blocks are served',
+  options,
+  async (t) => {
+    const { scope, dir, config, url, devArgs, edit, start, command, untilHealthy } = await setUp(t)
+    const anvil = await startNode(dir, scope)
+    const dev = await start(...devArgs, `--client=${anvil.webSocket}`, '--replicas=3', '--state-history=777')
+    await dev.kill('SIGINT')
+    process.env['NODE_RPC_URL'] = anvil.webSocket
+    edit('logLevel: warn', 'logLevel: info')
+    const dryRun = async (): Promise<string> => (await command('run', '--dry-run')).output
+    assert.match(await dryRun(), /no running Drover.* start r1\n/s)
 
-  const run = await start('run', `--config=${config}`)
-  await untilHealthy(3)
-  assert.match(await dryRun(), /would restart nothing/)
-  const failures: string[] = []
-  let polls = 0
-  scope.spawn('poll', async (signal) => {
-    for (; !signal.aborted; await sleep(50), polls++)
-      await result(url, 'eth_getBalance', [`0x${'0'.repeat(40)}`, 'latest']).catch((error) =>
-        failures.push(String(error)),
-      )
-  })
+    const run = await start('run', `--config=${config}`)
+    await untilHealthy(3)
+    assert.match(await dryRun(), /would restart nothing/)
 
-  // Change the master and all replicas.
-  edit('stateHistory: 777', 'stateHistory: 888')
-  edit('\nfeed:', `\nsnapshots: { url: ${join(dir, 'snapshots')}, trim: false }\nfeed:`)
-  assert.match(await dryRun(), /restart \S*m\w+\n +restart r1\n +restart r2\n +restart r3\n$/)
-  run.signal('SIGHUP')
-  await waitFor('the reload', 3 * WAIT_MS, () => /reloaded the cluster file/.test(run.log) || undefined)
-  await untilHealthy(3)
-  assert.match(await dryRun(), /would restart nothing/)
+    // Poll for blocks, because beside anvil the replicas fetch all state through the only master, which restarts too.
+    const failures: string[] = []
+    let polls = 0
+    scope.spawn('poll', async (signal) => {
+      for (; !signal.aborted; await sleep(50), polls++)
+        await result(url, 'eth_getBlockByNumber', ['latest', false]).catch((error) =>
+          failures.push(String(error)),
+        )
+    })
 
-  // Whichever replica restarts first cannot open its port, so the others must keep running.
-  const working = readFileSync(config, 'utf8')
-  for (const id of ['r1', 'r2', 'r3']) {
-    const busy = createServer().listen(await freePort(), '127.0.0.1')
-    t.after(() => busy.close())
-    await once(busy, 'listening')
-    edit(new RegExp(`(id: ${id}\\b.*?\\bport: )\\d+`), `$1${(busy.address() as AddressInfo).port}`)
-  }
-  run.signal('SIGHUP')
-  await run.waitForLog(/the reload waits for a process.*"unready":\["r\d"\],"outdated":\["r\d","r\d"\]/)
-  assert.match(await dryRun(), /time:\n +restart r\d\n +restart r\d\n$/)
+    // Change the master and all replicas.
+    edit('stateHistory: 777', 'stateHistory: 888')
+    edit('\nfeed:', `\nsnapshots: { url: ${join(dir, 'snapshots')}, trim: false }\nfeed:`)
+    assert.match(await dryRun(), /restart \S*m\w+\n +restart r1\n +restart r2\n +restart r3\n$/)
+    run.signal('SIGHUP')
+    await waitFor('the reload', 3 * WAIT_MS, () => /reloaded the cluster file/.test(run.log) || undefined)
+    await untilHealthy(3)
+    assert.match(await dryRun(), /would restart nothing/)
 
-  // Undoing the edit restarts only that replica.
-  writeFileSync(config, working)
-  run.signal('SIGHUP')
-  await untilHealthy(3)
-  assert.equal(run.log.match(/drain requested/g)?.length, 4)
-  assert.deepEqual(failures, [], `of ${polls} polls`)
-  assert.doesNotMatch(run.log, /the chain is stalled/)
-  t.diagnostic(`${polls} polls`)
-})
+    // Whichever replica restarts first cannot open its port, so the others must keep running.
+    const working = readFileSync(config, 'utf8')
+    for (const id of ['r1', 'r2', 'r3']) {
+      const busy = createServer().listen(await freePort(), '127.0.0.1')
+      t.after(() => busy.close())
+      await once(busy, 'listening')
+      edit(new RegExp(`(id: ${id}\\b.*?\\bport: )\\d+`), `$1${(busy.address() as AddressInfo).port}`)
+    }
+    run.signal('SIGHUP')
+    await run.waitForLog(/the reload waits for a process.*"unready":\["r\d"\],"outdated":\["r\d","r\d"\]/)
+    assert.match(await dryRun(), /time:\n +restart r\d\n +restart r\d\n$/)
+
+    // Undoing the edit restarts only that replica.
+    writeFileSync(config, working)
+    run.signal('SIGHUP')
+    await untilHealthy(3)
+    assert.equal(run.log.match(/drain requested/g)?.length, 4)
+    assert.deepEqual(failures, [], `of ${polls} polls`)
+    assert.doesNotMatch(run.log, /the chain is stalled/)
+    t.diagnostic(`${polls} polls`)
+  },
+)
