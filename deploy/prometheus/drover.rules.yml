@@ -317,7 +317,7 @@ groups:
             {{- if eq $labels.code "gateway/no-control-store" }}{{ $labels.instance }}: the gateway cannot reach the control store: without it, a gateway that crashes stops the group until it is back (gateway/no-control-store){{ end }}
             {{- if eq $labels.code "gateway/zero-length-leases" }}{{ $labels.instance }}: the gateway was late for two head switches within a minute, so each of its reads waits for a round trip to the coordinator (gateway/zero-length-leases){{ end }}
           description: |-
-            {{- if eq $labels.code "gateway/no-control-store" }}Check the quorum of the control store and the network to it.{{ end }}
+            {{- if eq $labels.code "gateway/no-control-store" }}Check the control store's quorum, network and credentials.{{ end }}
             {{- if eq $labels.code "gateway/zero-length-leases" }}Check this machine for CPU saturation, and the network to the coordinator for packet loss.{{ end }}
           runbook: docs/reference/runbooks.md#drovergatewaygroupdegraded
       - alert: DroverRequestsFailing

@@ -330,7 +330,7 @@ export const CONDITIONS = {
     message:
       'the gateway cannot reach the control store: without it, a gateway that crashes stops the group until it is back',
     resolved: 'the gateway reaches the control store again',
-    remedy: 'check the quorum of the control store and the network to it',
+    remedy: "check the control store's quorum, network and credentials",
     ready: 'ready',
     level: 'warn',
   },
