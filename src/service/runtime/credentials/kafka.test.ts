@@ -44,6 +44,7 @@ test('securityOf says what is wrong with the files of --kafka-ca', () => {
   const cipher = { type: 'pkcs8', format: 'pem', cipher: 'aes-256-cbc', passphrase: 'x' } as const
   for (const [paths, message] of [
     [[KEY], /no certificate in PEM/],
+    [[CA, CERT], /is no CA: if it is the client certificate, add its key/],
     [[CA, write('empty', '')], /empty has no certificate or key/],
     [[CA, CERT, write('other', other.key)], /no certificate belongs to the private key/],
     [[CERT, write('locked', createPrivateKey(pem.key).export(cipher))], /is encrypted/],

@@ -107,11 +107,22 @@ export function readKafkaPem(paths: readonly string[]): KafkaTls {
       // Refuse a file that is empty or cut off, because the others alone could be valid too.
       const broken = paths.find((_, i) => !texts[i]?.includes('-----END '))
       if (broken !== undefined) throw new Error(`${broken} has no certificate or key in PEM`)
-      return splitPem(texts.join('\n'))
+
+      const tls = splitPem(texts.join('\n'))
+      const leaf = tls.tlsClient ? undefined : paths.find((_, i) => i > 0 && isLeaf(texts[i] as string))
+      if (leaf !== undefined)
+        throw new Error(`${leaf} is no CA: if it is the client certificate, add its key`)
+      return tls
     })
   } catch (error) {
     throw optionFault(`cannot read --kafka-ca ${paths.join(',')}: ${messageOf(error)}`)
   }
+}
+
+/** Checks whether a file begins with a certificate that can vouch neither for others nor for itself. */
+function isLeaf(pem: string): boolean {
+  const certificate = new X509Certificate(pem)
+  return !certificate.ca && certificate.issuer !== certificate.subject
 }
 
 function splitPem(pem: string): KafkaTls {
