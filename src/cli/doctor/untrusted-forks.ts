@@ -44,6 +44,6 @@ export function describeUntrustedForks(
     text: `${reason}, so the node may have to serve traces, fees and some calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
     remedy: unknown.some((fork) => lacksRules(fork, json))
       ? LACKING_RULES_REMEDY
-      : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules, with --client and --gateway unless there is a cluster file (docs/operations/upgrade.md#prepare-for-a-hard-fork)',
+      : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules (docs/operations/upgrade.md#prepare-for-a-hard-fork)',
   }
 }

@@ -121,6 +121,7 @@ function renderPlan(inputs: PlanInputs, sources: Readonly<Record<string, string>
     '',
     ...formatColumns([['clusters', 'availability', 'downtime/year'], ...planRows]),
     '',
+    '* is the number of clusters above.',
     'These figures exclude failures that clusters share, such as a feed, a region or a release.',
   ].join('\n')
 }

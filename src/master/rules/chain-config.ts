@@ -384,7 +384,7 @@ class Tracker implements RulesTracker {
     return {
       reason,
       matched,
-      remedy: `upgrade drover, or run \`drover compare --untrusted-rules\` (with --client and --gateway, unless there is a cluster file) and, if it finds no difference, restart the masters with --trust-rules-at ${head.number}${ahead}`,
+      remedy: `upgrade drover, or run \`drover compare --untrusted-rules\` and, if it finds no difference, restart the masters with --trust-rules-at ${head.number}${ahead}`,
     }
   }
 
