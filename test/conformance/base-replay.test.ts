@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import { BaseReplay, type Form, type Via } from '#test/e2e/execution-clients/base-replay.ts'
+import { BaseReplay, MISSED_BLOCKS, type Release, type Via } from '#test/e2e/execution-clients/base-replay.ts'
 import { runDoctor } from '#test/e2e/execution-clients/refusal.ts'
 import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -12,37 +12,40 @@ import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000
-/** The cluster starts so many blocks after the finalized one, and must catch up without notifications. */
-const MISSED_BLOCKS = 4
 /** What a cluster asks without depending on it. Any other call that the recording lacks fails the test. */
 const OPTIONAL_CALLS =
   /^(eth_(call|estimateGas|getLogs|maxPriorityFeePerGas|getProof|getBlockAccessList|subscribe)|debug_getRawBlockAccessList|hardhat_metadata|net_version|trace_replayTransaction|web3_sha3|debug_executionWitnessByBlockHash)$/
 
-/** The recording is older than the probes of the node's dialect and of its kind of chain. */
+/** The recording of March 2026 is older than the probes of the node's dialect and of its kind of chain. */
 const LATER_PROBES = /^(debug_traceCall|eth_fillTransaction|eth_getFinalizedHeader|eth_getHeaderByNumber)$/
 
 /** The calls of the sources that a master tries if it cannot use a block's notification. */
 const LATER_SOURCES = /^(reth_getBlockExecutionOutcome|eth_getAccountInfo)$/
 
-const CASES: readonly { via: Via; form: Form; source: string }[] = [
-  { via: 'ipc', form: 'recorded', source: 'notification' },
-  { via: 'ipc', form: '1.8', source: 'notification' },
-  { via: 'ws', form: 'recorded', source: 'keys' },
+const CASES: readonly { via: Via; release: Release; source: string }[] = [
+  { via: 'ipc', release: '1.8', source: 'notification' },
+  { via: 'ws', release: '1.8', source: 'keys' },
+  { via: 'ipc', release: 'March 2026', source: 'notification' },
+  { via: 'ws', release: 'March 2026', source: 'keys' },
 ]
 
-for (const { via, form, source } of CASES)
+for (const { via, release, source } of CASES)
   test(
-    `a cluster follows Base's node (${form}) over ${via} with the source ${source}, and needs no proof`,
-    needs('base-reth'),
+    `a cluster follows Base's node (${release}) over ${via} with the source ${source}, and needs no proof`,
+    release === '1.8' ? {} : needs('base-reth'),
     async () => {
       await using stack = new AsyncDisposableStack()
-      const replay = new BaseReplay(via, form)
+      const replay = new BaseReplay(via, release)
       const server = stack.adopt(await replay.listen(), (one) => one.stop())
       for (let i = 0; i < MISSED_BLOCKS; i++) replay.advance()
 
       const { findings }: { findings: Finding[] } = JSON.parse((await runDoctor(server.url)).output)
       const findingOn = (topic: string) => JSON.stringify(findings.find((one) => one.topic === topic))
-      assert.match(findingOn('block proof'), /"ok".*proved block 4 .*source: keys.*would start at block 0/)
+      const ofMissed = via === 'ipc' && release === '1.8' ? 'outcome' : 'keys'
+      assert.match(
+        findingOn('block proof'),
+        new RegExp(`"ok".*proved block 4 .*source: ${ofMissed}.*would start at block 0`),
+      )
       assert.match(
         findingOn('state changes'),
         via === 'ipc' ? /"ok".*by chain notifications/ : /each block costs it a witness/,

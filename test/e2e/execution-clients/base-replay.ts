@@ -85,22 +85,6 @@ interface Bytecode {
   readonly Eip7702?: { readonly raw: string }
 }
 
-/**
- * The recording as it is, or rewritten to what the source of Base's node 1.8 sends: code as a hex string, and
- * a time in milliseconds in blocks.
- */
-export type Form = 'recorded' | '1.8'
-const REVIVERS: Record<Form, ((key: string, value: unknown) => unknown) | undefined> = {
-  recorded: undefined,
-  '1.8'(_key, value) {
-    if (typeof value !== 'object' || value === null) return value
-    if ('LegacyAnalyzed' in value || 'Eip7702' in value) return codeOf(value as Bytecode)
-
-    const isBlock = 'hash' in value && 'stateRoot' in value && 'timestamp' in value
-    return isBlock ? { ...value, timestampMs: toHex(1_000 * Number(value.timestamp) + 200) } : value
-  },
-}
-
 export type Release = keyof typeof RECORDINGS
 /** Each function returns the lines of a recording as JSON. */
 const RECORDINGS = {
@@ -130,10 +114,10 @@ export class BaseReplay {
   #head = ''
 
   /** Loads the recording, and enters step 0. */
-  constructor(via: Via, form: Form) {
+  constructor(via: Via, release: Release) {
     this.#via = via
-    this.#lines = RECORDINGS['March 2026']()
-      .map((line) => JSON.parse(line, REVIVERS[form]) as Line)
+    this.#lines = RECORDINGS[release]()
+      .map((line) => JSON.parse(line) as Line)
       .filter((line) => line.via !== 'window')
     this.advance()
 
