@@ -1,5 +1,5 @@
 /**
- * A devnet of one unmodified Base node (DROVER_BASE_RETH), with this file acting as its rollup node. All forks up to
+ * A devnet of one unmodified Base node (BASE_RETH), with this file acting as its rollup node. All forks up to
  * Denim are active from the genesis, and Everest follows after a few blocks. The node runs on its default flags, without
  * peers or a sequencer.
  */
@@ -71,7 +71,7 @@ export class BaseDevnet {
     const jwtFile = join(this.#dir, 'jwt.hex')
     writeFileSync(jwtFile, jwtSecret)
 
-    const reth = BASE_RETH ?? assert.fail('DROVER_BASE_RETH is not set')
+    const reth = BASE_RETH ?? assert.fail('BASE_RETH is not set')
     const files = { dir: join(this.#dir, 'node'), genesisFile, jwtSecret, jwtFile }
     this.node = new GethNode({ kind: 'reth', geth: reth, reth, ...files, gasLimit: GAS_LIMIT, args: [] })
   }
