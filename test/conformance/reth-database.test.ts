@@ -1,11 +1,11 @@
-/** Reads the state from recorded database files of Base's node (storage v1) and of reth 2 (storage v2). */
+/** Reads the state from recorded database files of Base's node (storage v1 and v2) and of reth 2 (storage v2). */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { gunzipSync } from 'node:zlib'
+import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import { createRethFiles } from '#service/replica/reth-files.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { createPrng } from '#base/lib/prng.ts'
@@ -15,6 +15,7 @@ import { type MdbxFile, readCommit } from '#replica/state-sync/reth/mdbx.ts'
 import { readStateRange } from '#replica/state-sync/reth/tables.ts'
 import { fuzzDatabase, readDatabase } from '#replica/state-sync/testing/read-database.ts'
 import { fileOf } from '#replica/state-sync/testing/reth-database.ts'
+import { BaseReplay, RECORDED_DATABASE } from '#test/e2e/execution-clients/base-replay.ts'
 import { needs, type Suite, testData } from '#test/support/prerequisites.ts'
 
 const DATABASES = [
@@ -48,6 +49,15 @@ for (const { suite, name, root, content } of DATABASES) {
     assert.ok(outcomes.includes('reth-db/damaged'))
   })
 }
+
+test("the database of Base's node 1.8 has the state root of its last recorded block", () => {
+  const replay = new BaseReplay('ipc', '1.8')
+  while (!replay.isOver) replay.advance()
+  const { number, stateRoot } = replay.head
+
+  const read = readDatabase(new Uint8Array(zstdDecompressSync(readFileSync(RECORDED_DATABASE))), 7)
+  assert.partialDeepStrictEqual(read, { root: stateRoot, number: Number(number), written: Number(number) })
+})
 
 test('mdbx-partial.dat.gz is recognised as partly written', needs('reth'), () => {
   const read = readDatabase(imageOf('reth', 'mdbx-partial.dat.gz'), 100)

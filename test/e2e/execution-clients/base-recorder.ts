@@ -13,6 +13,7 @@ const WAIT_MS = 60_000
 const CALLS_OF_BLOCK = [
   'eth_getHeaderByHash',
   'eth_getBlockReceipts',
+  'eth_getBlockAccessList',
   'debug_getRawBlock',
   'debug_getRawReceipts',
   'debug_executionWitnessByBlockHash',
