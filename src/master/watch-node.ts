@@ -82,7 +82,7 @@ export function createWatchedNode(
     prover,
     clientSync,
     isDevNode,
-    settings: isDevNode ? undefined : new SettingsTracker(deps.client, deps),
+    settings: isDevNode ? undefined : new SettingsTracker(deps.client, { ...deps, profile: chain.profile }),
     accept: (found) => retryForever({ options, deps }, () => chain.accept(found), signal),
   }
 }

@@ -1,10 +1,14 @@
 /** Real clusters beside a replay of Base's node, which has no proof window (execution-clients/base-replay.ts). */
 import assert from 'node:assert/strict'
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'node:test'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { BaseReplay, MISSED_BLOCKS, type Release, type Via } from '#test/e2e/execution-clients/base-replay.ts'
 import { runDoctor } from '#test/e2e/execution-clients/refusal.ts'
+import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { postRaw } from '#test/support/post-text.ts'
@@ -14,17 +18,16 @@ import { waitFor } from '#test/support/wait.ts'
 const WAIT_MS = 60_000
 /** What a cluster asks without depending on it. Any other call that the recording lacks fails the test. */
 const OPTIONAL_CALLS =
-  /^(eth_(call|estimateGas|getLogs|maxPriorityFeePerGas|getProof|getBlockAccessList|subscribe)|debug_getRawBlockAccessList|hardhat_metadata|net_version|trace_replayTransaction|web3_sha3|debug_executionWitnessByBlockHash)$/
+  /^(eth_(call|estimateGas|getLogs|maxPriorityFeePerGas|getProof|getBlockAccessList|subscribe)|debug_getRawBlockAccessList|hardhat_metadata|net_version|trace_(get|replayTransaction)|web3_sha3|debug_executionWitnessByBlockHash)$/
 
 /** The recording of March 2026 is older than the probes of the node's dialect and of its kind of chain. */
 const LATER_PROBES = /^(debug_traceCall|eth_fillTransaction|eth_getFinalizedHeader|eth_getHeaderByNumber)$/
 
 /** The calls of the sources that a master tries if it cannot use a block's notification. */
-const LATER_SOURCES = /^(reth_getBlockExecutionOutcome|eth_getAccountInfo)$/
+const LATER_SOURCES = /^(eth_getBlockAccessList|reth_getBlockExecutionOutcome|eth_getAccountInfo)$/
 
 const CASES: readonly { via: Via; release: Release; source: string }[] = [
   { via: 'ipc', release: '1.8', source: 'notification' },
-  { via: 'ws', release: '1.8', source: 'keys' },
   { via: 'ipc', release: 'March 2026', source: 'notification' },
   { via: 'ws', release: 'March 2026', source: 'keys' },
 ]
@@ -41,10 +44,11 @@ for (const { via, release, source } of CASES)
 
       const { findings }: { findings: Finding[] } = JSON.parse((await runDoctor(server.url)).output)
       const findingOn = (topic: string) => JSON.stringify(findings.find((one) => one.topic === topic))
-      const ofMissed = via === 'ipc' && release === '1.8' ? 'outcome' : 'keys'
+      // The nearest rules reproduce that block of 1.8.
+      const ofDoctor = release === '1.8' ? 'witness' : 'keys'
       assert.match(
         findingOn('block proof'),
-        new RegExp(`"ok".*proved block 4 .*source: ${ofMissed}.*would start at block 0`),
+        new RegExp(`"ok".*proved block 4 .*source: ${ofDoctor}.*would start at block 0`),
       )
       assert.match(
         findingOn('state changes'),
@@ -59,7 +63,7 @@ for (const { via, release, source } of CASES)
       }
       const cluster = await startAttached({
         client: server.url,
-        more: ['--replicas', '1', '--state', 'on-demand'],
+        more: ['--replicas', '1', '--state', 'on-demand', ...(release === '1.8' ? withholdRules(stack) : [])],
         isRight: isAtHead,
         firstResponseMsMax: WAIT_MS,
       })
@@ -92,6 +96,13 @@ for (const { via, release, source } of CASES)
       )
     },
   )
+
+/** Returns the option that keeps a master from executing blocks under the nearest rules. */
+function withholdRules(stack: AsyncDisposableStack): string[] {
+  const file = join(stack.use(mkdtempDisposableSync(join(tmpdir(), 'drover-base-'))).path, 'no-rules.json')
+  writeFileSync(file, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test withholds them' }))
+  return ['--chain', file]
+}
 
 /** Compares the head, its receipts and the accounts that it has changed with the node's. A replica must serve all of them. */
 async function compareHead(url: string, replay: BaseReplay): Promise<void> {

@@ -150,11 +150,36 @@ test('the probes observe each trait in a replica that has it, and no other', nee
         (await send(method, params)) as RpcOutcome,
     }
 
-    const observed = { ...(await probeCalls(client)), ...(await probeTransactions(client)) }
+    const observed = { ...(await probeCalls(client)), ...(await probeTransactions(client, 'reth')) }
     assert.deepEqual(Object.keys(observed).sort(), DIALECT_TRAITS.toSorted())
     assert.deepEqual(traitsOf(withTraits(GETH_DIALECT, observed)), traitsOf(dialect))
   }
 })
+
+test(
+  'trace_get takes a trace address only in the dialect of a node that does',
+  needs('base-reth'),
+  async () => {
+    const chain = createExecutedChain(genesisOf('base-reth'))
+    const [opening, ...ofStep] = linesOf('base-reth').filter(({ step }) => step === 1)
+    advance(
+      chain,
+      opening as Line,
+      ofStep.filter(({ via, request }) => via === 'stock' && request) as Exchange[],
+    )
+
+    for (const traceGetByAddress of [false, true]) {
+      const send = senderTo(chain.rpcHandler(undefined, withTraits(GETH_DIALECT, { traceGetByAddress })))
+      const [outermost] = (await send('trace_block', ['latest'])).result as { transactionHash: Hex }[]
+      const traceAt = async (path: string[]) =>
+        (await send('trace_get', [outermost?.transactionHash, path])).result
+
+      // The first deposit makes no calls.
+      const expected = traceGetByAddress ? [outermost, null] : [null, outermost]
+      assert.deepEqual([await traceAt([]), await traceAt(['0x0'])], expected)
+    }
+  },
+)
 
 function traitsOf(dialect: Dialect): string[] {
   return DIALECT_TRAITS.filter((trait) => inDialect(dialect, trait)).sort()

@@ -35,9 +35,7 @@ export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', '
 /** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/internals/testing.md). */
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
 /** A binary of Base's node, `base-reth-node`. */
-export const BASE_RETH = process.env['BASE_RETH']
-  ? resolve(process.env['BASE_RETH'])
-  : undefined
+export const BASE_RETH = process.env['BASE_RETH'] ? resolve(process.env['BASE_RETH']) : undefined
 /** A proxyd binary, for `npm run bench -- proxies`. */
 export const PROXYD = process.env['DROVER_PROXYD'] ? resolve(process.env['DROVER_PROXYD']) : undefined
 

@@ -33,6 +33,8 @@ const BITS = {
   noFeeHeadroom: 1 << 10,
   /** A header has the `size` of its block. */
   headerSize: 1 << 11,
+  /** In reth's format of traces, `trace_get` takes a trace address instead of a position in the list. */
+  traceGetByAddress: 1 << 12,
 } as const
 
 export type DialectTrait = keyof typeof BITS

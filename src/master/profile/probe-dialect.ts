@@ -5,6 +5,7 @@
  */
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { ObservedTraits } from '#ethereum/chain/dialect.ts'
+import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -23,12 +24,16 @@ const CODE = [
 const CALL = { from: NOBODY, to: NOBODY, gas: '0x7a120' }
 
 /**
- * Observes the form of transactions and receipts.
+ * Observes the form of transactions and receipts, and what `trace_get` selects.
  *
+ * @param traceFormat the format of the node's trace_* methods, if it has them
  * @returns undefined if the latest block has no transactions
  * @throws the errors of ExecutionClient.request
  */
-export async function probeTransactions(client: Client): Promise<ObservedTraits | undefined> {
+export async function probeTransactions(
+  client: Client,
+  traceFormat?: TraceFormat,
+): Promise<ObservedTraits | undefined> {
   const { hash, transactions } = await fetchLatest(client)
   if (firstOf(transactions) === undefined) return undefined
 
@@ -36,8 +41,12 @@ export async function probeTransactions(client: Client): Promise<ObservedTraits 
   const first = objectOf(firstOf(block?.['transactions']))
   if (first === undefined) return undefined
 
+  const traits = {
+    noTransactionTimestamp: !('blockTimestamp' in first),
+    ...(traceFormat === 'reth' && (await probeTraceGet(client, first['hash']))),
+  }
+
   // If the first transaction is an OP Stack deposit, also observe the fields that it and its receipt have.
-  const traits = { noTransactionTimestamp: !('blockTimestamp' in first) }
   if (!systemTypeOf(Number(first['type']))?.isDeposit) return traits
 
   const receipt = objectOf(firstOf(await resultOf(client, 'eth_getBlockReceipts', hash)))
@@ -66,6 +75,17 @@ export async function probeCalls(client: Client): Promise<ObservedTraits> {
     ...flatCallTraits(await trace('flatCallTracer', {}), frame),
     ...fillTraits(await resultOf(client, 'eth_fillTransaction', unfilled), latest),
   }
+}
+
+/** Finds the argument that selects a transaction's outermost call: its empty address, or its position. */
+async function probeTraceGet(client: Client, hash: unknown): Promise<ObservedTraits> {
+  const selectsOutermost = async (path: readonly string[]): Promise<boolean> => {
+    const address = objectOf(await resultOf(client, 'trace_get', hash, path))?.['traceAddress']
+    return Array.isArray(address) && address.length === 0
+  }
+
+  if (await selectsOutermost([])) return { traceGetByAddress: true }
+  return (await selectsOutermost(['0x0'])) ? { traceGetByAddress: false } : {}
 }
 
 function prestateTraits(result: unknown): ObservedTraits {

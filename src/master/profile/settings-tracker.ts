@@ -22,6 +22,7 @@ import type { Logger } from '#base/io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
 import { createNotify } from '#base/lib/notify.ts'
+import type { ProfileTracker } from './tracker.ts'
 import { probeCalls, probeTransactions } from './probe-dialect.ts'
 import { fetchSuggestedTip, probeSettings } from './probe-settings.ts'
 
@@ -42,10 +43,17 @@ const TIPS_MAX = 16
 const BELOW_MINIMUM =
   /^transaction (?:gas price below minimum: gas tip cap \d+, minimum needed|priority fee below minimum required priority fee) (\d{1,15})$/
 
+interface SettingsDeps {
+  readonly clock: Clock
+  readonly log: Logger
+  /** Without it, the dialect of the trace_* methods is not observed. */
+  readonly profile?: Pick<ProfileTracker, 'now'>
+}
+
 /** Holds the settings and recent fee suggestions of one node. */
 export class SettingsTracker {
   readonly #client: ExecutionClient
-  readonly #deps: { readonly clock: Clock; readonly log: Logger }
+  readonly #deps: SettingsDeps
 
   readonly #headChanged = createNotify()
   #head: BlockRef | undefined
@@ -68,7 +76,7 @@ export class SettingsTracker {
     dueMs: 0,
   }
 
-  constructor(client: ExecutionClient, deps: { readonly clock: Clock; readonly log: Logger }) {
+  constructor(client: ExecutionClient, deps: SettingsDeps) {
     this.#client = retryingClient(client, deps.clock)
     this.#deps = deps
   }
@@ -161,7 +169,7 @@ export class SettingsTracker {
   /** Samples the latest block for the dialect of transactions, and ends the sampling if it has any. */
   async #probeTransactions(): Promise<void> {
     this.#sample &&= { head: this.#head, dueMs: this.#deps.clock.nowMs() + this.#sampling.nextMs() }
-    const observed = await probeTransactions(this.#client)
+    const observed = await probeTransactions(this.#client, this.#deps.profile?.now().traceFormat)
     if (observed === undefined) return
 
     this.#sample = undefined

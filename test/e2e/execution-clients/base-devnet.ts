@@ -14,6 +14,7 @@ import { createPrng } from '#base/lib/prng.ts'
 import { deposits, encodeDeposit, opUser, standInAlloc } from '#test/e2e/chains/op-traffic.ts'
 import { type Alloc, DEVNET_CHAIN_ID, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { GethNode, type Json } from '#test/e2e/geth/node.ts'
+import { freePort } from '#test/support/free-port.ts'
 import { BASE_RETH } from '#test/support/prerequisites.ts'
 
 const GENESIS_TIME = 1_795_000_000
@@ -46,6 +47,7 @@ export class BaseDevnet {
   /** How far the safe and finalized block are below the head. Until then it is the genesis. */
   finalityDepth = Number.POSITIVE_INFINITY
   #head: BaseBlock | undefined
+  #metricsAddress = ''
 
   /** @param everestBlock the first block of Everest, a multiple of 5 */
   static async start(stack: AsyncDisposableStack, alloc: Alloc, everestBlock: number): Promise<BaseDevnet> {
@@ -54,6 +56,8 @@ export class BaseDevnet {
       await net.node.stop()
       rmSync(net.#dir, { recursive: true, force: true })
     })
+    net.#metricsAddress = `127.0.0.1:${await freePort()}`
+    net.node.settings = { ...net.node.settings, args: ['--metrics', net.#metricsAddress] }
     await net.node.init()
     await net.node.start()
 
@@ -78,6 +82,13 @@ export class BaseDevnet {
 
   get head(): BaseBlock {
     return this.#head ?? assert.fail('the node has not started')
+  }
+
+  /** Reads from the node's metrics how often it has been called with a method. */
+  async callsOf(method: string): Promise<number> {
+    const text = await (await fetch(`http://${this.#metricsAddress}/metrics`)).text()
+    const series = new RegExp(`^reth_rpc_server_calls_started_total\\{method="${method}"\\} (\\d+)$`, 'm')
+    return Number(series.exec(text)?.[1] ?? 0)
   }
 
   /** Builds a block, and makes it the head. */

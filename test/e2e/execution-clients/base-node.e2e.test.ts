@@ -8,6 +8,7 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import test from 'node:test'
 import { pad } from 'viem'
+import { hasPartialState } from '#cluster/status/gateway-report.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { type Alloc, toHex } from '#test/e2e/geth/devnet.ts'
@@ -32,6 +33,8 @@ const TRAFFIC_BLOCK = ATTACH_BLOCK + 3
 /** More than a recorded database uses of its file, which is gigabytes long. */
 const DATABASE_BYTES_MAX = 2 ** 24
 const PAGE_BYTES = 4_096
+/** The calls of the sources that follow `notification`. `keys` is tried only after them. */
+const FALLBACKS = ['eth_getBlockAccessList', 'reth_getBlockExecutionOutcome']
 
 test("a cluster on default settings follows Base's node", {
   ...needs('base-binary'),
@@ -60,15 +63,34 @@ test("a cluster on default settings follows Base's node", {
   }
   while (net.head.number < TRAFFIC_BLOCK) await step()
 
-  await t.test('the master proves every block from its notification, also across a reorg', async () => {
-    const expected = await provenBySource(cluster)
-    for await (const _ of playTraffic(net)) {
-      await untilServed(cluster, net)
-      expected['notification'] = (expected['notification'] ?? 0) + 1
-    }
-    assert.deepEqual(await provenBySource(cluster), expected)
+  // The master executes a block under the nearest rules while those reproduce it. The metric calls every
+  // list of changes from reth an outcome, so only the node's count of calls shows that it was a notification.
+  const assertNotified = async (part: test.TestContext, run: () => Promise<number>): Promise<void> => {
+    const fallbacks = () => Promise.all(FALLBACKS.map((method) => net.callsOf(method)))
+    const before = { proven: await provenBySource(cluster), fallbacks: await fallbacks() }
+    const blocks = await run()
+
+    const proven = await provenBySource(cluster)
+    const added = (source: string): number => (proven[source] ?? 0) - (before.proven[source] ?? 0)
+    part.diagnostic(`${added('outcome')} blocks from their notification, and ${added('witness')} executed`)
+    assert.ok(added('outcome') > 0 && added('outcome') + added('witness') >= blocks)
+    assert.ok((await net.callsOf('eth_getBlockReceipts')) > 0, "the master's calls are counted")
+    assert.deepEqual(await fallbacks(), before.fallbacks)
     assert.doesNotMatch(cluster.process.log, /cannot decode a chain notification/)
-  })
+  }
+
+  await t.test(
+    'every block that is not executed is proven from its notification, also across a reorg',
+    (part) =>
+      assertNotified(part, async () => {
+        let blocks = 0
+        for await (const _ of playTraffic(net)) {
+          await untilServed(cluster, net)
+          blocks++
+        }
+        return blocks
+      }),
+  )
 
   await t.test('transactions of type 0x79, their nonces and their estimates are as at the node', async () => {
     const assertSame = async (method: string, ...params: unknown[]): Promise<unknown> => {
@@ -107,29 +129,29 @@ test("a cluster on default settings follows Base's node", {
   }
   await t.test('compare finds no difference in those blocks', compare)
 
-  await t.test('a block that shares its notification with another is proven from it', async () => {
+  await t.test('a block that shares its notification with another is proven from it', async (part) => {
     const ancestor = net.head
     await step()
     const unseen = await net.build([], net.head)
     await net.produce([], ancestor)
     await untilServed(cluster, net)
 
-    const before = await provenBySource(cluster)
-    await net.setHead(unseen)
-    await untilServed(cluster, net)
-    const { notification = 0, ...others } = await provenBySource(cluster)
-    assert.deepEqual({ ...others, notification: before['notification'] }, before)
-    assert.ok(notification > (before['notification'] ?? 0))
+    await assertNotified(part, async () => {
+      await net.setHead(unseen)
+      await untilServed(cluster, net)
+      return 1
+    })
   })
 
-  await t.test("the replicas copy the full state from the node's database", async () => {
+  await t.test("a replica copies the full state from the node's database", async () => {
     // The database must first reach the block at which the cluster started.
     while (net.head.number < ATTACH_BLOCK + PERSISTENCE_BLOCKS) await step()
-    await waitFor('the full state', WAIT_MS, async () => {
-      const { replicas } = await fetchStatus(cluster.url)
-      return replicas.every(({ hasPartialState }) => !hasPartialState) || undefined
-    })
-    assert.match(cluster.process.log, /state sync complete.*reth's database/)
+    await cluster.process.waitForLog(/state sync complete.*reth's database/)
+    await waitFor(
+      'the full state',
+      WAIT_MS,
+      async () => !hasPartialState(await fetchStatus(cluster.url)) || undefined,
+    )
   })
   await t.test('compare finds no difference with the full state', compare)
 })

@@ -13,7 +13,6 @@ const WAIT_MS = 60_000
 const CALLS_OF_BLOCK = [
   'eth_getHeaderByHash',
   'eth_getBlockReceipts',
-  'eth_getBlockAccessList',
   'debug_getRawBlock',
   'debug_getRawReceipts',
   'debug_executionWitnessByBlockHash',

@@ -220,3 +220,9 @@ test('a nonce key is left to the node, and any other third parameter is rejected
     ['client_only', 'client_only', 'answered-32602', 'answered-32602'],
   )
 })
+
+test('trace_get is left to the node without rules, whatever its path', () => {
+  const { outcome, last } = replica([5])
+  const hash = toHex(last.transactions[0]?.hash ?? assert.fail())
+  for (const path of [[], ['0x0'], ['0x0', '0x1']]) assert.equal(outcome('trace_get', hash, path), 'no_rules')
+})

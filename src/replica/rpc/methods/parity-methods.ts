@@ -54,6 +54,7 @@ import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { exceeds } from '#ethereum/chain/client-settings.ts'
 import { type BlockRange, traceRangeTooLarge } from '#ethereum/rpc/server/size-errors.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import { gethFilterRange } from '#ethereum/rpc/dialect/trace-format.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
@@ -102,16 +103,16 @@ export function parityMethods() {
     },
     trace_get: (params, context) => {
       const [hash, path] = decoders(context).trace_get(params)
-      const format = context.settings.traceFormat
-      // geth takes a trace address, and reth a position in the list of traces.
-      if (format === 'reth' && path.length !== 1) return null
+      const { traceFormat: format, dialect } = context.settings
+      // Take a trace address, unless the node takes a position in the list of traces, as reth 2.5 does.
+      const isAddress = format === 'geth' || inDialect(dialect, 'traceGetByAddress')
 
       return withSource(context, 'request', (source) => {
         const found = source.findTransaction(hash)
         let position = 0
         let wanted: Json = null
         const take = (trace: FlatTrace): void => {
-          const key = format === 'geth' ? (trace['traceAddress'] as number[]) : [position++]
+          const key = isAddress ? (trace['traceAddress'] as number[]) : [position++]
           if (key.join() === path.join()) wanted = trace
         }
 
