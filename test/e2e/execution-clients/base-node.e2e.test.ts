@@ -8,7 +8,7 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import test from 'node:test'
 import { pad } from 'viem'
-import { hasPartialState } from '#cluster/status/gateway-report.ts'
+import { isComplete } from '#cluster/status/gateway-report.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { fetchStatus } from '#service/dashboard/gateway-status.ts'
 import { type Alloc, toHex } from '#test/e2e/geth/devnet.ts'
@@ -56,7 +56,7 @@ test("a cluster on default settings follows Base's node", {
     assert.match(findingOn('state sync'), /"ok".*from reth's database/)
   })
 
-  const cluster = await attach(stack, net, { client })
+  const cluster = await attach(stack, net, { client, more: ['--log-level', 'info'] })
   const step = async (): Promise<void> => {
     await net.produce()
     await untilServed(cluster, net)
@@ -72,8 +72,9 @@ test("a cluster on default settings follows Base's node", {
 
     const proven = await provenBySource(cluster)
     const added = (source: string): number => (proven[source] ?? 0) - (before.proven[source] ?? 0)
-    part.diagnostic(`${added('outcome')} blocks from their notification, and ${added('witness')} executed`)
-    assert.ok(added('outcome') > 0 && added('outcome') + added('witness') >= blocks)
+    const executed = added('witness') + added('execute')
+    part.diagnostic(`${added('outcome')} blocks from their notification, and ${executed} executed`)
+    assert.ok(added('outcome') > 0 && added('outcome') + executed >= blocks, JSON.stringify([before, proven]))
     assert.ok((await net.callsOf('eth_getBlockReceipts')) > 0, "the master's calls are counted")
     assert.deepEqual(await fallbacks(), before.fallbacks)
     assert.doesNotMatch(cluster.process.log, /cannot decode a chain notification/)
@@ -143,15 +144,13 @@ test("a cluster on default settings follows Base's node", {
     })
   })
 
-  await t.test("a replica copies the full state from the node's database", async () => {
-    // The database must first reach the block at which the cluster started.
-    while (net.head.number < ATTACH_BLOCK + PERSISTENCE_BLOCKS) await step()
-    await cluster.process.waitForLog(/state sync complete.*reth's database/)
-    await waitFor(
-      'the full state',
-      WAIT_MS,
-      async () => !hasPartialState(await fetchStatus(cluster.url)) || undefined,
-    )
+  await t.test("the replicas get the full state from the node's database", async () => {
+    // Go on building, because the database may have to reach the block at which the cluster started.
+    const hasFullState = async () => (await fetchStatus(cluster.url)).replicas.every(isComplete) || undefined
+    while (net.head.number < ATTACH_BLOCK + PERSISTENCE_BLOCKS && !(await hasFullState())) await step()
+
+    await waitFor('the full state', WAIT_MS, hasFullState)
+    assert.match(cluster.process.log, /state sync complete.*reth's database/)
   })
   await t.test('compare finds no difference with the full state', compare)
 })
