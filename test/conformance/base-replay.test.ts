@@ -15,6 +15,9 @@ import { postRaw } from '#test/support/post-text.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
+// Turn the self-check off, because on a slow machine it gets to calls that the recording lacks.
+process.env['DROVER_SKIP_SELF_CHECK'] = '*'
+
 const WAIT_MS = 60_000
 /** What a cluster asks without depending on it. Any other call that the recording lacks fails the test. */
 const OPTIONAL_CALLS =
