@@ -1,5 +1,5 @@
 /**
- * `npm run docs [-- --serve] [--base /PATH/] [--out DIR]` builds the documentation site with VitePress. The generator
+ * `node tools/site.ts [--serve] [--base /PATH/] [--out DIR]` builds the documentation site with VitePress. The generator
  * is in a package of its own, site/, which is installed on first use. A dead link or an invalid diagram fails the build.
  */
 import { execFileSync } from 'node:child_process'
