@@ -1,6 +1,7 @@
 /**
  * Compares `eth_callMany` and `eth_getAccountInfo` with reth, on a short chain that geth builds. The edge cases run
- * against recorded responses of reth 2.5.1. With DROVER_RETH, `UPDATE=1` records them again, and drawn requests run too.
+ * against recorded responses of reth 2.5.1, and `UPDATE=1` records them again from such a DROVER_RETH. Drawn requests run
+ * against any DROVER_RETH, apart from what later releases have changed.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -19,6 +20,15 @@ import { createExecutedChain, senderTo } from './executed-chain.ts'
 
 const RECORDED = join(import.meta.dirname, 'testdata', 'reth-call-many.json')
 const DRAWN = sized(500, 5_000)
+/** reth 2.12 rejects a call that creates a contract and has blobs or authorizations. */
+const REJECTED_CREATION = /is a create transaction|authorization list has invalid fields/
+/** The errors that reth 2.12 words in another way, each as a pattern for the JSON of both releases. */
+const REWORDED = [
+  /execution reverted: (panic: .*?\(0x\w+\)|generic panic|assert\(false\)|unknown panic code: \w+|(arithmetic|division or|enum over|invalid encoded|out-of-bounds|out of memory|uninitialized)[^"]*)(?=")/g,
+  /EVM error: Stack(Over|Under)flow/g,
+  /out of (gas|memory): [^"]*memory expansion[^"]*/g,
+  /"code":-3200[03](?=,"message":"[^"]*missing blob hashes)/g,
+]
 
 test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'), async (t) => {
   const net = await Devnet.start({
@@ -55,8 +65,10 @@ test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'),
     let executed = 0
     const agrees = async (params: readonly unknown[]): Promise<void> => {
       const expected = outcomeOf(await rpcCall(reth?.http ?? '', 'eth_callMany', params))
+      if (REJECTED_CREATION.test(JSON.stringify(expected))) return
+
       if ('result' in expected) executed++
-      assert.deepEqual(await ours('eth_callMany', params), expected)
+      assert.equal(withoutRewording(await ours('eth_callMany', params)), withoutRewording(expected))
     }
     await fc.assert(fc.property(drawnParams, agrees), { numRuns: DRAWN })
     part.diagnostic(`${executed} have a result`)
@@ -76,6 +88,13 @@ async function buildChain(net: Devnet): Promise<ReturnType<typeof senderTo>> {
     chain.add(decodeRlpAt(fromHex(rlp), 0).item, true)
   }
   return senderTo(chain.rpcHandler())
+}
+
+function withoutRewording(outcome: object): string {
+  return REWORDED.reduce(
+    (text, pattern, i) => text.replace(pattern, `reworded ${i}`),
+    JSON.stringify(outcome),
+  )
 }
 
 /** Only the code counts if the parameters cannot be decoded, because Drover words that error as geth does. */

@@ -1,5 +1,5 @@
 /**
- * Known differences between an archive geth and a cluster whose node is reth 2.5.1 on default flags.
+ * Known differences between an archive geth and a cluster whose node is reth 2.5.1 or 2.12.1 on default flags.
  * All but the first two apply only to a response that reth produced. What a replica serves must otherwise equal geth's.
  */
 import { isDeepStrictEqual } from 'node:util'
@@ -145,7 +145,9 @@ export const RETH_DEVIATIONS = {
       messageOf(ours).startsWith('both gasPrice and') && BLOB_FIELD.test(jsonText(request.params)),
   ),
   /** reth reads a fee into 128 bits, and geth into 256. */
-  'wide-fee': fromReth(/./, ({ ours }) => String(ours.error?.data).includes('expected a 16 byte hex string')),
+  'wide-fee': fromReth(/./, ({ ours }) =>
+    `${messageOf(ours)} ${ours.error?.data}`.includes('expected a 16 byte hex string'),
+  ),
   /** geth ignores the config of a tracer that takes none. */
   'tracer-config': fromReth(/^debug_trace/, ({ ours }) =>
     messageOf(ours).startsWith('unexpected config for tracer'),

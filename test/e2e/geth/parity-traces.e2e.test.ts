@@ -1,6 +1,8 @@
 /**
  * reth's format of `trace_*`, against anvil and reth, and beside geth, which has another. Wherever a cluster lacks the
  * state, its responses must equal those of a replica that has executed the whole chain.
+ *
+ * The tests against reth need 2.5.1. The traces of 2.12.1 have another format (docs/reference/known-limits.md).
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
