@@ -1,4 +1,4 @@
-/** VitePress's configuration. `npm run docs` writes the pages and site.json first (tools/site.ts). */
+/** VitePress's configuration. tools/site.ts writes the pages and site.json first. */
 import { readFileSync } from 'node:fs'
 import mermaid from 'mermaid'
 import { defineConfig } from 'vitepress'
