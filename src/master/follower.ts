@@ -136,7 +136,12 @@ function withGapCrossing({ options, deps, node, feed }: FollowerParts, walker: W
 
   const createHealer = () =>
     new Healer({ ...deps, client, chain, readBack, publisher, onSkip }, options.healLeavesMax)
-  return crossGaps(walker, { ...deps, client, chain, readBack, publisher, onSkip, createHealer }, options)
+  const takeGapTimeout = () => prover.takeGapTimeout()
+  return crossGaps(
+    walker,
+    { ...deps, client, chain, readBack, publisher, onSkip, createHealer, takeGapTimeout },
+    options,
+  )
 }
 
 /**

@@ -114,6 +114,7 @@ function startMaster({ feedStart = 0, feedEnd, fork, nodeHead, proof }: Setup) {
     },
     publisher: { append: async ({ base }: { base: BlockRef }) => (feed.blocks = [base]), restart() {} },
     onSkip() {},
+    takeGapTimeout() {},
   }
   const conditions = new Map<string, boolean>()
   const parts = {

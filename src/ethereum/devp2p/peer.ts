@@ -173,9 +173,14 @@ function ethBesideSnap({ clientId, capabilities }: PeerHello, connection: PeerCo
 async function connect(address: PeerAddress, { dialer, clock }: DialDeps, signal: AbortSignal) {
   const failed = new AbortController()
 
-  const withTimeout = async <T>(work: Promise<T>): Promise<T> => {
+  const withTimeout = async <T>(
+    work: Promise<T>,
+    detail: Fault['detail'] = { kind: 'timeout' },
+  ): Promise<T> => {
     const timer = clock.after(TIMEOUT_MS, () =>
-      failed.abort(new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)),
+      failed.abort(
+        new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`, detail),
+      ),
     )
     try {
       return await work
@@ -187,7 +192,8 @@ async function connect(address: PeerAddress, { dialer, clock }: DialDeps, signal
     }
   }
 
-  const connection = await withTimeout(dialer.dial(address, anySignal(signal, failed.signal)))
+  // Give a dial that times out no `kind`, because its usual cause is a firewall and not a slow node.
+  const connection = await withTimeout(dialer.dial(address, anySignal(signal, failed.signal)), {})
   const offered = [
     ...ETH_VERSIONS.toReversed().map(({ version }) => [utf8('eth'), rlpOf(version)]),
     [utf8('snap'), rlpOf(1)],

@@ -359,6 +359,65 @@ test('fetch reports no gap if the node has stopped serving witnesses altogether'
   await assert.rejects(fetch(chain, hash), { code: 'master/no-state' })
 })
 
+const noResponse = (): RpcOutcome => {
+  throw new Fault('master/client-timeout', 'no response')
+}
+const TIMEOUTS = [
+  noResponse,
+  (): RpcOutcome => ({ error: { code: -32002, message: 'request timed out' } }),
+  (): RpcOutcome => ({ error: { code: -32016, message: 'canceled' } }),
+]
+
+/** Opens the chain of a node whose witnesses of blocks 98 and 99 fail with `witness.fail`. */
+async function withFailingWitness(fail: () => RpcOutcome, other = PROOFS_AT_HEAD) {
+  const client = runningNode({ head: 100 }, other)
+  const chain = await opened(client)
+  const [first, second] = client.headers.slice(98) as [Header, Header]
+  const witness = { fail }
+  const respond = client.responses['debug_executionWitness'] ?? assert.fail()
+  client.responses['debug_executionWitness'] = (params) =>
+    params[0] === first.hash || params[0] === second.hash ? witness.fail() : respond(params)
+
+  /** Fetches a block that is in a gap, and returns whether the feed may skip it. */
+  const maySkip = async (header: Header): Promise<boolean> => {
+    const failure = await fetch(chain, header.hash)
+    assert(failure && 'kind' in failure && failure.kind === 'pruned')
+    return !(await chain.retention?.mayHaveState(header, [failure]))
+  }
+  await assert.rejects(fetch(chain, first.hash), { code: 'master/client-error' })
+  await client.clock.advance(15_000)
+  return { client, chain, first, second, witness, maySkip }
+}
+
+test('a witness that times out is no evidence that the state is gone, until the node says so', async () => {
+  for (const timeout of TIMEOUTS) {
+    const { client, first, second, maySkip } = await withFailingWitness(timeout)
+    assert.deepEqual([await maySkip(first), await maySkip(second)], [false, false])
+
+    client.responses['eth_capabilities'] = () => ({ result: { state: { oldestBlock: '0x62' } } })
+    assert.equal(await maySkip(first), true)
+  }
+})
+
+test('timeouts do not shorten the time for which a refusal must last', async () => {
+  const { client, chain, first, second, witness, maySkip } = await withFailingWitness(noResponse)
+  await maySkip(first)
+
+  witness.fail = () => NO_STATE
+  for (const { hash } of [first, second])
+    await assert.rejects(fetch(chain, hash), { code: 'master/client-error' })
+  await client.clock.advance(15_000)
+  assert.equal(await maySkip(first), true)
+})
+
+test('a probe that times out is no evidence that the state is gone', async () => {
+  for (const method of ['eth_getProof', 'eth_getBalance']) {
+    const { client, first, maySkip } = await withFailingWitness(() => NO_STATE)
+    client.responses[method] = noResponse
+    assert.equal(await maySkip(first), false, method)
+  }
+})
+
 const httpError = (status: number) => (): RpcOutcome => {
   throw new Fault('master/client-lost', `HTTP status ${status}`, { status })
 }

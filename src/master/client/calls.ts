@@ -151,6 +151,16 @@ export function isTimeout(error: unknown): boolean {
   return faultCode(error) === 'master/client-timeout' || faultCode(error) === 'net/timeout'
 }
 
+/** Like `isTimeout`, but also true if the node has aborted the call at a timeout of its own. */
+export function isTimeoutOnEitherSide(error: unknown): boolean {
+  return isTimeout(error) || (error instanceof Fault && error.detail['kind'] === 'timeout')
+}
+
+/** Returns the field `isTimeout` for a failure that this error has caused. */
+export function timeoutField(error: unknown): { readonly isTimeout?: true } {
+  return isTimeoutOnEitherSide(error) ? { isTimeout: true } : {}
+}
+
 /**
  * Reports whether a call failed because of a response over the size limit. Such a response closes a WebSocket
  * and fails every call on it, so on a shared connection it may have been the response to another call.

@@ -104,10 +104,11 @@ async function requestWitness<T>(
   })
 
   if ('error' in outcome) {
-    // Set the code `tooLarge` only if the witness really was too large. The node's own code cannot show that,
-    // because nodes use the same code for other errors too.
-    const isTooLarge = 'isOurLimit' in outcome || classifyError(outcome.error) === 'tooLarge'
-    return { error: { ...outcome.error, code: isTooLarge ? CODE.tooLarge : CODE.server } }
+    // Set the code `tooLarge` or `timeout` only if the witness really was too large or too slow. The node's own
+    // code cannot show that, because nodes use the same code for other errors too.
+    const kind = 'isOurLimit' in outcome ? 'tooLarge' : classifyError(outcome.error)
+    const code = kind === 'tooLarge' || kind === 'timeout' ? CODE[kind] : CODE.server
+    return { error: { ...outcome.error, code } }
   }
 
   if (outcome.result === null) return { error: { code: CODE.server, message: 'it returned null' } }

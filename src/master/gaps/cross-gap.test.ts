@@ -34,6 +34,7 @@ function masterAfter(...commands: readonly string[]) {
   const start = { base: refNamed('400') }
   let offers = 0
   const healer = { step: (): Promise<void> => Promise.reject(new Fault('master/no-trie', 'no trie')) }
+  const node: { timeout?: string | undefined } = {}
   let own: BlockRef = refNamed('14')
   const walk: Walker = {
     head: () => own,
@@ -47,6 +48,7 @@ function masterAfter(...commands: readonly string[]) {
     walk,
     {
       createHealer: () => healer,
+      takeGapTimeout: () => node.timeout,
       chain: {
         retention: {},
         healingFirst,
@@ -86,6 +88,7 @@ function masterAfter(...commands: readonly string[]) {
     isHealing,
     readBack,
     healer,
+    node,
     healingFirst,
     clock,
     read,
@@ -223,6 +226,40 @@ test('crossGaps waits for healing as long as its failure deserves, and then skip
     const startMs = clock.nowMs()
     for (await once(); published.length === 0; await once()) await clock.advance(5_000)
     assert.equal(clock.nowMs() - startMs, 1_000 * seconds, code)
+  }
+})
+
+test('crossGaps tries to heal a gap that only timeouts have caused, but never skips it', async () => {
+  const { node, healer, clock, lines, published, once } = master('heartbeat m2 syncing')
+  let steps = 0
+  healer.step = () => (steps++, Promise.reject(new Fault('peer/no-snap', 'failed')))
+  node.timeout = 'the witness timed out'
+  for (let minute = 0; minute < 60; minute++) {
+    assert.equal(await once(), 'gap')
+    await clock.advance(60_000)
+  }
+  assert.deepEqual([steps, published], [60, []])
+  assert.match(lines.join(), /raise --client-timeout.*the witness timed out/)
+
+  node.timeout = undefined
+  await once()
+  assert.equal(published.at(0)?.kind, 'rebase')
+})
+
+test('crossGaps keeps healing through slow calls, and through a slow P2P port until the state timeout', async () => {
+  for (const [fault, expected] of [
+    [new Fault('master/client-timeout', 'no response'), 60],
+    [new Fault('master/client-error', 'request timed out', { kind: 'timeout' }), 60],
+    [new Fault('peer/lost', 'request timed out', { kind: 'timeout' }), 10],
+  ] as const) {
+    const { healer, clock, published, once } = master('heartbeat m2 syncing')
+    healer.step = () => Promise.reject(fault)
+    let minutes = 0
+    for (await once(); published.length === 0 && minutes < 60; minutes++) {
+      await clock.advance(60_000)
+      await once()
+    }
+    assert.equal(minutes, expected, fault.code)
   }
 })
 

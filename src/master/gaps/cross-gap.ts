@@ -4,7 +4,8 @@
  * Other masters (its *peers*) normally publish the missing frames. If none does, this master heals the gap
  * (healer.ts). If that is impossible too, it writes a *rebase* record, which skips the gap and continues the
  * feed at a newer start block. Every master that reads a healing frame or a rebase reopens its *executor*,
- * the thread that executes blocks, at the feed's head.
+ * the thread that executes blocks, at the feed's head. A rebase costs the replicas their state, so it is never
+ * written for a gap that only timeouts have caused.
  *
  * The code wraps the *chain walker*, which proves the blocks from this master's head up to its node's head. A
  * master is *serving* if its heartbeats report that phase, which they do once it has reached its node's head.
@@ -16,6 +17,7 @@ import { type Logger, type ProblemLog, createProblemLog } from '#base/io/logger.
 import { orAborted } from '#base/lib/abort.ts'
 import { RETAINED_BLOCKS } from '#cluster/feed/fork-choice/tree.ts'
 import type { AdvanceResult, Walker } from '#master/chain-walker.ts'
+import { isTimeoutOnEitherSide } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
@@ -50,6 +52,8 @@ export interface CrossGapDeps {
    * feed across one.
    */
   readonly onSkip: (after: number) => void
+  /** Returns what has timed out, if the node may still have the state for the gap that the last walk has met. */
+  readonly takeGapTimeout: () => string | undefined
   readonly clock: Clock
   readonly log: Logger
 }
@@ -106,6 +110,11 @@ export function crossGaps(
     message:
       "node lacks the state for the next blocks, as after a deep reorg; the feed resumes once the node's chain has grown enough for a start block above its end",
     resolved: 'the feed has resumed',
+  })
+  const tooSlow = createProblemLog(log, {
+    message:
+      'node is too slow to serve the state for the next block; retrying. If this lasts, raise --client-timeout',
+    resolved: 'node serves the state in time again',
   })
   /**
    * The heads of the node and the feed when a rebase last failed because its start block was not above the
@@ -179,8 +188,12 @@ export function crossGaps(
     openedHealingTo = healingTo
   }
 
-  /** Heals or skips the gap, unless a peer is likely to close it. */
-  const cross = async (target: BlockRef, signal: AbortSignal): Promise<'gap'> => {
+  /**
+   * Heals or skips the gap, unless a peer is likely to close it.
+   *
+   * @param timeout what has timed out, if the node may still have the state
+   */
+  const cross = async (target: BlockRef, signal: AbortSignal, timeout?: string): Promise<'gap'> => {
     const head = readBack.heads()?.head as BlockRef
 
     // This master is responsible for healing if the peers have stalled, or if it took the last step of a
@@ -197,6 +210,11 @@ export function crossGaps(
 
     // If the gap was left to healing, let the next walk execute its blocks on a replica's state after all.
     if (mayHeal && !hasHealingBegun && chain.healingFirst?.giveUp(walk.head())) return 'gap'
+
+    if (timeout !== undefined) {
+      tooSlow.report({ feedEnd: describeBlock(head), reason: timeout })
+      return 'gap'
+    }
 
     // Rebase if healing has failed and the peers have stalled for long enough. A peer that is healing gets more time,
     // because one step may be slow, but not unlimited time, because the step may also hang.
@@ -229,6 +247,7 @@ export function crossGaps(
         throw error
       })
 
+      const timeout = deps.takeGapTimeout()
       const feedHead = readBack.heads()?.head
       assert(feedHead !== undefined, 'a joined feed has a head')
       isForkTooDeep = await forksBelowReorgLimit({ target, feedHead, outcome }, deps)
@@ -241,6 +260,7 @@ export function crossGaps(
           healing.end()
         }
         waiting.resolved()
+        tooSlow.resolved()
         return outcome
       }
 
@@ -256,7 +276,7 @@ export function crossGaps(
         return outcome
       }
 
-      return cross(target, signal)
+      return cross(target, signal, timeout)
     },
   }
 }
@@ -398,8 +418,13 @@ class Healing {
       if (!waitsForState || clock.nowMs() - sinceMs >= peerFillWaitMs)
         this.#problem.report({ reason: error.message })
 
-      // Use the timeout for state if a store or a replica is awaited, or if the gap is already partly healed.
-      if (waitsForState || isHealing(readBack)) return mayRetry(stateWaitMs, error.code)
+      // Wait out a slow JSON-RPC call like an outage, however long it takes.
+      const isSlow = isTimeoutOnEitherSide(error)
+      if (isSlow && error.code !== 'peer/lost') return true
+
+      // Use the timeout for state if a store, a replica or a slow P2P port is awaited, or if the gap is already
+      // partly healed.
+      if (waitsForState || isSlow || isHealing(readBack)) return mayRetry(stateWaitMs, error.code)
       return !CANNOT_HEAL.includes(error.code) && mayRetry(2 * peerFillWaitMs, error.code)
     }
   }

@@ -166,12 +166,22 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
   const measure = (probe: BlockProbe, claim: Retention | undefined, depthMax = head.number) =>
     measureRetention(client, probe, { head, claim, depthMax })
 
+  const timedOut = new Set<'state' | 'stateproofs'>()
+  const noteTimeout = (range: 'state' | 'stateproofs') => (found: Attempt<unknown>) => {
+    if (found.kind === 'refused' && (isTimeout(found.cause) || found.error === 'timeout')) timedOut.add(range)
+    return found
+  }
+
   const [syncing, witness, rawBlocks, state, proofs, blocks, receipts] = await Promise.all([
     describeSync(client, head.number),
     probeWitness(client, heavy, head),
     probeSelector(client, 'debug_getRawBlock', head, (raw) => isRlpOf(raw, head)),
-    measure((block) => probeState(client, block), claims.state),
-    measure((block) => probeProof(client, block), claims.stateproofs ?? claims.state, PROOF_DEPTH_MAX),
+    measure((block) => probeState(client, block).then(noteTimeout('state')), claims.state),
+    measure(
+      (block) => probeProof(client, block).then(noteTimeout('stateproofs')),
+      claims.stateproofs ?? claims.state,
+      PROOF_DEPTH_MAX,
+    ),
     measure((block) => probeBlock(client, block), claims.blocks),
     measure((block) => probeReceipts(client, block), claims.receipts),
   ])
@@ -217,6 +227,7 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     logs: claims.logs ?? receipts,
     tx: claims.tx ?? blocks,
     storedReceipts,
+    ...(timedOut.size > 0 && { timedOut: [...timedOut] }),
   }
 }
 

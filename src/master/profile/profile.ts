@@ -35,6 +35,8 @@ export interface ClientProfile extends Readonly<Record<Resource, Retention | Ref
    * indexes.
    */
   readonly storedReceipts: Retention | Refusal
+  /** The ranges that may be longer than measured, because a call timed out. Absent if there is none. */
+  readonly timedOut?: readonly ('state' | 'stateproofs')[]
 }
 
 /** The blocks for which a node has some data. */

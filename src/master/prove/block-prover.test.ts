@@ -7,7 +7,7 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { BlockRejection, EncodedFrame } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { ChainSource } from '#master/chain/chain-source.ts'
-import { type Attempt, type Contents, mismatch, PRUNED, type Prover } from './prover.ts'
+import { type Attempt, type Contents, type Failure, mismatch, PRUNED, type Prover } from './prover.ts'
 import { headerJson } from '#ethereum/rpc/encode/encode.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { BlockProver, type BlockProverDeps } from './block-prover.ts'
@@ -25,7 +25,11 @@ interface Remembered {
 }
 
 /** Starts a prover, and proves a block with provers that have these outcomes in turn. Returns the result and what was reported. */
-async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>, remembered: Remembered = {}) {
+async function prove(
+  outcomes: Partial<Record<Prover['basis'], Attempt[]>>,
+  remembered: Remembered = {},
+  { isPruned = false } = {},
+) {
   const empty = createWorld({})
   // A base fee of zero follows from its parent's, so the header keeps the rules.
   const world = { ...empty, header: headerFromFields({ ...empty.header, baseFeePerGas: 0n }) }
@@ -39,6 +43,10 @@ async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>, reme
   const chain = {
     provers: () => provers,
     profile: { now: () => ({}), servesState: () => true, servesChanges: () => false, observeChanges() {} },
+    retention: {
+      gapIfPruned: async () => isPruned,
+      mayHaveState: async (_: unknown, failures: Failure[]) => failures.some(({ isTimeout }) => isTimeout),
+    },
     store: { isExpected: () => true, reason: () => '', reportObstacle: () => reports.push('wrong store') },
     rules: () => ({
       rulesFor: () => ({ kind: 'trusted', nearest: world.rules }),
@@ -63,7 +71,10 @@ async function prove(outcomes: Partial<Record<Prover['basis'], Attempt[]>>, reme
     ignored: [],
   } as unknown as Contents)
   const fetched = { header: block.header, inputs: new Map(), staleRules: undefined, prefetchedContents }
-  return [await new BlockProver(chain, deps).prove(fetched), ...reports]
+  const prover = new BlockProver(chain, deps)
+  const outcome = await prover.prove(fetched)
+  const timeouts = [prover.takeGapTimeout(), prover.takeGapTimeout()].filter(Boolean)
+  return [outcome, ...reports, ...timeouts]
 }
 
 test("BlockProver blames the store only for a block that succeeds on the node's state", async () => {
@@ -90,4 +101,12 @@ test('BlockProver blames the rules for a block that failed before a restart, unl
   const remembered = await stopped()
   assert.deepEqual(await prove({ node: [PROVEN] }, remembered), [FRAME, 'matched'])
   assert.equal(remembered.suspect, undefined)
+})
+
+test('BlockProver reports once that a source has timed out at a gap', async () => {
+  const slow: Attempt = { kind: 'unavailable', reason: 'too slow', isTimeout: true }
+  const gapAfter = (changes: Attempt) =>
+    prove({ node: [NO_INPUT], changes: [changes] }, {}, { isPruned: true })
+  assert.deepEqual(await gapAfter(slow), ['gap', 'too slow'])
+  assert.deepEqual(await gapAfter(NO_INPUT), ['gap'])
 })

@@ -104,7 +104,7 @@ export interface ProvingChain extends Pick<ProverDeps, 'isFarBehind' | 'prefetch
    * Tracks which states the node has pruned. Undefined if the feed cannot skip a gap, as when it starts at
    * genesis.
    */
-  readonly retention: Pick<StateRetention, 'gapIfPruned' | 'oldest'> | undefined
+  readonly retention: Pick<StateRetention, 'gapIfPruned' | 'mayHaveState' | 'oldest'> | undefined
   /** Returns the provers that are on offer now, in the order of preference. The first executes blocks. */
   provers(): readonly [Prover, ...Prover[]]
   /** Returns the tracker of the chain's rules. Call it only after the chain has been opened. */
@@ -186,6 +186,8 @@ export class BlockProver {
   #logged = { source: 'execution', atMs: Number.NEGATIVE_INFINITY }
   /** The last block that was logged as unprovable. */
   #rejected: BlockHash | undefined
+  /** Set if only timeouts have made the last block a gap. */
+  #gapTimeout: string | undefined
 
   constructor(chain: ProvingChain, deps: BlockProverDeps) {
     this.#chain = chain
@@ -313,6 +315,16 @@ export class BlockProver {
     if (suspect !== undefined && suspect.number > after) tracker.report(suspect, 'failed')
   }
 
+  /**
+   * Returns what has timed out, if the node may still have the state for the block at which `prove` has returned
+   * `gap`. It is returned only once, so that it cannot be taken for the cause of a later gap.
+   */
+  takeGapTimeout(): string | undefined {
+    const timeout = this.#gapTimeout
+    this.#gapTimeout = undefined
+    return timeout
+  }
+
   /** Collects the input of `decide`. */
   #situationOf({ header, rules, attempts, contents, badContents }: Job): Situation {
     const { profile } = this.#chain
@@ -421,7 +433,7 @@ export class BlockProver {
     step: Extract<Step, { kind: 'wait' | 'gap' | 'stop' }>,
     execution: Failure | undefined,
   ): Promise<'gap' | 'rejected'> {
-    if (step.kind === 'gap') return 'gap'
+    if (step.kind === 'gap') return this.#noteGap(job)
     if (step.kind === 'wait') {
       this.#noteWait(job, step.error)
       if (!step.isStop) throw step.error
@@ -446,9 +458,18 @@ export class BlockProver {
       'master/client-error',
       `no source proves block ${header.number}: ${report.text}`,
     )
-    if (step.maySkip && (await this.#chain.retention?.gapIfPruned(header, refusal))) return 'gap'
+    if (step.maySkip && (await this.#chain.retention?.gapIfPruned(header, refusal))) return this.#noteGap(job)
     if (!step.isDisproved) this.#reportStop(header, failures, report)
     return 'rejected'
+  }
+
+  /** Remembers whether only timeouts have made the block a gap. */
+  async #noteGap({ header, attempts, badContents }: Job): Promise<'gap'> {
+    const failures: readonly Failure[] = badContents ? [...attempts, badContents] : attempts
+    const timeout =
+      failures.find(({ isTimeout }) => isTimeout)?.reason ?? "a probe of the node's state timed out"
+    this.#gapTimeout = (await this.#chain.retention?.mayHaveState(header, failures)) ? timeout : undefined
+    return 'gap'
   }
 
   /**

@@ -129,7 +129,10 @@ function withChanges(
   frame: Omit<ClaimedBlock, 'claims'>,
   changes: ProvenChanges | Unavailable,
 ): ProvenBlock | Failure {
-  if ('unavailable' in changes) return unavailable(changes.unavailable)
+  if ('unavailable' in changes) {
+    const { unavailable: reason, ...timeout } = changes
+    return { ...unavailable(reason), ...timeout }
+  }
 
   const { length } = encodeDelta(changes.delta)
   if (length <= SECTION_BYTES_MAX) return { ...frame, ...changes }

@@ -3,6 +3,7 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Source as FrameSource } from '#ethereum/chain/block/frame.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { Fault } from '#base/lib/fault.ts'
+import { timeoutField } from '#master/client/calls.ts'
 import type {
   BlockRejection,
   ClaimedBlock,
@@ -73,7 +74,7 @@ export type Attempt = { readonly kind: 'proven'; readonly frame: EncodedFrame } 
 export interface Failure {
   /**
    * - `unavailable`: the prover cannot get its input.
-   * - `pruned`: the state of the block's parent is gone for good.
+   * - `pruned`: the state of the block's parent is gone for good, or with `isTimeout`, keeps arriving too late.
    * - `mismatch`: execution has not reproduced the block.
    */
   readonly kind: 'unavailable' | 'pruned' | 'mismatch'
@@ -86,6 +87,8 @@ export interface Failure {
   readonly error?: Fault
   /** Set if the block must wait until `error` is over, whatever the other provers could do. */
   readonly isBlocking?: true
+  /** Set if a request has timed out, so that the node may well have what the prover needs. */
+  readonly isTimeout?: true
   /** The details of a mismatch. */
   readonly rejection?: BlockRejection
 }
@@ -95,7 +98,7 @@ export const PRUNED: Failure = { kind: 'pruned', reason: 'the node has pruned th
 /** Creates the failure of a prover that cannot get its input. */
 export function unavailable(cause: string | Fault): Failure {
   if (typeof cause === 'string') return { kind: 'unavailable', reason: cause }
-  return { kind: 'unavailable', reason: cause.message, error: cause }
+  return { kind: 'unavailable', reason: cause.message, error: cause, ...timeoutField(cause) }
 }
 
 /** Creates the failure for a block that the executor has rejected. */

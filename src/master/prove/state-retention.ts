@@ -4,10 +4,14 @@
  * A gap may make the feed skip blocks permanently. It is therefore reported at once only if the node itself
  * reports that it has pruned the state. If only the node's profile suggests so, the refusal must persist, and
  * a new probe must show that the node serves newer blocks.
+ *
+ * Lasting timeouts make a gap too, so that it is healed or executed on a replica's state. They are no evidence
+ * that the state is gone, however, so they are tracked apart from refusals, and the feed never skips such a gap.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type Fault, faultCode } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
+import { isTimeoutOnEitherSide } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import { fetchClaims } from '#master/profile/probe.ts'
@@ -37,16 +41,22 @@ interface Oldest {
   readonly withProofs: number
 }
 
+/** The blocks that have failed in one way. */
+class Failures {
+  /** The blocks by hash, with the time of the first failure. */
+  readonly blocks = new Map<string, { readonly sinceMs: number; isGap: boolean }>()
+  /** The number of the highest block that was found to be in a gap. */
+  lastGap = Number.NEGATIVE_INFINITY
+}
+
 /** Tracks which states a node still has, and which blocks it keeps refusing. */
 export class StateRetention {
   readonly #client: ExecutionClient
   readonly #profile: ProfileTracker
   readonly #clock: Clock
 
-  /** The refused blocks by hash, with the time of the first refusal. */
-  readonly #refused = new Map<string, { readonly sinceMs: number; isGap: boolean }>()
-  /** The number of the highest block that was found to be in a gap. */
-  #lastGap = Number.NEGATIVE_INFINITY
+  readonly #refusals = new Failures()
+  readonly #timeouts = new Failures()
 
   constructor(client: ExecutionClient, profile: ProfileTracker, clock: Clock) {
     this.#client = client
@@ -70,6 +80,25 @@ export class StateRetention {
     const withValues = Math.max(claimed, state.kind === 'refused' ? 0 : oldestAt(state, head))
     const withProofs = Math.max(withValues, claims.stateproofs?.oldest ?? 0, oldestAt(stateproofs, head))
     return { head, claimed, withValues, withProofs }
+  }
+
+  /**
+   * Returns whether only timeouts have put a block into a gap, so that the node may still have its parent's state.
+   * They may be those of the block's own requests, or of the probe that has measured what the node retains.
+   *
+   * @param failures the failed attempts to prove the block
+   * @throws the errors of ExecutionClient.request
+   */
+  async mayHaveState({ number }: BlockRef, failures: readonly Failure[]): Promise<boolean> {
+    const { timedOut } = this.#profile.now()
+    if (timedOut === undefined && !failures.some(({ isTimeout }) => isTimeout)) return false
+
+    // Timeouts do not matter if the node has said that it lacks the state, in its claims or to the probe.
+    const { claimed, withValues } = await this.oldest()
+    if (number <= (timedOut?.includes('state') ? claimed : withValues)) return false
+
+    if (timedOut !== undefined) this.#profile.doubt()
+    return true
   }
 
   /** Returns the result of `read`, or `PRUNED` if it fails because the node has pruned the block's parent state. */
@@ -102,26 +131,32 @@ export class StateRetention {
    * Returns `PRUNED` if the node's refusal of a block's parent state is final. It is final at once if
    * `eth_capabilities` excludes that state. A state that is only older than the node's proofs must have been
    * refused for `GAP_AFTER_MS` and be confirmed by a new probe, unless the block closely follows a known gap.
+   * If the refusal is a timeout, the result has `isTimeout`.
    *
    * @throws `refusal` otherwise, and the errors of ExecutionClient.request
    */
   async gapOrThrow({ number, hash }: BlockRef, refusal: Fault): Promise<Failure> {
     const { claimed, withProofs } = await this.oldest()
-    if (number <= claimed || this.#refused.get(hash)?.isGap) return PRUNED
+    if (number <= claimed) return PRUNED
+
+    const isTimeout = isTimeoutOnEitherSide(refusal)
+    const failures = isTimeout ? this.#timeouts : this.#refusals
+    const gap: Failure = isTimeout ? { kind: 'pruned', reason: refusal.message, isTimeout } : PRUNED
+    if (failures.blocks.get(hash)?.isGap) return gap
 
     // Schedule a probe of the node, and record the refusal. It is transient if the node should have the state.
     this.#profile.doubt()
-    if (this.#refused.size >= REFUSED_BLOCKS_MAX) this.#refused.clear()
-    const refused = this.#refused.get(hash) ?? { sinceMs: this.#clock.nowMs(), isGap: false }
-    this.#refused.set(hash, refused)
+    if (failures.blocks.size >= REFUSED_BLOCKS_MAX) failures.blocks.clear()
+    const refused = failures.blocks.get(hash) ?? { sinceMs: this.#clock.nowMs(), isGap: false }
+    failures.blocks.set(hash, refused)
     if (number > withProofs) throw refusal
 
-    const extendsGap = number > this.#lastGap && number <= this.#lastGap + GAP_REACH_BLOCKS
+    const extendsGap = number > failures.lastGap && number <= failures.lastGap + GAP_REACH_BLOCKS
     if (!extendsGap) {
       if (this.#clock.nowMs() - refused.sinceMs < GAP_AFTER_MS) throw refusal
 
       // Restart the block's timer, so that the next probe is a whole timeout away if this one finds no gap.
-      this.#refused.delete(hash)
+      failures.blocks.delete(hash)
 
       // Confirm with a probe that the node serves newer blocks, and still lacks the state for this one.
       const { witness, notReadyReason } = await this.#profile.refresh()
@@ -130,8 +165,8 @@ export class StateRetention {
       if (!servesHead || number > (await this.oldest()).withProofs) throw refusal
     }
 
-    this.#refused.set(hash, { ...refused, isGap: true })
-    this.#lastGap = Math.max(this.#lastGap, number)
-    return PRUNED
+    failures.blocks.set(hash, { ...refused, isGap: true })
+    failures.lastGap = Math.max(failures.lastGap, number)
+    return gap
   }
 }

@@ -3,7 +3,7 @@
  * which are tried in turn. It leaves a block to the prover for `eth_getProof` if the witness exceeds the
  * response limit, as for a block that reads many large contracts. Proofs also complete a partial witness:
  * op-geth's witnesses do not prove that an account is absent. If the node has no proofs at the parent either,
- * the block becomes a gap.
+ * the block becomes a gap. After a timeout, the feed does not skip that gap (`StateRetention.mayHaveState`).
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
@@ -11,7 +11,7 @@ import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type Logger, createProblemLog } from '#base/io/logger.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
-import { isTimeout } from '#master/client/calls.ts'
+import { isTimeout, timeoutField } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
 import { fetchWitness, type WitnessOutcome } from '#master/client/fetch-witness.ts'
@@ -28,8 +28,7 @@ import type { WitnessPrefetcher } from './witness-prefetcher.ts'
  * other. Sending them singly ensures that only the block at fault fails.
  */
 const ONE_AT_A_TIME_MS = 60_000
-/** The outcome of a request that has timed out, which is treated like an oversized witness. */
-const TIMED_OUT: WitnessOutcome = { error: { code: CODE.tooLarge, message: 'the request timed out' } }
+const TIMED_OUT: WitnessOutcome = { error: { code: CODE.timeout, message: 'the request timed out' } }
 
 export interface WitnessDeps {
   /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
@@ -94,18 +93,24 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
       // `withProofs` is the oldest block for which it serves them.
       const { header } = block
       const { code, message: reason } = outcome.error
+      const isTooHeavy = code === CODE.tooLarge || code === CODE.timeout
+      const remedy = isTooHeavy ? `: ${remedyFor('proofs', profile.now())}` : ''
+      const message = `the node returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
+      const refusal = new Fault(
+        'master/client-error',
+        message,
+        code === CODE.timeout ? { kind: 'timeout' } : {},
+      )
       if (header.number > (await retention.oldest()).withProofs) {
-        if (code !== CODE.tooLarge) profile.doubt()
+        if (!isTooHeavy) profile.doubt()
         noWitness.report({ block: header.number, reason })
-        return unavailable(reason)
+        return { ...unavailable(reason), ...timeoutField(refusal) }
       }
 
-      // The node has no proofs either. `gapOrThrow` reports a gap if the parent's state is pruned for good,
+      // The node has no proofs either. `gapOrThrow` reports a gap if the refusal lasts,
       // and otherwise throws, so that the block is retried.
-      if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
-      const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''
-      const message = `the node returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
-      return retention.gapOrThrow(header, new Fault('master/client-error', message))
+      if (isTooHeavy) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
+      return retention.gapOrThrow(header, refusal)
     },
 
     async prove(input, executor) {

@@ -7,7 +7,7 @@ import type { Delta, ValuesBefore } from '#ethereum/chain/delta/delta.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { isResponseTooLarge } from '#master/client/calls.ts'
+import { isResponseTooLarge, timeoutField } from '#master/client/calls.ts'
 
 /**
  * Maps the name of each change source to the source that its frames record. The feed's format has only one
@@ -71,16 +71,18 @@ export interface ProvenChanges {
 export interface Unavailable {
   /** The reason, for operators: the node does not offer the source, or its response is incomplete or wrong. */
   readonly unavailable: string
+  /** Set if a request to the node has timed out. */
+  readonly isTimeout?: true
 }
 
 /**
- * Returns the message of an error that makes only this source unavailable. That includes a timeout and an
+ * Converts an error that makes only this source unavailable. That includes a timeout and an
  * oversized response, which would recur with the same block.
  *
  * @throws `error` if it is a bug, or would affect every other source too
  */
-export function reasonOf(error: unknown): string {
+export function unavailableFor(error: unknown): Unavailable {
   if (!(error instanceof Fault) || error.code === 'master/client-busy') throw error
   if (error.code === 'master/client-lost' && !isResponseTooLarge(error)) throw error
-  return error.message
+  return { unavailable: error.message, ...timeoutField(error) }
 }

@@ -265,6 +265,19 @@ for (const method of Object.keys(FORMS) as (keyof typeof FORMS)[]) {
       }
   })
 
+  test(`${method} says whether it is unavailable because a call has timed out`, async () => {
+    const { claims, fetch } = createScene(1, method, 'witness')
+    for (const failing of [method, 'debug_executionWitness'])
+      for (const code of ['master/client-timeout', 'master/client-error'] as const) {
+        const fail = () => {
+          throw new Fault(code, 'failed')
+        }
+        const found = await fetch(FORMS[method](claims), { [failing]: fail })
+        assert.ok('unavailable' in found)
+        assert.equal(found.isTimeout === true, code === 'master/client-timeout', failing)
+      }
+  })
+
   test(`${method} is refused if any change is hidden, added or altered`, async () => {
     const { first, claims, after, fetch } = createScene(1, method, 'witness')
     let refused = 0

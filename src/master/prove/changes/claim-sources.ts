@@ -23,6 +23,7 @@ import { orAborted } from '#base/lib/abort.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { ChainNotifications } from '#master/client/chain-notifications.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
@@ -36,8 +37,8 @@ import {
   type BlockWithParent,
   type ChangeSource,
   type ProvenChanges,
-  reasonOf,
   type Unavailable,
+  unavailableFor,
 } from './change-source.ts'
 import { fetchLikelyKeys } from './fetch-hints.ts'
 import { TimeSlices } from './time-slices.ts'
@@ -121,10 +122,7 @@ function mayListKeys({ witness }: Pick<ClientProfile, 'witness'>): boolean {
  * @throws any other error, and the signal's reason
  */
 async function orReason<T>(work: Promise<T>, signal: AbortSignal): Promise<T | Unavailable> {
-  const outcome = await orAborted(
-    work.catch((error) => ({ unavailable: reasonOf(error) })),
-    signal,
-  )
+  const outcome = await orAborted(work.catch(unavailableFor), signal)
   if (outcome === undefined || signal.aborted) throw signal.reason
   return outcome
 }
@@ -199,7 +197,9 @@ async function fetchNodes(
     'method' in witness ? witness.method : undefined,
   )
   if ('witness' in outcome) return outcome.witness
-  throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`)
+
+  const detail = outcome.error.code === CODE.timeout ? { kind: 'timeout' } : {}
+  throw new Fault('master/client-error', `the node returned no witness: ${outcome.error.message}`, detail)
 }
 
 /** Proves claims, and adds trie nodes for as long as some are missing. Each fetcher is used at most once. */
@@ -210,7 +210,7 @@ async function prove(
 ): Promise<ProvenChanges | Unavailable> {
   const nodes = new Preimages()
   const unused = new Set(fetchers)
-  const refusals: string[] = []
+  const refusals: Unavailable[] = []
 
   for (;;) {
     // Run the proof on the trie nodes that are known so far, and yield to the event loop every few
@@ -226,14 +226,18 @@ async function prove(
 
     // Fetch more trie nodes, unless the claims are wrong or no fetcher is left.
     const fetching = result.kind === 'wrong' ? undefined : takeFirst(unused, result)
-    if (fetching === undefined) return { unavailable: [result.reason, ...refusals].join('; ') }
+    if (fetching === undefined) {
+      const reasons = [result.reason, ...refusals.map(({ unavailable }) => unavailable)]
+      return { ...refusals.find(({ isTimeout }) => isTimeout), unavailable: reasons.join('; ') }
+    }
+
     try {
       for (const node of await fetching) {
         nodes.add(node)
         if (slices.isOver()) await slices.pause()
       }
     } catch (error) {
-      refusals.push(reasonOf(error))
+      refusals.push(unavailableFor(error))
     }
   }
 }

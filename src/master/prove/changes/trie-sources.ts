@@ -9,7 +9,7 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { ClientPeer, type ClientPeerOptions } from '#master/client/client-peer.ts'
-import { type BlockWithParent, type ChangeSource, reasonOf } from './change-source.ts'
+import { type BlockWithParent, type ChangeSource, unavailableFor } from './change-source.ts'
 import { createNodeCache, diffStates, incomplete, type NodeSource } from './diff-states.ts'
 import { HintedNodes, KnownKeys } from './hinted-nodes.ts'
 import { snapNodes } from './snap-nodes.ts'
@@ -83,7 +83,7 @@ export function createTrieSources(
         return deltaFromDiffs(accounts)
       } catch (error) {
         if (cancelled.aborted) throw error
-        return { unavailable: reasonOf(error) }
+        return unavailableFor(error)
       } finally {
         timer.cancel()
         ended.abort()
