@@ -915,6 +915,9 @@ export class CallRoute {
     // Ask the caller to retry, as the replica does, only if a retry may succeed.
     if (fallback.isRetryable) return this.#maySucceedLater(lack, errorKind) ? replicaResponse : report
 
+    // Hide the node's refusal if the replica's error is known to be the answer.
+    if (errorKind === 'unbounded' && this.#isOptional()) return replicaResponse
+
     // Hide the node's "method not found" if replicas serve the method, and only lack the data of this call.
     const isExplained =
       this.#isOptional() ||
